@@ -108,6 +108,12 @@ impl Batch {
         self.push_run((kind::DESTROY, 0), group, (0, 0, 0));
     }
 
+    /// As [`Batch::repair`], of an entry that was compared with this checksum just now.
+    pub(crate) fn moved(&mut self, identity: (u64, u64, u64), content: &[u8], checksum: u32) {
+        self.payload.extend_from_slice(content);
+        self.push_item(kind::REPAIR, identity, content.len(), checksum);
+    }
+
     /// The state of a group, for the first frame of a segment.
     pub(crate) fn state(&mut self, id: u64, group: &Group) {
         let terms = group.stretches();
@@ -133,6 +139,20 @@ impl Batch {
 
     fn push_entry(&mut self, kind: u8, (group, index, term): (u64, u64, u64), parts: &[&[u8]]) {
         assert!((1..INDEX_MAX).contains(&index), "an entry's index is between 1 and 2^62");
+        let start = self.payload.len();
+        for part in parts {
+            self.payload.extend_from_slice(part);
+        }
+        // Not of the copy, where that can be: to read what was just stored in other pieces waits for the stores.
+        let content = if let [whole] = parts { whole } else { &self.payload[start..] };
+        let checksum = entry_checksum(group, index, term, content);
+        self.push_item(kind, (group, index, term), content.len(), checksum);
+    }
+
+    /// Lists the entry whose content was added last.
+    #[inline]
+    fn push_item(&mut self, kind: u8, (group, index, term): (u64, u64, u64), bytes: usize, checksum: u32) {
+        let length = u32::try_from(bytes).expect("an entry is shorter than 4 GiB");
         let fits =
             |open: &OpenRun| (open.kind, open.group, open.next, open.term) == (kind, group, index, term);
         let mut open = match self.open.filter(fits) {
@@ -143,13 +163,6 @@ impl Batch {
                 OpenRun { at, kind, group, next: index, term }
             }
         };
-        let start = self.payload.len();
-        for part in parts {
-            self.payload.extend_from_slice(part);
-        }
-        let content = &self.payload[start..];
-        let length = u32::try_from(content.len()).expect("an entry is shorter than 4 GiB");
-        let checksum = entry_checksum(group, index, term, content);
         let item = u64::from(checksum) << 32 | u64::from(length);
         self.directory.extend_from_slice(&item.to_le_bytes());
         let count = u32_at(&self.directory, open.at + 4).unwrap_or_default() + 1;

@@ -30,13 +30,9 @@ pub(crate) fn length(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// Appends zeros. What `Vec::resize` does, copied from zeros that are there: under Miri that loop takes 0.2 ms a byte.
-pub(crate) fn pad(bytes: &mut Vec<u8>, mut count: usize) {
-    while count > 0 {
-        let step = count.min(ZEROS.len());
-        bytes.extend_from_slice(&ZEROS[..step]);
-        count -= step;
-    }
+/// So many zeros, in pieces.
+pub(crate) fn zeros<'a>(count: usize) -> impl Iterator<Item = &'a [u8]> {
+    (0..count).step_by(ZEROS.len()).map(move |done| &ZEROS[..ZEROS.len().min(count - done)])
 }
 
 /// Whether there are only zeros in it; of at most 4 KiB.

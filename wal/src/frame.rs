@@ -19,8 +19,9 @@
 //!   in the directory. Own offset, segment, sequence and salt are under it too, so bytes of another place, another file
 //!   or another life of this file are never valid.
 
-use crate::bytes::{length, pad, put_u32, put_u64, u32_at, u64_at, word};
+use crate::bytes::{length, put_u32, put_u64, u32_at, u64_at, word};
 use crate::layout::{BLOCK, SEQUENCE_MAX, SegmentHeader, to_block};
+use crate::media::Span;
 use crate::runs;
 
 pub(crate) const HEAD_BYTES: usize = 64;
@@ -77,7 +78,7 @@ impl Head {
     pub(crate) fn encode(&self, salt: u64, directory: &[u8], copy: &mut Vec<u8>) -> u32 {
         assert_eq!(directory.len(), self.directory_bytes, "a head tells the length of its directory");
         copy.clear();
-        pad(copy, HEAD_BYTES);
+        copy.extend_from_slice(&[0; HEAD_BYTES]);
         copy[..4].copy_from_slice(&MAGIC);
         put_u64(copy, 8, self.sequence);
         put_u64(copy, 16, self.durable);
@@ -94,18 +95,14 @@ impl Head {
         checksum
     }
 
-    /// Puts contents, padding and mirror behind head and directory. The contents may be left out, to be stored on their own:
-    /// what stands behind head and directory then belongs behind them.
-    pub(crate) fn complete(&self, payload: &[u8], frame: &mut Vec<u8>) {
-        let copy = frame.len();
-        assert_eq!(copy, HEAD_BYTES + self.directory_bytes, "head and directory are there");
-        let mirror = self.mirror_offset() - self.offset;
-        assert!(mirror >= copy + self.payload_bytes, "the mirror lies behind the contents");
+    /// The whole frame, of what [`Head::encode`] has made and the contents.
+    pub(crate) fn spans<'a>(&self, copy: &'a [u8], payload: &'a [u8]) -> [Span<'a>; 5] {
+        assert_eq!(copy.len(), HEAD_BYTES + self.directory_bytes, "head and directory are there");
+        let (front, mirror) = (copy.len() + payload.len(), self.mirror_offset() - self.offset);
+        assert!(mirror >= front, "the mirror lies behind the contents");
         assert_eq!(mirror % MIRROR_STEP, 0, "mirrors are aligned");
-        frame.extend_from_slice(payload);
-        pad(frame, mirror - copy - self.payload_bytes);
-        frame.extend_from_within(..copy);
-        pad(frame, self.bytes - mirror - copy);
+        let (padding, rest) = (mirror - front, self.bytes - mirror - copy.len());
+        [Span::Bytes(copy), Span::Bytes(payload), Span::Blank(padding), Span::Bytes(copy), Span::Blank(rest)]
     }
 
     /// Where the contents start in the segment.

@@ -119,6 +119,13 @@ impl Group {
     /// Appends a piece, of which the entry before has this term. Entries from its first index on go. What stands before
     /// it must be what stood there when it was written; if not, something was lost in between.
     pub(crate) fn append(&mut self, mut piece: Piece, before: u64, usage: &mut Usage) {
+        // As nearly always: it goes on where the last one ends.
+        if piece.first == self.next
+            && !self.doubt.tail
+            && self.pieces.back().is_some_and(|last| last.term == before)
+        {
+            return self.push(piece, usage);
+        }
         if piece.first < self.first {
             let Some(rest) = piece.from(self.first) else { return };
             piece = rest;

@@ -13,6 +13,8 @@ use crate::usage::Usage;
 pub(crate) struct Groups {
     pub(crate) by_id: BTreeMap<u64, Group>,
     pub(crate) usage: Usage,
+    /// Empty between two batches, and kept for its memory.
+    patches: Vec<(usize, Patch)>,
 }
 
 /// Where a frame lies, whose runs are applied.
@@ -67,7 +69,7 @@ impl Groups {
     /// # Panics
     /// When entries leave a gap behind the log's last, or stand before its first: a mistake of the caller's.
     pub(crate) fn apply_batch(&mut self, batch: &mut Batch, site: Site) {
-        let mut patches = Vec::new();
+        let mut patches = std::mem::take(&mut self.patches);
         for run in Runs::of(&batch.directory) {
             let mut run = run.expect("a batch is made of whole runs");
             let group = self.by_id.get(&run.group);
@@ -96,12 +98,13 @@ impl Groups {
             }
             self.apply(&run, site);
         }
-        for (at, patch) in patches {
+        for (at, patch) in patches.drain(..) {
             match patch {
                 Patch::Before(before) => batch.set_before(at, before),
                 Patch::EndsLog(ends_log) => batch.set_ends_log(at, ends_log),
             }
         }
+        self.patches = patches;
     }
 
     /// Whether a batch changes the term or the vote of any group.
@@ -127,6 +130,7 @@ impl Groups {
     }
 }
 
+#[derive(Debug, Clone)]
 enum Patch {
     Before(u64),
     EndsLog(bool),

@@ -7,76 +7,97 @@ use crate::bytes::length;
 use crate::error::{WalError, io_error, space_error};
 use crate::group::Piece;
 use crate::groups::Groups;
-use crate::media::Media;
+use crate::media::{Media, Source};
 use crate::recovery::segment_name;
 use crate::runs::{ITEM_BYTES, Items, entry_checksum};
-use crate::window::{Unread, Window};
+use crate::window::LONG;
 
 /// Bytes of entries that are moved with one frame.
 const MOVE_BYTES: usize = 1 << 20;
 
-/// Reads pieces; the segment of the last one stays open.
+/// Reads pieces, and no byte beside them; the segment of the last one stays open.
 #[derive(Debug)]
 struct Reader<'a> {
     media: &'a dyn Media,
-    open: Option<(u64, Window)>,
-    /// Lengths and checksums of the piece being read.
+    open: Option<Segment<'a>>,
+    /// Lengths and checksums of the piece being read, and some of its contents.
     items: Vec<u8>,
+    contents: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Segment<'a> {
+    media: &'a dyn Media,
+    number: u64,
+    source: Box<dyn Source>,
+    bytes: usize,
 }
 
 impl<'a> Reader<'a> {
     fn new(media: &'a dyn Media) -> Reader<'a> {
-        Reader { media, open: None, items: Vec::new() }
+        Reader { media, open: None, items: Vec::new(), contents: Vec::new() }
     }
 
-    /// Hands out the entries of a piece; one without a place has none.
+    /// Hands out index, content and checksum of the entries of a piece; one without a place has none.
     fn piece<E: From<WalError>>(
         &mut self,
         group: u64,
         piece: &Piece,
-        visit: &mut impl FnMut(u64, u64, &[u8]) -> Result<(), E>,
+        mut visit: impl FnMut(u64, &[u8], u32) -> Result<(), E>,
     ) -> Result<(), E> {
         let Some(spot) = piece.spot else { return Ok(()) };
-        let media = self.media;
-        let path = || media.path(&segment_name(spot.segment));
-        if self.open.as_ref().is_none_or(|(segment, _)| *segment != spot.segment) {
-            let source = media.open(&segment_name(spot.segment));
-            let source = source.map_err(|error| space_error("open", path(), MOVE_BYTES as u64)(error))?;
-            let bytes = source.length().map_err(|error| io_error("look at", path())(error))?;
-            self.open = Some((spot.segment, Window::of_parts(source, length(bytes))));
-        }
-        let Some((_, window)) = &mut self.open else { return Ok(()) };
-        let skip = length(spot.skip.into());
+        let segment = match &mut self.open {
+            Some(segment) if segment.number == spot.segment => segment,
+            other => other.insert(Segment::open(self.media, spot.segment)?),
+        };
+        let (items_at, skip) = (length(spot.items.into()), length(spot.skip.into()));
         let count = skip + length(piece.count);
-        self.items.clear();
-        self.items.extend_from_slice(window.at(length(spot.items.into()), count * ITEM_BYTES));
-        let mut at = length(spot.contents.into());
-        if self.items.len() != count * ITEM_BYTES {
-            let offset = spot.items.into();
-            return Err(WalError::Damaged { path: path(), offset, what: "items cut short" }.into());
+        let items = segment.read(items_at, count * ITEM_BYTES, &mut self.items)?;
+        if items.len() != count * ITEM_BYTES {
+            return Err(segment.damaged(items_at, "items cut short").into());
         }
-        for (step, (bytes, checksum)) in Items::of(&self.items).iter().enumerate() {
-            if step >= skip {
-                let index = piece.first + (step - skip) as u64;
-                let content = window.at(at, bytes);
-                if content.len() != bytes || entry_checksum(group, index, piece.term, content) != checksum {
-                    // Items that could not be read lie before their contents.
-                    let unread = window.take_unread(length(spot.items.into()).min(at));
-                    return Err(not_whole(unread, path(), at as u64).into());
-                }
-                visit(index, piece.term, content)?;
+        let (skipped, items) = items.split_at(skip * ITEM_BYTES);
+        let mut at = length(spot.contents.into()) + Items::of(skipped).bytes();
+        let (end, mut ahead) = (at + Items::of(items).bytes(), &[][..]);
+        for (index, (bytes, checksum)) in (piece.first..).zip(Items::of(items).iter()) {
+            if ahead.len() < bytes {
+                ahead = segment.read(at, (end - at).min(LONG).max(bytes), &mut self.contents)?;
             }
-            at = at.saturating_add(bytes);
+            let is_whole = |content: &&[u8]| entry_checksum(group, index, piece.term, content) == checksum;
+            let content = ahead.split_off(..bytes).filter(is_whole);
+            visit(index, content.ok_or_else(|| segment.damaged(at, "checksum of entry"))?, checksum)?;
+            at += bytes;
         }
         Ok(())
     }
 }
 
-/// What is wrong with an entry that is not what its checksum says.
-fn not_whole(unread: Option<Unread>, path: PathBuf, offset: u64) -> WalError {
-    match unread {
-        Some(Unread::Failed(source)) => WalError::Io { what: "read", path, source },
-        Some(Unread::Cut) | None => WalError::Damaged { path, offset, what: "checksum of entry" },
+impl<'a> Segment<'a> {
+    fn open(media: &'a dyn Media, number: u64) -> Result<Self, WalError> {
+        let name = segment_name(number);
+        let source = media
+            .open(&name)
+            .map_err(|error| space_error("open", media.path(&name), MOVE_BYTES as u64)(error))?;
+        let bytes = source.length().map_err(|error| io_error("look at", media.path(&name))(error))?;
+        Ok(Segment { media, number, source, bytes: length(bytes) })
+    }
+
+    /// So many bytes; fewer where the file ends, whatever a damaged length may ask for.
+    fn read<'b>(&self, at: usize, count: usize, room: &'b mut Vec<u8>) -> Result<&'b [u8], WalError> {
+        let count = count.min(self.bytes.saturating_sub(at));
+        if room.len() < count {
+            *room = vec![0; count];
+        }
+        let read = self.source.read(at, &mut room[..count]);
+        Ok(&room[..read.map_err(|error| io_error("read", self.path())(error))?])
+    }
+
+    fn damaged(&self, at: usize, what: &'static str) -> WalError {
+        WalError::Damaged { path: self.path(), offset: at as u64, what }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.media.path(&segment_name(self.number))
     }
 }
 
@@ -91,7 +112,7 @@ pub(crate) fn read_group<E: From<WalError>>(
     let Some(found) = groups.by_id.get(&group) else { return Ok(()) };
     let mut reader = Reader::new(media);
     for piece in found.pieces().filter_map(|piece| piece.from(from)) {
-        reader.piece(group, &piece, visit)?;
+        reader.piece(group, &piece, |index, content, _| visit(index, piece.term, content))?;
     }
     Ok(())
 }
@@ -100,13 +121,15 @@ pub(crate) fn read_group<E: From<WalError>>(
 pub(crate) fn copies(media: &dyn Media, pieces: &[(u64, Piece)]) -> Result<Vec<Batch>, WalError> {
     let mut batches: Vec<Batch> = Vec::new();
     let mut reader = Reader::new(media);
+    let bytes: usize =
+        pieces.iter().filter_map(|(_, piece)| piece.spot).map(|spot| length(spot.bytes.into())).sum();
     for (group, piece) in pieces {
-        reader.piece(*group, piece, &mut |index, term, content: &[u8]| {
+        reader.piece(*group, piece, |index, content, checksum| {
             if batches.last().is_none_or(|batch| batch.bytes() + content.len() > MOVE_BYTES) {
-                batches.push(Batch::new());
+                batches.push_mut(Batch::new()).payload.reserve(bytes.min(MOVE_BYTES));
             }
             let batch = batches.last_mut().expect("one was made");
-            batch.repair(*group, index, term, &[content]);
+            batch.moved((*group, index, piece.term), content, checksum);
             Ok::<(), WalError>(())
         })?;
     }

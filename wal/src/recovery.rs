@@ -167,7 +167,7 @@ fn read_segments(
     (Evidence { durable, oldest, end }, scanned): (Evidence, Window),
     replay: &mut Replay,
 ) -> Result<(), WalError> {
-    let mut last = None;
+    let (mut last, mut done) = (None, None);
     for (&segment, header) in headers {
         let expected = header.previous_segment;
         let joined = last.map_or(segment <= oldest || expected < oldest, |last| last == expected);
@@ -183,12 +183,13 @@ fn read_segments(
             Some((_, next)) if next.previous_segment == segment => (Until::Frame(next.first_frame), length),
             Some(_) => (Until::LastFound, length),
         };
-        let mut window = Window::new(file, length);
+        let mut window = Window::new(file, length).in_place_of(done);
         replay.segment(&mut window, header, until);
         last = Some(segment);
         if next.is_none() {
             return check_end(media, header, [window, scanned], replay);
         }
+        done = Some(window);
     }
     Ok(())
 }

@@ -278,7 +278,7 @@ impl Replay {
     /// its own segment, and which counts by what this table says.
     fn keep_only_listed(&mut self, table: &Copy<'_>) {
         let listed: BTreeSet<u64> = Runs::of(table.directory).flatten().map(|run| run.group).collect();
-        let Groups { by_id, usage } = &mut self.groups;
+        let Groups { by_id, usage, .. } = &mut self.groups;
         let old = std::mem::take(by_id);
         let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) =
             old.into_iter().partition(|(id, _)| listed.contains(id));

@@ -178,6 +178,8 @@ impl<'a> Runs<'a> {
         Runs { directory, at: 0, payload_at: 0 }
     }
 
+    // Into the loops of those who read runs: each needs a few of the fields, and the others are not made.
+    #[inline(always)]
     fn step(&mut self) -> Result<Run<'a>, &'static str> {
         let at = self.at;
         let rest = self.directory.get(at..).unwrap_or_default();
@@ -231,6 +233,7 @@ impl<'a> Runs<'a> {
 impl<'a> Iterator for Runs<'a> {
     type Item = Result<Run<'a>, &'static str>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at >= self.directory.len() {
             return None;

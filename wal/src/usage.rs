@@ -1,42 +1,52 @@
 //! What of each segment is still needed: as long as one piece of some group lies in it, it stays.
 
-use std::collections::BTreeMap;
-
 use crate::group::Piece;
 
 /// Live pieces and bytes of each segment that has any.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Usage {
-    /// Pieces, by segment.
-    segments: BTreeMap<u64, u64>,
+    /// Segments, oldest first, and the pieces in each.
+    segments: Vec<(u64, u64)>,
     bytes: u64,
 }
 
 impl Usage {
     pub(crate) fn add(&mut self, piece: &Piece) {
         if let Some(spot) = piece.spot {
-            *self.segments.entry(spot.segment).or_default() += 1;
+            match self.place(spot.segment) {
+                Ok(at) => self.segments[at].1 += 1,
+                Err(at) => self.segments.insert(at, (spot.segment, 1)),
+            }
             self.bytes += u64::from(spot.bytes);
         }
     }
 
     pub(crate) fn remove(&mut self, piece: &Piece) {
         let Some(spot) = piece.spot else { return };
-        let pieces = self.segments.get_mut(&spot.segment).expect("what is removed was added");
+        let at = self.place(spot.segment).expect("what is removed was added");
+        let (_, pieces) = &mut self.segments[at];
         *pieces -= 1;
         self.bytes -= u64::from(spot.bytes);
         if *pieces == 0 {
-            self.segments.remove(&spot.segment);
+            self.segments.remove(at);
         }
     }
 
     /// The oldest segment in which something is needed.
     pub(crate) fn oldest(&self) -> Option<u64> {
-        self.segments.keys().next().copied()
+        self.segments.first().map(|&(segment, _)| segment)
     }
 
     /// Bytes of all that is needed.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Nearly always it is the newest that is asked for.
+    fn place(&self, segment: u64) -> Result<usize, usize> {
+        match self.segments.last() {
+            Some(&(newest, _)) if newest == segment => Ok(self.segments.len() - 1),
+            _ => self.segments.binary_search_by_key(&segment, |&(segment, _)| segment),
+        }
     }
 }

@@ -11,8 +11,9 @@ use crate::media::Source;
 
 /// What is read at once, by those who read everything: enough for a call to cost nothing beside it, and little enough for
 /// the bytes to be in the nearest caches still when their checksums are taken (a megabyte was 8 % slower).
-const LONG: usize = 256 << 10;
-/// The same, by those who read here and there: a block, which holds a short frame or the most of one.
+pub(crate) const LONG: usize = 256 << 10;
+/// The same, by those who read here and there: a block, which holds a short frame or the most of one. Twice as much each
+/// time for as long as they read on where they were, in a segment that is worth it.
 const SHORT: usize = 4 << 10;
 
 /// A part of a segment in memory.
@@ -21,6 +22,7 @@ pub(crate) struct Window {
     source: Box<dyn Source>,
     /// Bytes of the segment, as its header says; a file that is shorter is handed out as if zeros followed.
     length: usize,
+    /// What is read at once, at least.
     chunk: usize,
     start: usize,
     bytes: Vec<u8>,
@@ -52,6 +54,11 @@ impl Window {
         Window { chunk: SHORT, ..Window::new(source, length) }
     }
 
+    /// The same, with the memory of one that is done.
+    pub(crate) fn in_place_of(self, done: Option<Window>) -> Window {
+        Window { bytes: done.map(|done| done.bytes).unwrap_or_default(), filled: 0, ..self }
+    }
+
     pub(crate) fn length(&self) -> usize {
         self.length
     }
@@ -69,7 +76,9 @@ impl Window {
     /// Makes the window reach from `offset` to `end`, and farther. What it holds of that already is not read again.
     fn fill(&mut self, offset: usize, end: usize) {
         let start = offset / BLOCK * BLOCK;
-        let filled = to_block(end - start).max(self.chunk).min(self.length - start);
+        let reads_on = start == self.start + self.filled && self.length > LONG;
+        let ahead = if reads_on { (2 * self.filled).min(LONG) } else { 0 };
+        let filled = to_block(end - start).max(self.chunk).max(ahead).min(self.length - start);
         let here = self.start..self.start + self.filled;
         // Whole blocks, as both start at one, and `filled` ends at one but for the end of the segment.
         let known = if here.contains(&start) { (here.end - start).min(filled) } else { 0 };

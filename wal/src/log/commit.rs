@@ -23,10 +23,6 @@ use crate::media::Syncer;
 use crate::recovery::segment_name;
 use crate::space::reserve;
 
-/// Frames up to this length are put together in memory and stored by one call; of longer ones that copy would cost more
-/// than two calls do (6 µs for 64 KiB).
-const STORED_AT_ONCE: usize = 16 * BLOCK;
-
 /// A commit that has begun: its frame is stored, and not durable yet.
 #[derive(Debug)]
 #[must_use = "nothing is durable before its sync"]
@@ -214,17 +210,7 @@ impl Wal {
         self.half_done = false;
         head.payload_bytes = batch.payload.len();
         let checksum = head.encode(self.current.salt, &batch.directory, &mut self.scratch);
-        let file = &mut self.file;
-        let written = if bytes <= STORED_AT_ONCE {
-            head.complete(&batch.payload, &mut self.scratch);
-            file.write(head.offset, &self.scratch)
-        } else {
-            head.complete(&[], &mut self.scratch);
-            let (copy, rest) = self.scratch.split_at(payload_at - head.offset);
-            file.write(head.offset, copy)
-                .and_then(|()| file.write(payload_at, &batch.payload))
-                .and_then(|()| file.write(payload_at + batch.payload.len(), rest))
-        };
+        let written = self.file.write(head.offset, &head.spans(&self.scratch, &batch.payload));
         written.map_err(|error| self.failed("write", error))?;
         self.last_checksum = checksum;
         self.next += 1;

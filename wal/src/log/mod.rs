@@ -3,7 +3,7 @@
 mod commit;
 mod turn;
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub struct Wal {
     media: Arc<dyn Media>,
     options: Options,
     groups: Groups,
-    /// Lengths of the segments before the current one, by number.
-    kept: BTreeMap<u64, u64>,
+    /// Numbers and lengths of the segments before the current one, oldest first.
+    kept: VecDeque<(u64, u64)>,
     current: SegmentHeader,
     file: Box<dyn Store>,
     end: usize,
@@ -55,7 +55,7 @@ pub struct Wal {
     poisoned: Option<String>,
     /// A batch is being noted: should that panic, nothing goes on.
     half_done: bool,
-    /// The frame being written, of a long one without its contents.
+    /// Head and directory of the frame being written.
     scratch: Vec<u8>,
     /// Last, so that it is let go after everything else.
     _guard: Guard,
@@ -99,7 +99,7 @@ impl Wal {
             note_hole(&*media, survey.newest)?;
         }
         let mut wal = Wal {
-            kept: survey.kept,
+            kept: survey.kept.into_iter().collect(),
             file: store,
             end: FRAMES_START,
             next: header.first_frame,
@@ -187,7 +187,7 @@ impl Wal {
     /// Bytes of all files of the log, the next segment included while it is prepared.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        let kept: u64 = self.kept.values().sum();
+        let kept: u64 = self.kept.iter().map(|(_, length)| length).sum();
         kept + self.current.length + self.spare.as_ref().map_or(0, Spare::length)
     }
 

@@ -8,7 +8,7 @@ use crate::batch::Batch;
 use crate::error::{Shortage, WalError, io_error};
 use crate::frame::{Mirror, frame_bytes};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
-use crate::media::{Ahead, Store};
+use crate::media::{Ahead, Span, Store};
 use crate::prepare::{Progress, Spare, prepare};
 use crate::recovery::{segment_name, unfinished_name};
 use crate::space::{room, twice};
@@ -43,7 +43,7 @@ impl Wal {
             ..self.current
         };
         let old = std::mem::replace(&mut self.current, header);
-        self.kept.insert(old.segment, old.length);
+        self.kept.push_back((old.segment, old.length));
         self.file = store;
         self.short = false;
         self.next_length = twice(length, &self.options);
@@ -66,7 +66,7 @@ impl Wal {
         let header = self.current.encode();
         let failed = |what| io_error(what, self.media.path(&unfinished));
         for copy in [0, BLOCK] {
-            self.file.write(copy, &header).map_err(failed("write"))?;
+            self.file.write(copy, &[Span::Bytes(&header)]).map_err(failed("write"))?;
         }
         self.file.syncer(self.next).sync(0, self.end).map_err(failed("sync"))?;
         self.media.rename(&unfinished, &name).map_err(failed("rename"))?;
@@ -103,8 +103,8 @@ impl Wal {
     pub(super) fn prepare_ahead(&mut self) {
         let length = self.next_length;
         if self.spare.is_none()
-            && self.media.ahead() != Ahead::Never
             && self.end as u64 > self.current.length / 2
+            && self.media.ahead() != Ahead::Never
         {
             if self.disk_bytes() + length > self.options.total_bytes_max {
                 self.short = true;
@@ -117,7 +117,9 @@ impl Wal {
 
     /// Notes what came of the next segment. For one that did not fit, a smaller one is tried.
     fn look_at_spare(&mut self) -> Result<(), WalError> {
-        self.spare = self.spare.take().map(Spare::settled);
+        if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::UnderWay) {
+            self.spare = Some(spare.settled());
+        }
         match self.spare.as_ref().map(Spare::progress) {
             Some(Progress::Ready) => self.short = false,
             Some(Progress::NoSpace) => {
@@ -140,9 +142,8 @@ impl Wal {
     /// Unlinks the segments before one, as a durable frame or header says. Their names may come back after a loss of
     /// power, and are then ignored: so this waits for nothing.
     pub(super) fn free_before(&mut self, oldest: u64) -> Result<(), WalError> {
-        while let Some(entry) = self.kept.first_entry().filter(|entry| *entry.key() < oldest) {
-            let name = segment_name(*entry.key());
-            entry.remove();
+        while let Some((segment, _)) = self.kept.pop_front_if(|(segment, _)| *segment < oldest) {
+            let name = segment_name(segment);
             self.media.remove(&name).map_err(io_error("remove", self.media.path(&name)))?;
         }
         Ok(())

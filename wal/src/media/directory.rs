@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, Hasher};
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,9 @@ use std::sync::{Arc, OnceLock};
 
 use memmap2::Advice;
 
-use super::{Ahead, Guard, Media, Source, Store, Syncer, unlink, unlink_at_once};
+use super::{Ahead, Guard, Media, Source, Span, Store, Syncer, unlink, unlink_at_once};
 use crate::SyncMode;
+use crate::bytes::zeros;
 use crate::layout::BLOCK;
 use crate::mmap::Mapping;
 use crate::recovery::number_of;
@@ -249,18 +250,39 @@ struct Synced {
 }
 
 impl Store for Mapped {
-    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        if bytes.len() < WRITE_FROM || self.sync == SyncMode::Never {
-            self.mapping.write(offset, bytes);
+    fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
+        if spans.iter().map(Span::bytes).sum::<usize>() < WRITE_FROM || self.sync == SyncMode::Never {
+            Span::placed(offset, spans).for_each(|(at, bytes)| self.mapping.write(at, bytes));
             return Ok(());
         }
-        self.file.write_all_at(bytes, offset as u64)
+        write_all_at(&self.file, offset, spans)
     }
 
     fn syncer(&self, sequence: u64) -> Arc<dyn Syncer> {
         let [even, odd] = &self.syncers;
         Arc::clone(if sequence.is_multiple_of(2) { even } else { odd })
     }
+}
+
+/// With one call, unless the system takes less; blanks, too, so that no block is read for having a part of it written.
+fn write_all_at(file: &File, mut offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
+    let mut slices = Vec::with_capacity(2 * spans.len());
+    for span in spans {
+        match *span {
+            Span::Bytes(bytes) => slices.push(IoSlice::new(bytes)),
+            Span::Blank(bytes) => slices.extend(zeros(bytes).map(IoSlice::new)),
+        }
+    }
+    let mut rest = slices.as_mut_slice();
+    while !rest.is_empty() {
+        let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(file, rest, offset as u64))?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        IoSlice::advance_slices(&mut rest, written);
+        offset += written;
+    }
+    Ok(())
 }
 
 impl Syncer for Synced {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::sectors::{SECTOR, SECTORS_OF_BLOCK, Sectors};
-use super::{Ahead, Guard, Media, Source, Store, Syncer};
+use super::{Ahead, Guard, Media, Source, Span, Store, Syncer};
 
 const EIO: i32 = 5;
 
@@ -334,8 +334,7 @@ impl Media for Memory {
     fn create(&self, name: &str, bytes: usize, _cancelled: &AtomicBool) -> io::Result<Box<dyn Store>> {
         let mut disk = self.disk();
         disk.operate()?;
-        let taken = disk.taken();
-        if disk.bytes_max.is_some_and(|most| taken + bytes > most) {
+        if disk.bytes_max.is_some_and(|most| disk.taken() + bytes > most) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = disk.next_file;
@@ -427,16 +426,16 @@ impl Drop for Open {
 }
 
 impl Store for Handle {
-    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+    fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
         let mut disk = self.0.memory.disk();
         disk.operate()?;
         let file = disk.file(self.0.file)?;
-        if !file.seen.write(offset, bytes) {
+        if !Span::placed(offset, spans).all(|(at, bytes)| file.seen.write(at, bytes)) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         // Dirty again, and so written at the next sync.
         if !file.lost.is_empty() {
-            for sector in offset / SECTOR..=(offset + bytes.len()) / SECTOR {
+            for sector in offset / SECTOR..=(offset + spans.iter().map(Span::bytes).sum::<usize>()) / SECTOR {
                 file.lost.remove(&sector);
             }
         }

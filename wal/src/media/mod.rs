@@ -92,13 +92,44 @@ pub enum Ahead {
 /// What keeps others away until it is dropped.
 pub type Guard = Box<dyn Any + Send + Sync>;
 
+/// A part of what is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Span<'a> {
+    /// These bytes.
+    Bytes(&'a [u8]),
+    /// So many zeros, where the file has had nothing else since it was created: they may be written, or left as they are.
+    Blank(usize),
+}
+
+impl<'a> Span<'a> {
+    /// Its length.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match *self {
+            Span::Bytes(bytes) => bytes.len(),
+            Span::Blank(bytes) => bytes,
+        }
+    }
+
+    /// Those that are not blank, each with its offset, where the first begins at this one.
+    pub fn placed(mut offset: usize, spans: &[Span<'a>]) -> impl Iterator<Item = (usize, &'a [u8])> {
+        spans.iter().filter_map(move |span| {
+            offset += span.bytes();
+            match *span {
+                Span::Bytes(bytes) => Some((offset - bytes.len(), bytes)),
+                Span::Blank(_) => None,
+            }
+        })
+    }
+}
+
 /// A file that is written.
 pub trait Store: Send + Debug {
-    /// Stores bytes inside of the file. Nothing is durable before [`Syncer::sync`].
+    /// Stores these inside of the file, one behind the other. Nothing is durable before [`Syncer::sync`].
     ///
     /// # Errors
     /// Those of the system; through a mapping there are none. Nobody knows then how much of it was stored.
-    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()>;
+    fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()>;
 
     /// Who syncs the frame of this number. Two that follow one another have different ones: of bytes that were lost the system
     /// tells everyone who opened the file once, and a sync that began for other bytes may be the first to hear it.

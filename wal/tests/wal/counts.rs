@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use ordeal_wal::media::{Ahead, Directory, Guard, Media, Source, Store, Syncer};
+use ordeal_wal::media::{Ahead, Directory, Guard, Media, Source, Span, Store, Syncer};
 use ordeal_wal::{Batch, Options, Seen, SyncMode, Wal, WalError};
 
 use crate::common::{Chance, content};
@@ -259,13 +259,13 @@ fn blocks_of(offset: usize, bytes: usize) -> std::ops::Range<usize> {
 }
 
 impl Store for Recorded {
-    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+    fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
         let acknowledged = self.blocks.acknowledged.lock().expect("not poisoned");
-        let blocks = blocks_of(offset, bytes.len());
+        let blocks = blocks_of(offset, spans.iter().map(Span::bytes).sum());
         assert!(!acknowledged[blocks.clone()].contains(&true), "{blocks:?} holds what was acknowledged");
         drop(acknowledged);
         self.blocks.written.lock().expect("not poisoned")[blocks].fill(true);
-        self.inner.write(offset, bytes)
+        self.inner.write(offset, spans)
     }
 
     fn syncer(&self, sequence: u64) -> Arc<dyn Syncer> {
