@@ -196,14 +196,16 @@ impl History {
     /// The changes behind a mark, in order.
     pub fn behind(&self, mark: Mark) -> impl Iterator<Item = &Event> {
         let told = |part: &Arc<Part>| part.events.last().is_some_and(|last| last.mark() <= mark);
-        let from = self.parts.partition_point(told);
-        let parts = self.parts.range(from..).enumerate();
-        parts
-            .flat_map(move |(at, part)| {
-                let forgotten = if from + at == 0 { self.forgotten } else { 0 };
-                &part.events[forgotten..]
-            })
-            .skip_while(move |event| event.mark() <= mark)
+        // Who watches has nearly always been told all.
+        let from = if self.parts.back().is_some_and(told) {
+            self.parts.len()
+        } else {
+            self.parts.partition_point(told)
+        };
+        self.parts.range(from..).enumerate().flat_map(move |(at, part)| {
+            let kept = &part.events[if from + at == 0 { self.forgotten } else { 0 }..];
+            if at == 0 { &kept[kept.partition_point(|event| event.mark() <= mark)..] } else { kept }
+        })
     }
 
     /// Checksum of all of it, and of where it begins.

@@ -41,7 +41,7 @@ impl Item {
     /// A key with a value that a write has made.
     #[must_use]
     pub fn new(key: &[u8], value: &[u8], version: Version) -> Self {
-        Item::with_checksum(key, value, version, digest::checksum(0, value))
+        Item::with_checksum(key, [value, &[]], version, digest::checksum(0, value))
     }
 
     /// The key and the value that these bytes end with, made by a write. It shares them: nothing is copied.
@@ -93,8 +93,7 @@ impl Item {
 
     /// The same key with a tail behind its value.
     pub(super) fn with_tail(&self, tail: &[u8], version: Version) -> Item {
-        let value = [self.value(), tail].concat();
-        Item::with_checksum(self.key(), &value, version, digest::checksum(self.checksum, tail))
+        Item::with_checksum(self.key(), [self.value(), tail], version, digest::checksum(self.checksum, tail))
     }
 
     /// The same, holding on to no other item.
@@ -144,9 +143,9 @@ impl Item {
         written(run).map(|(first, rest)| (first.key, rest))
     }
 
-    fn with_checksum(key: &[u8], value: &[u8], version: Version, checksum: u32) -> Item {
-        let (key_bytes, value_bytes) = (length(key.len()), length(value.len()));
-        Item { bytes: [key, value].concat().into(), at: 0, key_bytes, value_bytes, checksum, version }
+    fn with_checksum(key: &[u8], [value, tail]: [&[u8]; 2], version: Version, checksum: u32) -> Item {
+        let (key_bytes, value_bytes) = (length(key.len()), length(value.len() + tail.len()));
+        Item { bytes: joined([key, value, tail]), at: 0, key_bytes, value_bytes, checksum, version }
     }
 }
 
@@ -166,6 +165,16 @@ fn written(mut rest: &[u8]) -> Option<(Written<'_>, &[u8])> {
     let (key, behind) = rest.split_at_checked(key_bytes as usize)?;
     let (value, behind) = behind.split_at_checked(value_bytes as usize)?;
     Some((Written { key, value, version: Version { epoch, index } }, behind))
+}
+
+/// One behind the other, with one allocation.
+fn joined(pieces: [&[u8]; 3]) -> Arc<[u8]> {
+    let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, pieces.iter().map(|piece| piece.len()).sum()).collect();
+    let mut rest = Arc::get_mut(&mut bytes).expect("nobody else has it yet");
+    for piece in pieces {
+        rest.split_off_mut(..piece.len()).expect("it is as long as all").copy_from_slice(piece);
+    }
+    bytes
 }
 
 fn length(bytes: usize) -> u32 {

@@ -12,6 +12,7 @@
 pub mod digest;
 pub mod history;
 pub mod item;
+mod part;
 pub mod parts;
 pub mod session;
 pub mod store;

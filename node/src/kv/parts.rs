@@ -11,83 +11,38 @@
 //!
 //! Invariants
 //! * items ascend strictly by (hash, key), within a part and from part to part; no part is empty
-//! * items of one hash stand in one part
-//! * a part's hashes are at or above its `low`, which is above all hashes before it; of the first part `low` says nothing
+//! * items of one tag (see `part`) stand in one part
+//! * a part's tags are at or above its `low`, which is above all tags before it; of the first part `low` says nothing
 //! * `count` is the number of all items
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::digest;
 use super::item::Item;
-
-/// Items of a part, at most, unless their hashes are all one. To copy so many references takes a few microseconds: no
-/// more than a write costs besides.
-pub const PART_ITEMS_MAX: usize = 64;
+use super::part::{PART_ITEMS_MAX, Part, order, tag};
 
 /// A part with fewer is joined with its neighbour, if the two are no full part then.
 const PART_ITEMS_MIN: usize = PART_ITEMS_MAX / 4;
 
 /// Room that a part has when it is made from a sorted run: three quarters, so that the next writes split nothing.
-const PART_ITEMS_FILLED: usize = PART_ITEMS_MAX / 4 * 3;
+const PART_ITEMS_FILLED: usize = PART_ITEMS_MAX * 3 / 4;
 
 /// Items by key.
 #[derive(Debug, Clone, Default)]
 pub struct Parts {
-    parts: Vec<Part>,
+    parts: Vec<Shared>,
     count: usize,
 }
 
+/// A part, and where it begins.
 #[derive(Debug, Clone)]
-struct Part {
-    low: u64,
-    body: Arc<Body>,
+struct Shared {
+    low: u32,
+    body: Arc<Part>,
 }
 
-#[derive(Debug)]
-struct Body {
-    /// Of the keys of `items`, place for place.
-    hashes: Vec<u64>,
-    items: Vec<Item>,
-}
-
-impl Clone for Body {
-    /// With room for all that a part may hold: a copy is made to be written to.
-    fn clone(&self) -> Self {
-        let mut body = Body::with_room();
-        body.hashes.extend_from_slice(&self.hashes);
-        body.items.extend_from_slice(&self.items);
-        body
-    }
-}
-
-impl Part {
-    fn of(hash: u64, item: Item) -> Part {
-        let mut body = Body::with_room();
-        body.hashes.push(hash);
-        body.items.push(item);
-        Part { low: hash, body: Arc::new(body) }
-    }
-}
-
-impl Body {
-    /// An empty one that takes as many items as a part may hold, and the one more that splits it, without moving those it has.
-    fn with_room() -> Body {
-        Body { hashes: Vec::with_capacity(PART_ITEMS_MAX + 1), items: Vec::with_capacity(PART_ITEMS_MAX + 1) }
-    }
-
-    fn find(&self, hash: u64, key: &[u8]) -> Result<usize, usize> {
-        // All of them, and not every second half: so no look waits for the one before, which from memory takes long.
-        let mut at = self.hashes.iter().filter(|&&other| other < hash).count();
-        // Nearly always one step or none.
-        while self.hashes.get(at) == Some(&hash) {
-            match self.items[at].key().cmp(key) {
-                Ordering::Less => at += 1,
-                Ordering::Equal => return Ok(at),
-                Ordering::Greater => break,
-            }
-        }
-        Err(at)
+impl Shared {
+    fn of(part: Part) -> Shared {
+        Shared { low: part.tag(0), body: Arc::new(part) }
     }
 }
 
@@ -107,73 +62,68 @@ impl Parts {
     /// The item of a key.
     #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<&Item> {
-        let hash = digest::hash(key);
-        let body = &self.parts.get(self.place(hash))?.body;
-        body.find(hash, key).ok().map(|at| &body.items[at])
+        let tag = tag(key);
+        let body = &self.parts.get(self.place(tag))?.body;
+        body.find(tag, key).ok().map(|at| body.item(at))
     }
 
     /// All items, in an order that follows from their keys alone.
     pub fn iter(&self) -> impl Iterator<Item = &Item> {
-        self.parts.iter().flat_map(|part| part.body.items.iter())
+        self.parts.iter().flat_map(|part| part.body.from(0)).map(|(_, item)| item)
     }
 
     /// The items behind that of this key, whether there is one or not, in the order of [`Parts::iter`]; without a key all.
     pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = &Item> {
         let (part, at) = key.map_or((0, 0), |key| {
-            let hash = digest::hash(key);
-            let part = self.place(hash);
-            let found = self.parts.get(part).map(|part| part.body.find(hash, key));
+            let tag = tag(key);
+            let part = self.place(tag);
+            let found = self.parts.get(part).map(|part| part.body.find(tag, key));
             (part, found.map_or(0, |found| found.map_or_else(|at| at, |at| at + 1)))
         });
-        let first = self.parts.get(part).map_or(&[][..], |part| &part.body.items[at..]);
-        let others = self.parts.iter().skip(part + 1).flat_map(|part| part.body.items.iter());
-        first.iter().chain(others)
+        let first = self.parts.get(part).into_iter().flat_map(move |part| part.body.from(at));
+        let others = self.parts.iter().skip(part + 1).flat_map(|part| part.body.from(0));
+        first.chain(others).map(|(_, item)| item)
     }
 
     /// Puts an item behind all that are there, in the order of [`Parts::iter`]. False when it does not belong there, and
     /// then nothing is done.
     #[must_use]
     pub fn push(&mut self, item: Item) -> bool {
-        let hash = digest::hash(item.key());
-        self.count += 1;
-        let Some(part) = self.parts.last_mut() else {
-            self.parts.push(Part::of(hash, item));
-            return true;
-        };
-        let body = Arc::make_mut(&mut part.body);
-        let (Some(&last), Some(before)) = (body.hashes.last(), body.items.last()) else {
-            unreachable!("no part is empty")
-        };
-        if (last, before.key()) >= (hash, item.key()) {
-            self.count -= 1;
-            return false;
+        let tag = tag(item.key());
+        if let Some(Shared { body, .. }) = self.parts.last_mut() {
+            let (last, before) = (body.tag(body.len() - 1), body.item(body.len() - 1));
+            if last > tag || (last == tag && order(before.key()) >= order(item.key())) {
+                return false;
+            }
+            if body.len() < PART_ITEMS_FILLED || last == tag {
+                Arc::make_mut(body).extend([(tag, item)]);
+                self.count += 1;
+                return true;
+            }
         }
-        if body.items.len() >= PART_ITEMS_FILLED && last != hash {
-            self.parts.push(Part::of(hash, item));
-        } else {
-            body.hashes.push(hash);
-            body.items.push(item);
-        }
+        self.begin_part(tag, item);
         true
     }
 
     /// Puts an item where it belongs, and gives back the one of the same key that it takes the place of.
     pub fn put(&mut self, item: Item) -> Option<Item> {
-        let hash = digest::hash(item.key());
-        let place = self.place(hash);
+        let tag = tag(item.key());
+        let place = self.place(tag);
         let Some(part) = self.parts.get_mut(place) else {
-            self.parts.push(Part::of(hash, item));
-            self.count += 1;
+            self.begin_part(tag, item);
             return None;
         };
         let body = Arc::make_mut(&mut part.body);
-        match body.find(hash, item.key()) {
-            Ok(at) => Some(std::mem::replace(&mut body.items[at], item)),
+        match body.find(tag, item.key()) {
+            Ok(at) => Some(body.replace(at, item)),
             Err(at) => {
-                body.hashes.insert(at, hash);
-                body.items.insert(at, item);
+                body.insert(at, tag, item);
                 self.count += 1;
-                self.split_if_too_long(place);
+                if body.len() > PART_ITEMS_MAX
+                    && let Some(upper) = body.split()
+                {
+                    self.parts.insert(place + 1, Shared::of(upper));
+                }
                 None
             }
         }
@@ -181,51 +131,39 @@ impl Parts {
 
     /// Takes an item out.
     pub fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        let hash = digest::hash(key);
-        let place = self.place(hash);
+        let tag = tag(key);
+        let place = self.place(tag);
         let part = self.parts.get_mut(place)?;
-        let at = part.body.find(hash, key).ok()?;
+        let at = part.body.find(tag, key).ok()?;
         let body = Arc::make_mut(&mut part.body);
-        body.hashes.remove(at);
-        let removed = body.items.remove(at);
+        let removed = body.remove(at);
         self.count -= 1;
-        if body.items.is_empty() {
+        if body.len() == 0 {
             self.parts.remove(place);
-        } else if body.items.len() < PART_ITEMS_MIN {
+        } else if body.len() < PART_ITEMS_MIN {
             self.join(place);
         }
         Some(removed)
     }
 
-    /// The part that a hash belongs to, if there is any part.
-    fn place(&self, hash: u64) -> usize {
+    /// The part that a tag belongs to, if there is any part.
+    fn place(&self, tag: u32) -> usize {
         let count = self.parts.len();
         // Hashes are spread evenly, so that a part stands about where its share of all hashes is: a step or two away.
-        let about = (u128::from(hash) * count as u128) >> 64;
+        let about = (u64::from(tag) * count as u64) >> 32;
         let mut at = usize::try_from(about).expect("a share of a length");
-        while at > 0 && self.parts[at].low > hash {
+        while at > 0 && self.parts[at].low > tag {
             at -= 1;
         }
-        while at + 1 < count && self.parts[at + 1].low <= hash {
+        while at + 1 < count && self.parts[at + 1].low <= tag {
             at += 1;
         }
         at
     }
 
-    fn split_if_too_long(&mut self, place: usize) {
-        let body = &self.parts[place].body;
-        let count = body.items.len();
-        if count <= PART_ITEMS_MAX {
-            return;
-        }
-        // At a place where the hash changes, as near to the middle as there is one.
-        let changes = (1..count).filter(|&at| body.hashes[at - 1] < body.hashes[at]);
-        let Some(at) = changes.min_by_key(|at| at.abs_diff(count / 2)) else { return };
-        let body = Arc::make_mut(&mut self.parts[place].body);
-        let mut upper = Body::with_room();
-        upper.hashes.extend(body.hashes.drain(at..));
-        upper.items.extend(body.items.drain(at..));
-        self.parts.insert(place + 1, Part { low: upper.hashes[0], body: Arc::new(upper) });
+    fn begin_part(&mut self, tag: u32, item: Item) {
+        self.parts.push(Shared::of(Part::from_iter([(tag, item)])));
+        self.count += 1;
     }
 
     /// Joins a short part with a neighbour, if the two are not too long. Of items that share their bytes with others many
@@ -233,14 +171,12 @@ impl Parts {
     fn join(&mut self, place: usize) {
         let left = place.saturating_sub(1);
         let pair = left..(left + 2).min(self.parts.len());
-        let count: usize = self.parts[pair.clone()].iter().map(|part| part.body.items.len()).sum();
+        let count: usize = self.parts[pair.clone()].iter().map(|part| part.body.len()).sum();
         if pair.len() < 2 || count > PART_ITEMS_FILLED {
             return;
         }
-        let bodies = || self.parts[pair.clone()].iter().map(|part| &part.body);
-        let hashes = bodies().flat_map(|body| body.hashes.iter().copied()).collect();
-        let items = bodies().flat_map(|body| body.items.iter().map(Item::alone)).collect();
-        let joined = Part { low: self.parts[left].low, body: Arc::new(Body { hashes, items }) };
+        let items = self.parts[pair.clone()].iter().flat_map(|part| part.body.from(0));
+        let joined = Shared::of(items.map(|(tag, item)| (tag, item.alone())).collect());
         self.parts.splice(pair, [joined]);
     }
 }
@@ -249,17 +185,18 @@ impl Parts {
 /// in the time of one, if none waits for another's answer: so each step is taken for all keys before the next one is.
 /// The number says nothing: it depends on everything that was looked at, so that nobody leaves the looking out.
 pub fn look_ahead<'a>(keys: impl Iterator<Item = (&'a Parts, &'a [u8])>) -> u64 {
-    let hashed: Vec<(&Parts, u64)> = keys.map(|(parts, key)| (parts, digest::hash(key))).collect();
-    let body = |&(parts, hash): &(&'a Parts, u64)| Some((&*parts.parts.get(parts.place(hash))?.body, hash));
-    let bodies: Vec<(&Body, u64)> = hashed.iter().filter_map(body).collect();
-    let rows: Vec<(&[u64], &[Item], u64)> =
-        bodies.iter().map(|&(body, hash)| (&body.hashes[..], &body.items[..], hash)).collect();
-    // Those behind the place of the key move up for it.
-    let behind = |&(hashes, items, hash): &(&[u64], &'a [Item], u64)| {
-        &items[hashes.iter().filter(|&&other| other < hash).count()..]
-    };
-    let moving: Vec<&[Item]> = rows.iter().map(behind).collect();
-    moving.iter().flat_map(|items| items.iter()).map(|item| item.version().index).fold(0, u64::wrapping_add)
+    let tagged: Vec<(&Parts, u32)> = keys.map(|(parts, key)| (parts, tag(key))).collect();
+    let body = |&(parts, tag): &(&'a Parts, u32)| Some((&*parts.parts.get(parts.place(tag))?.body, tag));
+    let bodies: Vec<(&Part, u32)> = tagged.iter().filter_map(body).collect();
+    let lengths: u64 = bodies.iter().map(|(body, _)| body.len() as u64).sum();
+    // One of each line of the processor's cache.
+    let lines =
+        bodies.iter().flat_map(|(body, _)| (0..body.len()).step_by(8).map(|at| u64::from(body.tag(at))));
+    let tags: u64 = lines.sum();
+    let items: Vec<&Item> = bodies.iter().filter_map(|&(body, tag)| body.guess(tag)).collect();
+    lengths
+        + tags
+        + items.iter().filter_map(|item| item.key().first()).map(|&byte| u64::from(byte)).sum::<u64>()
 }
 
 impl PartialEq for Parts {
@@ -279,6 +216,7 @@ mod tests {
     use rand_pcg::Pcg32;
 
     use super::*;
+    use crate::kv::digest;
 
     fn item(key: u32, index: u64) -> Item {
         Item::new(&key.to_be_bytes(), &index.to_be_bytes(), Version { epoch: 1, index })
@@ -297,15 +235,15 @@ mod tests {
         for (key, item) in model {
             assert_eq!(parts.find(&key.to_be_bytes()), Some(item));
         }
-        let places = || parts.parts.iter().flat_map(|part| part.body.hashes.iter().zip(&part.body.items));
-        assert!(places().all(|(&hash, item)| hash == digest::hash(item.key())), "hashes are the keys'");
-        assert!(places().is_sorted_by(|one, next| (one.0, one.1.key()) < (next.0, next.1.key())), "in order");
+        let places = || parts.parts.iter().flat_map(|part| part.body.from(0));
+        assert!(places().all(|(its, item)| its == tag(item.key())), "tags are the keys'");
+        assert!(places().is_sorted_by(|one, next| order(one.1.key()) < order(next.1.key())), "in order");
         assert!(parts.after(None).eq(parts.iter()), "behind nothing are all");
         for (at, part) in parts.parts.iter().enumerate() {
-            assert!((1..=PART_ITEMS_MAX).contains(&part.body.items.len()), "a part holds what it may");
-            assert!(at == 0 || part.low <= part.body.hashes[0], "and nothing below it");
-            let before = at.checked_sub(1).and_then(|before| parts.parts[before].body.hashes.last());
-            assert!(before.is_none_or(|&before| before < part.low), "nor above the next");
+            assert!((1..=PART_ITEMS_MAX).contains(&part.body.len()), "a part holds what it may");
+            assert!(at == 0 || part.low <= part.body.tag(0), "and nothing below it");
+            let before = at.checked_sub(1).and_then(|before| parts.parts[before].body.from(0).last());
+            assert!(before.is_none_or(|(before, _)| before < part.low), "nor above the next");
         }
     }
 
@@ -353,7 +291,7 @@ mod tests {
         let mut parts = filled(0..10_000);
         let copy = parts.clone();
         parts.put(item(5_000, 2));
-        let shared = |(one, other): (&Part, &Part)| Arc::ptr_eq(&one.body, &other.body);
+        let shared = |(one, other): (&Shared, &Shared)| Arc::ptr_eq(&one.body, &other.body);
         let shared = parts.parts.iter().zip(&copy.parts).filter(|&pair| shared(pair)).count();
         assert_eq!(shared, copy.parts.len() - 1);
         assert!(parts != copy, "and the copy is what it was");
@@ -373,7 +311,7 @@ mod tests {
 
     #[test]
     fn what_was_pushed_in_order_is_what_was_put_in_any() {
-        for count in [0, 1, 47, 48, 49, 1_000] {
+        for count in [0, 1, 46, 47, 48, 49, 1_000] {
             let mut put = Parts::default();
             (0..count).rev().for_each(|key| assert_eq!(put.put(item(key, 1)), None));
             assert_eq!(filled(0..count), put);
@@ -412,21 +350,5 @@ mod tests {
         assert_eq!(look_ahead(keys.iter().map(|key| (&empty, &key[..]))), 0);
         assert!(look_ahead(keys.iter().map(|key| (&parts, &key[..]))) > 0, "something was looked at");
         assert_eq!(parts, filled(0..1_000));
-    }
-
-    #[test]
-    fn keys_of_one_hash_stand_side_by_side() {
-        let twin = |key: &str| Item::new(key.as_bytes(), b"", Version { epoch: 1, index: 1 });
-        let items = ["a", "b", "d"].map(twin).to_vec();
-        let body = Body { hashes: vec![7; 3], items };
-        let found = ["a", "b", "c", "d", "e"].map(|key| body.find(7, key.as_bytes()));
-        assert_eq!(found, [Ok(0), Ok(1), Err(2), Ok(2), Err(3)]);
-        assert_eq!([6, 8].map(|hash| body.find(hash, b"b")), [Err(0), Err(3)]);
-        let mut parts = Parts { parts: vec![Part { low: 7, body: Arc::new(body) }], count: 3 };
-        parts.split_if_too_long(0);
-        let many = Body { hashes: vec![7; 100], items: vec![twin("a"); 100] };
-        parts.parts[0].body = Arc::new(many);
-        parts.split_if_too_long(0);
-        assert_eq!(parts.parts.len(), 1, "they stay together, however many they are");
     }
 }

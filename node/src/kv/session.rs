@@ -16,7 +16,7 @@
 //! * a session begins and ends only here, by moments, which log indexes make: on every replica the same ones at the same entry
 //! * who was used later than a session that is there, is there: so a table is what was used since some moment
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -34,6 +34,9 @@ pub const REMEMBERED_BYTES_MAX: usize = 64 << 20;
 
 /// What every remembered reply counts for beside its own bytes: its place in memory.
 pub const REPLY_BYTES: usize = 160;
+
+/// A session keeps room for some times so many replies, however few it remembers.
+const REPLIES_USUAL: usize = 4;
 
 /// A write, as its client counts them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,8 +56,8 @@ pub struct Session {
     settled: u64,
     /// Moment of the last entry that named this session.
     used: u64,
-    /// The answers to writes above `settled`, by sequence number.
-    replies: BTreeMap<u64, Remembered>,
+    /// The answers to writes above `settled`, by ascending sequence number.
+    replies: VecDeque<Remembered>,
     /// What `replies` count for.
     bytes: usize,
     /// Sum over `replies`.
@@ -65,6 +68,7 @@ pub struct Session {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Remembered {
+    sequence: u64,
     reply: Reply,
     bytes: usize,
     digest: u64,
@@ -74,7 +78,7 @@ impl Session {
     /// A session that remembers nothing yet.
     #[must_use]
     pub fn new(settled: u64, used: u64) -> Self {
-        Session { settled, used, replies: BTreeMap::new(), bytes: 0, digest: 0, counted: 0 }
+        Session { settled, used, replies: VecDeque::new(), bytes: 0, digest: 0, counted: 0 }
     }
 
     /// Writes up to this one are settled.
@@ -91,7 +95,7 @@ impl Session {
 
     /// The answers it remembers, by sequence number.
     pub fn replies(&self) -> impl Iterator<Item = (u64, &Reply)> + Clone {
-        self.replies.iter().map(|(&sequence, remembered)| (sequence, &remembered.reply))
+        self.replies.iter().map(|remembered| (remembered.sequence, &remembered.reply))
     }
 
     /// What they count for.
@@ -110,16 +114,17 @@ impl Session {
     /// Whether an answer to this write could be remembered: it is within the window, and not there yet.
     #[must_use]
     pub fn takes(&self, sequence: u64) -> bool {
-        self.is_open(sequence) && !self.replies.contains_key(&sequence)
+        self.is_open(sequence) && self.place(sequence).is_err()
     }
 
     /// Remembers an answer.
     pub fn remember(&mut self, sequence: u64, reply: Reply) {
-        assert!(self.takes(sequence), "a write within the window is remembered once");
+        assert!(self.is_open(sequence), "what is remembered is within the window");
+        let place = self.place(sequence).expect_err("a write is remembered once");
         let (bytes, digest) = weigh(sequence, &reply);
         self.bytes += bytes;
         self.digest = self.digest.wrapping_add(digest);
-        self.replies.insert(sequence, Remembered { reply, bytes, digest });
+        self.replies.insert(place, Remembered { sequence, reply, bytes, digest });
     }
 
     /// Makes of a session as it was what it became since, as far as other groups tell it: answers are added one by one.
@@ -131,32 +136,46 @@ impl Session {
     /// Forgets the answers up to `settled`, which are not asked for again.
     fn settle(&mut self, settled: u64) {
         self.settled = self.settled.max(settled);
-        while let Some(oldest) = self.replies.first_entry().filter(|oldest| *oldest.key() <= self.settled) {
-            let forgotten = oldest.remove();
+        while let Some(forgotten) = self.replies.pop_front_if(|oldest| oldest.sequence <= self.settled) {
             self.bytes -= forgotten.bytes;
             self.digest = self.digest.wrapping_sub(forgotten.digest);
         }
+        // Memory is bounded by what is remembered now, and not by the most that ever was.
+        let room = 2 * self.replies.len().max(REPLIES_USUAL);
+        if self.replies.capacity() > 2 * room {
+            self.replies.shrink_to(room);
+        }
+    }
+
+    /// Where an answer stands, or would: nearly always behind all others.
+    fn place(&self, sequence: u64) -> Result<usize, usize> {
+        if self.replies.back().is_none_or(|newest| newest.sequence < sequence) {
+            return Err(self.replies.len());
+        }
+        self.replies.binary_search_by_key(&sequence, |remembered| remembered.sequence)
     }
 
     fn is_open(&self, sequence: u64) -> bool {
         sequence > self.settled && sequence - self.settled <= SESSION_WINDOW_MAX
     }
 
-    fn turn(&self, sequence: u64) -> Turn {
-        if sequence <= self.settled {
+    fn turn(&self, Claim { session: _, sequence, settled }: Claim) -> Turn {
+        let settled = self.settled.max(settled);
+        if sequence <= settled {
             return Turn::Past;
         }
-        if let Some(remembered) = self.replies.get(&sequence) {
-            return Turn::Again(remembered.reply.clone());
+        match self.place(sequence) {
+            Ok(place) => Turn::Again(self.replies[place].reply.clone()),
+            Err(_) if sequence - settled <= SESSION_WINDOW_MAX => Turn::Fresh,
+            Err(_) => Turn::Ahead,
         }
-        if self.is_open(sequence) { Turn::Fresh } else { Turn::Ahead }
     }
 }
 
 /// What a sequence number means to a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
-    /// Not seen before: let it take effect, then [`Sessions::remember`] the answer.
+    /// Not seen before: let it take effect, then [`Sessions::note`] the answer.
     Fresh,
     /// Seen before: this was its answer.
     Again(Reply),
@@ -215,21 +234,28 @@ impl Sessions {
         id
     }
 
-    /// What a write means to its session, which is used at this moment. An operation never creates one.
-    pub fn turn(&mut self, claim: Claim, moment: u64) -> Turn {
-        let mut turn = Turn::Unknown;
-        self.change(claim.session, |session| {
-            session.used = moment;
-            session.settle(claim.settled);
-            turn = session.turn(claim.sequence);
-        });
-        turn
+    /// What a write means to its session.
+    #[must_use]
+    pub fn turn(&self, claim: Claim) -> Turn {
+        self.get(claim.session).map_or(Turn::Unknown, |session| session.turn(claim))
     }
 
-    /// Remembers the answer to a [`Turn::Fresh`].
-    pub fn remember(&mut self, claim: Claim, reply: &Reply) {
-        let there = self.change(claim.session, |session| session.remember(claim.sequence, reply.clone()));
-        assert!(there, "a fresh turn is of a session that is there");
+    /// A write has used its session at this moment; of a [`Turn::Fresh`] the answer is remembered. An operation never creates one.
+    pub fn note(&mut self, claim: Claim, moment: u64, fresh: Option<&Reply>) {
+        let Some(session) = self.sessions.get_mut(&claim.session) else {
+            return assert!(fresh.is_none(), "a fresh turn is of a session that is there");
+        };
+        let session = Arc::make_mut(session);
+        self.digest = self.digest.wrapping_sub(session.counted);
+        self.remembered_bytes -= session.bytes;
+        session.used = moment;
+        session.settle(claim.settled);
+        if let Some(reply) = fresh {
+            session.remember(claim.sequence, reply.clone());
+        }
+        session.counted = session.digest(claim.session);
+        self.digest = self.digest.wrapping_add(session.counted);
+        self.remembered_bytes += session.bytes;
         self.expire();
     }
 
@@ -294,19 +320,6 @@ impl Sessions {
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest
-    }
-
-    /// Changes a session, and all that is counted of it; false when it is not there.
-    fn change(&mut self, id: SessionId, how: impl FnOnce(&mut Session)) -> bool {
-        let Some(session) = self.sessions.get_mut(&id) else { return false };
-        let session = Arc::make_mut(session);
-        self.digest = self.digest.wrapping_sub(session.counted);
-        self.remembered_bytes -= session.bytes;
-        how(session);
-        session.counted = session.digest(id);
-        self.digest = self.digest.wrapping_add(session.counted);
-        self.remembered_bytes += session.bytes;
-        true
     }
 
     fn expire(&mut self) {

@@ -109,17 +109,17 @@ impl Kv {
         op: Op<'_>,
         command: &Arc<[u8]>,
     ) -> Reply {
-        match self.sessions.turn(claim, self.moment(version.index)) {
+        let turn = self.sessions.turn(claim);
+        let is_fresh = matches!(turn, Turn::Fresh);
+        let reply = match turn {
             Turn::Unknown => Reply::Refused(RefusalReason::SessionUnknown),
             Turn::Past => Reply::Refused(RefusalReason::SequencePast),
             Turn::Ahead => Reply::Refused(RefusalReason::WindowFull { limit: SESSION_WINDOW_MAX }),
             Turn::Again(reply) => reply,
-            Turn::Fresh => {
-                let reply = self.effect(version, key, op, command);
-                self.sessions.remember(claim, &reply);
-                reply
-            }
-        }
+            Turn::Fresh => self.effect(version, key, op, command),
+        };
+        self.sessions.note(claim, self.moment(version.index), is_fresh.then_some(&reply));
+        reply
     }
 
     /// The value of a key, and its version.
@@ -158,6 +158,12 @@ impl Kv {
     pub fn stage_history(&mut self, floor: Mark, events: Vec<Event>) -> bool {
         self.history.cut(floor);
         events.into_iter().all(|event| self.history.push(event))
+    }
+
+    /// Adds a change behind all that are there, as they stand in a snapshot. False when it does not belong there.
+    #[must_use]
+    pub fn push_event(&mut self, event: Event) -> bool {
+        self.history.push(event)
     }
 
     /// The last changes.

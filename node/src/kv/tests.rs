@@ -168,9 +168,10 @@ fn remembered_replies_are_bounded_by_expiring_the_oldest() {
 fn a_turn_counts_as_use() {
     let mut sessions = session::Sessions::default();
     let claim = Claim { session: sessions.open(1), sequence: 1, settled: 0 };
-    assert_eq!(sessions.turn(claim, 5), Turn::Fresh);
-    sessions.remember(claim, &Reply::Unknown);
-    assert_eq!(sessions.turn(claim, 7), Turn::Again(Reply::Unknown));
+    assert_eq!(sessions.turn(claim), Turn::Fresh);
+    sessions.note(claim, 5, Some(&Reply::Unknown));
+    assert_eq!(sessions.turn(claim), Turn::Again(Reply::Unknown));
+    sessions.note(claim, 7, None);
     assert_eq!(sessions.iter().next().map(|(_, session)| session.used()), Some(7));
 }
 

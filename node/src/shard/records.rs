@@ -140,9 +140,20 @@ pub(super) fn push_event(sink: &mut impl Sink, event: &Event, standing: bool) {
 pub(super) fn push_history(sink: &mut impl Sink, kv: &Kv) {
     let history = kv.history();
     push(sink, &Record::History { floor: history.floor() });
+    // Changes come by their versions, and so do these: no key is looked for whose version stands nowhere any more.
+    let mut recent: Vec<(Version, &Item)> = kv
+        .iter()
+        .map(|item| (item.version(), item))
+        .filter(|(version, _)| *version >= history.floor().version)
+        .collect();
+    recent.sort_unstable_by_key(|&(version, _)| version);
+    let mut recent = recent.as_slice();
     for event in history.behind(history.floor()) {
-        let now = kv.item(event.item().key()).map(Item::version);
-        push_event(sink, event, !event.is_removal() && now == Some(event.item().version()));
+        let changed = event.item();
+        recent = &recent[recent.iter().take_while(|(version, _)| *version < changed.version()).count()..];
+        let mut of_its_version = recent.iter().take_while(|(version, _)| *version == changed.version());
+        let stands = !event.is_removal() && of_its_version.any(|(_, item)| item.key() == changed.key());
+        push_event(sink, event, stands);
     }
 }
 

@@ -192,7 +192,7 @@ impl Machine {
                 let event = event_of(key, &made, version, part, Some(kv))
                     .filter(|event| shard_of(event.item().key(), shards) == shard)
                     .ok_or(SnapshotError::Nonsense("a change is none of its shard"))?;
-                let fits = kv.stage_history(kv.history().floor(), vec![event]);
+                let fits = kv.push_event(event);
                 if fits { Ok(at) } else { Err(SnapshotError::Nonsense("its changes are out of order")) }
             }
             Record::Head { .. } => Err(SnapshotError::Nonsense("it has two heads")),
