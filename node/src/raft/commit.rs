@@ -8,6 +8,9 @@ impl Raft {
     /// set commitIndex = N" (Figure 2, Leaders). Our own match is what our disk holds, and only that.
     pub(super) fn commit_by_counting(&mut self) {
         let State::Leader(leader) = &self.state else { return };
+        if self.commit == self.log.last().index {
+            return;
+        }
         let (own, durable) = (self.config.id, self.durability.durable());
         let reached = self.membership().reached(|node| match leader.followers.get(&node) {
             Some(follower) => follower.match_index,
@@ -34,8 +37,7 @@ impl Raft {
 
     /// What the machine above gets now, in order: a snapshot to take over, entries that are committed and durable here,
     /// and reads that both have reached.
-    pub(super) fn take_events(&mut self) -> Vec<Event> {
-        let mut events = Vec::new();
+    pub(super) fn take_events(&mut self, events: &mut Vec<Event>) {
         if self.installing.is_none()
             && let Some(snapshot) = self.install.take()
         {
@@ -44,12 +46,11 @@ impl Raft {
             events.push(Event::Install(snapshot));
         }
         if self.installing.is_none() {
-            self.apply(&mut events);
+            self.apply(events);
         }
         while let Some(token) = self.confirmed_reads.pop_reached(self.applied) {
             events.push(Event::ReadReady { token });
         }
-        events
     }
 
     /// The machine above has taken over the snapshot of the last [`Event::Install`]. It may take its time: until then it is

@@ -44,9 +44,12 @@ impl Raft {
                 self.is_repairing() == self.lacks_entries(),
                 "a leader repairs what it lacks, and only that"
             );
-            let others = self.membership().members().filter(|&node| node != id);
-            assert!(leader.followers.keys().copied().eq(others), "followers are the other members");
+            let members = self.membership().addresses();
+            let others = members.len() - usize::from(members.contains_key(&id));
+            assert!(leader.followers.len() == others, "all other members are followers");
             for (to, follower) in &leader.followers {
+                assert!(*to != id, "{id} is its own follower");
+                assert!(members.contains_key(to), "{to} is a follower, and no member");
                 let (matched, next) = (follower.match_index, follower.next_index);
                 assert!(matched < next, "{to} matches {matched}, and is sent {next}");
                 assert!(next <= last.index + 1, "{to} is sent {next}, but the log ends at {last}");

@@ -34,6 +34,12 @@ struct Slot {
     bytes_end: u64,
 }
 
+impl Slot {
+    fn entry(&self) -> Option<Entry> {
+        Some(Entry { id: self.id, payload: self.payload.clone()? })
+    }
+}
+
 impl Log {
     /// A log that begins behind `base`.
     pub(super) fn new(base: LogId) -> Self {
@@ -57,8 +63,7 @@ impl Log {
 
     /// The entry at `index`; nothing when it is lost.
     pub(super) fn entry(&self, index: Index) -> Option<Entry> {
-        let slot = self.slot(index)?;
-        Some(Entry { id: slot.id, payload: slot.payload.clone()? })
+        self.slot(index)?.entry()
     }
 
     /// Term of the entry at `index`, lost or not, also at the base; nothing before it or behind the last.
@@ -163,16 +168,15 @@ impl Log {
     /// Entries from `from` up to and including `upto`, until they weigh `bytes_max`; at least one, if there is one.
     /// The tail is cut, nothing is skipped: it ends before one that is lost.
     pub(super) fn slice(&self, from: Index, upto: Index, bytes_max: usize) -> Vec<Entry> {
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        for index in from..=upto {
-            let Some(entry) = self.entry(index) else { break };
-            bytes += weight(&entry);
-            if !entries.is_empty() && bytes > bytes_max {
-                break;
-            }
-            entries.push(entry);
+        let upto = upto.min(self.last().index);
+        if from < self.first() || from > upto {
+            return Vec::new();
         }
+        let slots = self.slots.range(to_usize(from - self.first())..=to_usize(upto - self.first()));
+        let end = self.bytes_upto(from - 1).saturating_add(bytes_max as u64);
+        let count = slots.clone().take_while(|slot| slot.bytes_end <= end).count().max(1);
+        let mut entries = Vec::with_capacity(count);
+        entries.extend(slots.take(count).map_while(Slot::entry));
         entries
     }
 

@@ -364,6 +364,17 @@ impl Raft {
 
     /// What to do next, or nothing. To be called until it says nothing, after every turn.
     pub fn ready(&mut self) -> Option<Ready> {
+        let mut ready = Ready::default();
+        self.fill(&mut ready);
+        Some(ready).filter(|ready| !ready.is_empty())
+    }
+
+    /// As [`Raft::ready`], into one that is done, whose memory is used again.
+    ///
+    /// # Panics
+    /// When it is not empty.
+    pub fn fill(&mut self, ready: &mut Ready) {
+        assert!(ready.is_empty(), "one is done before the next is asked for");
         if matches!(self.state, State::Leader(_)) {
             self.advance_membership();
             self.hand_over_when_ready();
@@ -372,12 +383,20 @@ impl Raft {
             self.tell_commit();
         }
         self.ask_leader_if_due();
-        let events = self.take_events();
+        self.take_events(&mut ready.events);
         let needed_from = if self.durability.has_snapshot() { self.needed_from() } else { Index::MAX };
-        let persist = self.durability.take(self.hard_state, &self.log, &self.config, needed_from);
-        let ready = self.output.take(persist, events);
+        if let Some(persist) = self.durability.take(self.hard_state, &self.log, &self.config, needed_from) {
+            ready.persist = Some(persist);
+        }
+        self.output.hand_out(ready);
         self.finish();
-        ready
+    }
+
+    /// Whether the last [`Raft::ready`] has left something for another one. That a leader has applied enough for
+    /// [`Raft::needs_state`] is not told here: it finds out at its next tick.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        !self.output.is_empty() || self.has_more_to_apply()
     }
 
     /// Whether a tick may have left something for [`Raft::ready`]. A leader is always asked.

@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::NodeId;
 
-use super::{Event, Message, Persist, Ready, Role, Term};
+use super::{Event, Message, Ready, Role, Term};
 
 /// Messages and events not yet handed out. Bounded by what one turn of the driver puts in.
 #[derive(Debug, Clone)]
@@ -52,19 +52,13 @@ impl Output {
         }
     }
 
-    /// Everything at once, if there is anything. `applied` stands before the other events: whoever learns that a term
-    /// is over knows everything of it that was applied.
-    pub(super) fn take(&mut self, persist: Option<Persist>, mut applied: Vec<Event>) -> Option<Ready> {
-        applied.append(&mut self.events);
-        let sends = !self.send_now.is_empty() || !self.send_after_persist.is_empty();
-        if persist.is_none() && applied.is_empty() && !sends {
-            return None;
+    /// Hands everything out, and keeps the memory of the lists that were there. Events go behind what is applied: whoever learns that
+    /// a term is over knows everything of it that was applied.
+    pub(super) fn hand_out(&mut self, ready: &mut Ready) {
+        std::mem::swap(&mut self.send_now, &mut ready.send_now);
+        std::mem::swap(&mut self.send_after_persist, &mut ready.send_after_persist);
+        if !self.events.is_empty() {
+            ready.events.append(&mut self.events);
         }
-        Some(Ready {
-            send_now: std::mem::take(&mut self.send_now),
-            persist,
-            send_after_persist: std::mem::take(&mut self.send_after_persist),
-            events: applied,
-        })
     }
 }

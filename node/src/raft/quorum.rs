@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::NodeId;
 
-use super::Membership;
+use super::{MEMBERS_MAX, Membership};
 
 impl Membership {
     /// Whether these are a majority, of either half. Of nobody there is none.
@@ -31,9 +31,13 @@ fn majority(voters: usize) -> usize {
 
 /// The largest number that a majority has reached (§5.3, "replicated on a majority"): one number a voter.
 fn reached_by_majority(numbers: impl Iterator<Item = u64>) -> u64 {
-    let mut numbers: Vec<u64> = numbers.collect();
-    numbers.sort_unstable_by(|a, b| b.cmp(a));
-    numbers[majority(numbers.len()) - 1]
+    let (mut all, mut voters) = ([0; MEMBERS_MAX], 0);
+    for number in numbers {
+        all[voters] = number;
+        voters += 1;
+    }
+    all[..voters].sort_unstable();
+    all[voters - majority(voters)]
 }
 
 /// Answers to a (pre-)candidate, the last one of each voter.

@@ -162,6 +162,9 @@ impl Raft {
     /// (thesis §6.4). We answer our own at once.
     pub(super) fn confirm_reads(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
+        if leader.reads.waiting.is_empty() && self.config.lease_ticks.is_none() {
+            return;
+        }
         let (own, newest) = (self.config.id, self.round);
         let round = self.memberships.latest().reached(|node| match leader.followers.get(&node) {
             Some(follower) => follower.acked_round,

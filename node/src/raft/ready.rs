@@ -26,6 +26,15 @@ pub struct Ready {
     pub events: Vec<Event>,
 }
 
+impl Ready {
+    /// Whether there is nothing to do.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        let Ready { send_now, persist, send_after_persist, events } = self;
+        send_now.is_empty() && persist.is_none() && send_after_persist.is_empty() && events.is_empty()
+    }
+}
+
 /// Number of a write: grows by one with each `Persist` of this member since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub u64);

@@ -204,7 +204,11 @@ impl Member {
 
     /// Does what the driver does with a `Ready`, but for the writes, which wait.
     pub fn turn(&mut self) {
+        let mut has_more = true;
         while let Some(ready) = self.raft.ready() {
+            assert!(has_more, "an engine would not have asked for {ready:?}");
+            has_more =
+                self.raft.has_more() || ready.events.iter().any(|event| matches!(event, Event::Install(_)));
             self.sent.extend(ready.send_now);
             match (ready.persist, self.held.back_mut()) {
                 (Some(persist), _) => {
