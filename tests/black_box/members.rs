@@ -1,11 +1,14 @@
 //! Members come and go: real nodes, real processes, and every acknowledged key is still there.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use ordeal_client::wire::{FrameReader, FrameWriter, GroupId, Hello, Kind, Role};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use super::{Done, Guarded, done, ordeal, soon};
 
@@ -119,4 +122,39 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     assert_eq!(refused, "g0: n5 is a learner\ng1: n5 is a learner\ng2: n5 is a learner\n");
     cluster.kv(&["member", "add", "n3=127.0.0.1:9", "--learner"]).exits(5).explains("n3 is a voter");
     cluster.kv(&["transfer", "--to", "n5"]).exits(5).explains("no voter");
+}
+
+#[test]
+fn clients_that_take_all_they_get_of_few_descriptors_lock_no_member_out() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports: [u16; 2] = ports();
+    let member = |id: usize| ["--member".to_owned(), format!("n{id}=127.0.0.1:{}", ports[id - 1])];
+    let members = [member(1), member(2)].concat();
+    let first = start(dir.path(), 1, ports[0], &members);
+    let few = Rlimit { current: Some(80), maximum: Some(80) };
+    prlimit(Some(Pid::from_child(&first.0)), Resource::Nofile, few).expect("a lower limit");
+    let clients: Vec<TcpStream> = (0..80).filter_map(|_| welcomed(ports[0])).collect();
+    assert!((10..80).contains(&clients.len()), "{} are welcome", clients.len());
+
+    let _second = start(dir.path(), 2, ports[1], &members);
+    soon("the two commit something", || {
+        let status =
+            ordeal_client::status(&format!("127.0.0.1:{}", ports[1]), std::time::Duration::from_secs(5));
+        status.is_ok_and(|status| status.groups.iter().all(|group| group.commit > 0))
+    });
+}
+
+/// The connection of a client, if it is let in.
+fn welcomed(port: u16) -> Option<TcpStream> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    let (mut writer, mut reader, mut bytes) = (FrameWriter::new(), FrameReader::new(), [0; 4096]);
+    assert!(writer.push(Kind::Hello, GroupId(0), &Hello::new(None, Role::Client), bytes.len()));
+    stream.write_all(writer.sealed()).ok()?;
+    loop {
+        let count = stream.read(&mut bytes).ok().filter(|&count| count > 0)?;
+        reader.feed(&bytes[..count]);
+        if let Some(messages) = reader.next_frame().expect("a frame") {
+            return (messages[0].kind == Kind::Welcome).then_some(stream);
+        }
+    }
 }

@@ -10,13 +10,12 @@ use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nix::errno::Errno;
-use nix::sys::resource::{Resource, getrlimit};
 use ordeal_client::wire::{
     DecodeError, FrameError, FrameReader, FrameWriter, GroupId, Kind, Message, NodeId,
 };
 use serde::Serialize;
 
-use super::limits::{DESCRIPTORS_KEPT, HELLO_BYTES_MAX, READ_BYTES, READ_BYTES_PER_TURN};
+use super::limits::{DESCRIPTORS_KEPT, HELLO_BYTES_MAX, READ_BYTES, READ_BYTES_PER_TURN, descriptors_max};
 
 /// Why a connection ends. None of these ends more than the connection.
 #[derive(Debug, thiserror::Error)]
@@ -55,8 +54,8 @@ pub(super) enum End {
         /// How many wait.
         bytes: usize,
     },
-    /// Nothing came in time.
-    #[error("nothing came in time")]
+    /// Nothing came in time, or nothing was taken.
+    #[error("nothing came or went in time")]
     Silent,
     /// Taken over by a newer connection of the same peer.
     #[error("the peer has dialled anew")]
@@ -92,6 +91,8 @@ pub(super) struct Connection {
     /// Bytes read before the first message.
     strange_bytes: usize,
     greeted: bool,
+    /// Whether any byte came or went since [`Connection::is_stuck`] was asked.
+    has_moved: bool,
 }
 
 impl Connection {
@@ -118,6 +119,7 @@ impl Connection {
             ended: false,
             strange_bytes: 0,
             greeted: false,
+            has_moved: false,
         })
     }
 
@@ -195,6 +197,11 @@ impl Connection {
         self.reader.is_amid_frame()
     }
 
+    /// Whether something is half read or not yet written, and no byte has moved since this was asked last.
+    pub(super) fn is_stuck(&mut self) -> bool {
+        !std::mem::take(&mut self.has_moved) && (self.is_receiving() || self.waiting_bytes() > 0)
+    }
+
     /// Gives back memory that was needed for a moment.
     pub(super) fn rest(&mut self) {
         self.reader.rest();
@@ -243,7 +250,10 @@ impl Connection {
         while self.outbox.waiting_bytes() > 0 {
             match self.stream.write(self.outbox.sealed()) {
                 Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                Ok(bytes) => self.outbox.sent(bytes),
+                Ok(bytes) => {
+                    self.outbox.sent(bytes);
+                    self.has_moved = true;
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
@@ -266,6 +276,7 @@ impl Connection {
     }
 
     fn take_in(&mut self, bytes: &[u8]) -> Result<(), End> {
+        self.has_moved = true;
         self.reader.feed(bytes);
         while let Some(messages) = self.reader.next_frame()? {
             self.greeted = true;
@@ -283,6 +294,5 @@ impl Connection {
 
 /// Whether there are enough behind that of this stream: the kernel gives the lowest number that is free.
 fn leaves_descriptors(stream: &TcpStream) -> bool {
-    let (limit, _) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((u64::MAX, u64::MAX));
-    u64::try_from(stream.as_raw_fd()).is_ok_and(|number| number + DESCRIPTORS_KEPT < limit)
+    u64::try_from(stream.as_raw_fd()).is_ok_and(|number| number + DESCRIPTORS_KEPT < descriptors_max())
 }

@@ -8,7 +8,7 @@ use ordeal_client::wire::{
 };
 use tracing::warn;
 
-use super::limits::CLIENTS_MAX;
+use super::limits::clients_max;
 use crate::storage::{Acquaintances, Identity, StorageError};
 
 /// What is known at the door.
@@ -35,7 +35,7 @@ impl House {
         let foreign = hello.cluster.is_some_and(|cluster| cluster != self.us.cluster);
         match hello.role {
             _ if foreign => Err(HandshakeRefusal::Cluster { ours: self.us.cluster }),
-            Role::Client if clients >= CLIENTS_MAX => Err(HandshakeRefusal::Full),
+            Role::Client if clients >= clients_max(self.welcome.members.len()) => Err(HandshakeRefusal::Full),
             Role::Client => Ok(()),
             // A peer knows its cluster.
             Role::Peer { .. } if hello.cluster.is_none() => {

@@ -15,18 +15,14 @@ use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Registry, Token};
 use ordeal_client::wire::{
-    Answer, GroupId, Hello, Kind, Message, NodeId, RefusalReason, Reply, Request, Role, Welcome, decode,
+    Answer, GroupId, Hello, Kind, Message, NodeId, RefusalReason, Reply, Request, Role, Welcome,
 };
-use serde::de::DeserializeOwned;
-use serde_bytes::ByteBuf;
 use tracing::{debug, info, warn};
 
 use super::connection::{Connection, End};
+use super::guest::{Guest, GuestRole, body};
 use super::house::House;
-use super::limits::{
-    ACCEPTED_MAX, CLIENT_OUT_BYTES_MAX, CLIENT_OUT_BYTES_PAUSE, CLIENT_VALUES_BYTES_MAX, COMING_EVERY,
-    HANDSHAKE_TIMEOUT, PEER_SILENCE_MAX, READ_BYTES, REQUESTS_PER_TURN, SWEEP_EVERY,
-};
+use super::limits::{ACCEPTED_MAX, CLIENT_OUT_BYTES_MAX, CLIENT_VALUES_BYTES_MAX, READ_BYTES, SWEEP_EVERY};
 use super::told::Told;
 use crate::engine::ClientKey;
 use crate::mover::Letter;
@@ -81,25 +77,6 @@ pub(super) struct Incoming {
     refused: Told,
 }
 
-#[derive(Debug)]
-struct Guest {
-    connection: Connection,
-    role: GuestRole,
-    /// Whether it is in the lists of these names.
-    ready: bool,
-    unsent: bool,
-    /// When it came or, of a peer, was last heard; of one that leaves, when it was told to.
-    since: Instant,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum GuestRole {
-    Stranger,
-    Client,
-    Peer(NodeId),
-    Leaving,
-}
-
 impl Incoming {
     /// No connections; their tokens are counted from `first_token` on.
     pub(super) fn new(house: House, first_token: usize, now: Instant) -> Self {
@@ -140,9 +117,7 @@ impl Incoming {
             .and_then(|connection| connection.set_nodelay().map(|()| connection));
         match connection {
             Ok(connection) => {
-                let role = GuestRole::Stranger;
-                let guest = Guest { connection, role, ready: false, unsent: false, since: now };
-                self.guests.insert(token, guest);
+                self.guests.insert(token, Guest::new(connection, now));
             }
             Err(error) => debug!(%remote, reason = %error, "connection gone as soon as it came"),
         }
@@ -200,17 +175,9 @@ impl Incoming {
 
     /// Ends those who were silent for too long.
     fn sweep(&mut self, registry: &Registry, now: Instant, events: &mut Vec<Event>) {
-        let silent = |guest: &Guest| {
-            let limit = match guest.role {
-                GuestRole::Stranger | GuestRole::Leaving => HANDSHAKE_TIMEOUT,
-                GuestRole::Peer(_) => PEER_SILENCE_MAX,
-                GuestRole::Client => return false,
-            };
-            now.saturating_duration_since(guest.since) > limit
-        };
         self.guests.values_mut().for_each(|guest| guest.connection.rest());
-        let tokens: Vec<usize> =
-            self.guests.iter().filter(|(_, guest)| silent(guest)).map(|(&token, _)| token).collect();
+        let overdue = |(&token, guest): (&usize, &mut Guest)| guest.is_overdue(now).then_some(token);
+        let tokens: Vec<usize> = self.guests.iter_mut().filter_map(overdue).collect();
         for token in tokens {
             self.end(token, &End::Silent, registry, events);
         }
@@ -392,108 +359,4 @@ impl Incoming {
         }
         guest.connection.close(registry);
     }
-}
-
-impl Guest {
-    /// A client that does not read its answers is not listened to either.
-    fn is_paused(&self) -> bool {
-        self.role == GuestRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
-    }
-
-    /// Puts it into the lists that it belongs into.
-    fn list(&mut self, token: usize, ready: &mut Vec<usize>, unsent: &mut Vec<usize>) {
-        self.list_ready(token, ready);
-        if !self.unsent && self.connection.waiting_bytes() > 0 {
-            self.unsent = true;
-            unsent.push(token);
-        }
-    }
-
-    fn list_ready(&mut self, token: usize, ready: &mut Vec<usize>) {
-        if !self.ready && !self.is_paused() && self.connection.has_work() {
-            self.ready = true;
-            ready.push(token);
-        }
-    }
-
-    fn take_requests(&mut self, from: ClientKey, events: &mut Vec<Event>) -> Result<(), End> {
-        for _ in 0..REQUESTS_PER_TURN {
-            let Some(message) = self.connection.next_message() else { return Ok(()) };
-            match message.kind {
-                Kind::Request => events.push(Event::Request { from, request: body(&message)? }),
-                Kind::Ping => self.pong(),
-                kind => return Err(End::Kind(kind)),
-            }
-        }
-        Ok(())
-    }
-
-    fn take_peer_messages(&mut self, from: NodeId, now: Instant, events: &mut Vec<Event>) -> Result<(), End> {
-        while let Some(header) = self.connection.next_message() {
-            self.since = now;
-            if header.kind == Kind::Ping {
-                self.pong();
-                continue;
-            }
-            if header.kind == Kind::Beat {
-                body::<()>(&header)?;
-                events.push(Event::Beat(from));
-                continue;
-            }
-            if header.kind == Kind::Move {
-                events.push(Event::Letter { from, group: header.group, letter: Box::new(body(&header)?) });
-                continue;
-            }
-            if header.kind == Kind::Control {
-                let command: ByteBuf = body(&header)?;
-                events.push(Event::Control(command.into_vec().into()));
-                continue;
-            }
-            if (header.kind as u8) < Kind::RequestVote as u8 {
-                return Err(End::Kind(header.kind));
-            }
-            let of_many = match header.kind {
-                Kind::Heartbeats => Some(Kind::Heartbeat),
-                Kind::HeartbeatReplies => Some(Kind::HeartbeatReply),
-                _ => None,
-            };
-            if let Some(kind) = of_many {
-                take_beats(from, &header, kind, events)?;
-                continue;
-            }
-            let message: raft::Message = body(&header)?;
-            if message.kind() != header.kind {
-                return Err(End::Header { header: header.kind, body: message.kind() });
-            }
-            events.push(Event::Peer { from, group: header.group, message });
-        }
-        // A long message over a slow line: its sender hears that it is coming, or would give up on us in the middle, and begin anew.
-        if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= COMING_EVERY {
-            self.since = now;
-            self.pong();
-            events.push(Event::LongMessage(from));
-        }
-        Ok(())
-    }
-
-    fn pong(&mut self) {
-        // Without room for it there are answers unread, and those say as well that we are here.
-        let _queued = self.connection.send(Kind::Pong, GroupId(0), &(), CLIENT_OUT_BYTES_MAX);
-    }
-}
-
-fn body<T: DeserializeOwned>(message: &Message) -> Result<T, End> {
-    decode(&message.body).map_err(|error| End::Body { kind: message.kind, error })
-}
-
-/// Heartbeats of several groups in one message, and nothing else among them.
-fn take_beats(from: NodeId, header: &Message, kind: Kind, events: &mut Vec<Event>) -> Result<(), End> {
-    let beats: Vec<(GroupId, raft::Message)> = body(header)?;
-    for (group, message) in beats {
-        if message.kind() != kind {
-            return Err(End::Header { header: header.kind, body: message.kind() });
-        }
-        events.push(Event::Peer { from, group, message });
-    }
-    Ok(())
 }

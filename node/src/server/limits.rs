@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit};
+
 use crate::raft;
 
 /// Clients at a time. With the peers and the rest below half of the 1,024 descriptors that a process has by default.
-pub const CLIENTS_MAX: usize = 400;
+const CLIENTS_MAX: usize = 400;
 
 /// Accepted connections at a time, whatever they turn out to be: the clients, and a hundred more: members, and those that have
 /// not said yet who they are or are being told that they are not wanted. When there are more, the oldest of those goes, so that
@@ -21,6 +23,9 @@ pub const ACCEPTS_PER_TURN: usize = 64;
 /// Descriptors that connections leave to others: the log needs one for its next segment now and then, a snapshot two. A node that
 /// has none left takes no entries, as one with a full disk.
 pub const DESCRIPTORS_KEPT: u64 = 16;
+
+/// Descriptors that a node has open without any connection: some 20, and room for some who are being greeted.
+const DESCRIPTORS_OWN: u64 = 32;
 
 /// After a failed accept (no descriptor left) the listener rests so long.
 pub const ACCEPT_REST: Duration = Duration::from_millis(100);
@@ -49,6 +54,10 @@ pub const CLIENT_OUT_BYTES_MAX: usize = 16 << 20;
 /// Of these so many may be answers with values. Beyond that it is to ask again: sixteen reads of 1 MiB, answered in one turn, are no
 /// sign that it does not listen. The rest is for short answers: 1 MiB are thousands of them.
 pub const CLIENT_VALUES_BYTES_MAX: usize = 15 << 20;
+
+/// A client that has stopped in the middle of a frame, or reads none of its answers, is let go after so long: it holds up to 20 MiB.
+/// Three times what a peer is given; one that was only held up dials again, and its writes happen once all the same.
+pub const CLIENT_STUCK_MAX: Duration = Duration::from_secs(30);
 
 /// Bytes that wait for one peer: 4 full frames, 16 full `AppendEntries`. What comes on top is dropped: Raft sends again.
 pub const PEER_OUT_BYTES_MAX: usize = 16 << 20;
@@ -104,3 +113,15 @@ pub const DISK_FULL_REST: Duration = Duration::from_millis(200);
 
 /// Who was silent for too long is looked for so often: the limits above are seconds.
 pub const SWEEP_EVERY: Duration = Duration::from_millis(100);
+
+/// Descriptors that this process may have now.
+pub fn descriptors_max() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(limit, _)| limit)
+}
+
+/// Clients at a time, beside so many members. Where descriptors are few, two are left for each member, also while it is away; one
+/// client is let in at any rate, to ask what is the matter.
+pub fn clients_max(members: usize) -> usize {
+    let left = descriptors_max().saturating_sub(DESCRIPTORS_KEPT + DESCRIPTORS_OWN + 2 * members as u64);
+    usize::try_from(left).unwrap_or(usize::MAX).clamp(1, CLIENTS_MAX)
+}

@@ -17,6 +17,7 @@ mod clock;
 mod connection;
 mod disk;
 mod error;
+mod guest;
 mod house;
 mod incoming;
 mod leaders;

@@ -1,0 +1,226 @@
+//! One connection that somebody else has dialled: who it is, what its messages come to, and for how long it may keep us waiting.
+
+use std::time::Instant;
+
+use ordeal_client::wire::{GroupId, Kind, Message, NodeId, decode};
+use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
+
+use super::connection::{Connection, End};
+use super::incoming::Event;
+use super::limits::{
+    CLIENT_OUT_BYTES_MAX, CLIENT_OUT_BYTES_PAUSE, CLIENT_STUCK_MAX, COMING_EVERY, HANDSHAKE_TIMEOUT,
+    PEER_SILENCE_MAX, REQUESTS_PER_TURN,
+};
+use crate::engine::ClientKey;
+use crate::raft;
+
+#[derive(Debug)]
+pub(super) struct Guest {
+    pub(super) connection: Connection,
+    pub(super) role: GuestRole,
+    /// Whether it is in the lists of these names.
+    pub(super) ready: bool,
+    pub(super) unsent: bool,
+    /// When it came or, of a peer, was last heard; of one that leaves, when it was told to; of a client, when it was
+    /// last seen not to be stuck.
+    pub(super) since: Instant,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum GuestRole {
+    Stranger,
+    Client,
+    Peer(NodeId),
+    Leaving,
+}
+
+impl Guest {
+    /// One that has said nothing yet.
+    pub(super) fn new(connection: Connection, now: Instant) -> Guest {
+        Guest { connection, role: GuestRole::Stranger, ready: false, unsent: false, since: now }
+    }
+
+    /// Whether it has kept us waiting for too long. To be asked every so often.
+    pub(super) fn is_overdue(&mut self, now: Instant) -> bool {
+        let limit = match self.role {
+            GuestRole::Stranger | GuestRole::Leaving => HANDSHAKE_TIMEOUT,
+            GuestRole::Peer(_) => PEER_SILENCE_MAX,
+            GuestRole::Client => {
+                // Who is listed waits for us.
+                if !self.connection.is_stuck() || self.ready || self.unsent {
+                    self.since = now;
+                }
+                CLIENT_STUCK_MAX
+            }
+        };
+        now.saturating_duration_since(self.since) > limit
+    }
+
+    /// A client that does not read its answers is not listened to either.
+    pub(super) fn is_paused(&self) -> bool {
+        self.role == GuestRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
+    }
+
+    /// Puts it into the lists that it belongs into.
+    pub(super) fn list(&mut self, token: usize, ready: &mut Vec<usize>, unsent: &mut Vec<usize>) {
+        self.list_ready(token, ready);
+        if !self.unsent && self.connection.waiting_bytes() > 0 {
+            self.unsent = true;
+            unsent.push(token);
+        }
+    }
+
+    pub(super) fn list_ready(&mut self, token: usize, ready: &mut Vec<usize>) {
+        if !self.ready && !self.is_paused() && self.connection.has_work() {
+            self.ready = true;
+            ready.push(token);
+        }
+    }
+
+    pub(super) fn take_requests(&mut self, from: ClientKey, events: &mut Vec<Event>) -> Result<(), End> {
+        for _ in 0..REQUESTS_PER_TURN {
+            let Some(message) = self.connection.next_message() else { return Ok(()) };
+            match message.kind {
+                Kind::Request => events.push(Event::Request { from, request: body(&message)? }),
+                Kind::Ping => self.pong(),
+                kind => return Err(End::Kind(kind)),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_peer_messages(
+        &mut self,
+        from: NodeId,
+        now: Instant,
+        events: &mut Vec<Event>,
+    ) -> Result<(), End> {
+        while let Some(header) = self.connection.next_message() {
+            self.since = now;
+            if header.kind == Kind::Ping {
+                self.pong();
+                continue;
+            }
+            if header.kind == Kind::Beat {
+                body::<()>(&header)?;
+                events.push(Event::Beat(from));
+                continue;
+            }
+            if header.kind == Kind::Move {
+                events.push(Event::Letter { from, group: header.group, letter: Box::new(body(&header)?) });
+                continue;
+            }
+            if header.kind == Kind::Control {
+                let command: ByteBuf = body(&header)?;
+                events.push(Event::Control(command.into_vec().into()));
+                continue;
+            }
+            if (header.kind as u8) < Kind::RequestVote as u8 {
+                return Err(End::Kind(header.kind));
+            }
+            let of_many = match header.kind {
+                Kind::Heartbeats => Some(Kind::Heartbeat),
+                Kind::HeartbeatReplies => Some(Kind::HeartbeatReply),
+                _ => None,
+            };
+            if let Some(kind) = of_many {
+                take_beats(from, &header, kind, events)?;
+                continue;
+            }
+            let message: raft::Message = body(&header)?;
+            if message.kind() != header.kind {
+                return Err(End::Header { header: header.kind, body: message.kind() });
+            }
+            events.push(Event::Peer { from, group: header.group, message });
+        }
+        // A long message over a slow line: its sender hears that it is coming, or would give up on us in the middle, and begin anew.
+        if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= COMING_EVERY {
+            self.since = now;
+            self.pong();
+            events.push(Event::LongMessage(from));
+        }
+        Ok(())
+    }
+
+    fn pong(&mut self) {
+        // Without room for it there are answers unread, and those say as well that we are here.
+        let _queued = self.connection.send(Kind::Pong, GroupId(0), &(), CLIENT_OUT_BYTES_MAX);
+    }
+}
+
+pub(super) fn body<T: DeserializeOwned>(message: &Message) -> Result<T, End> {
+    decode(&message.body).map_err(|error| End::Body { kind: message.kind, error })
+}
+
+/// Heartbeats of several groups in one message, and nothing else among them.
+fn take_beats(from: NodeId, header: &Message, kind: Kind, events: &mut Vec<Event>) -> Result<(), End> {
+    let beats: Vec<(GroupId, raft::Message)> = body(header)?;
+    for (group, message) in beats {
+        if message.kind() != kind {
+            return Err(End::Header { header: header.kind, body: message.kind() });
+        }
+        events.push(Event::Peer { from, group, message });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
+    use mio::{Events, Poll, Token};
+
+    use super::super::limits::READ_BYTES;
+    use super::*;
+
+    /// Whether a client is overdue a long time after this has happened between us and its end, once or again and again.
+    fn is_let_go(times: u32, happen: impl Fn(&mut Guest, &mut TcpStream, &mut Poll)) -> bool {
+        let (listener, mut poll) = (TcpListener::bind("127.0.0.1:0").unwrap(), Poll::new().unwrap());
+        let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (ours, remote) = listener.accept().unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let connection =
+            Connection::new(mio::net::TcpStream::from_std(ours), remote, poll.registry(), Token(0));
+        let begun = Instant::now();
+        let mut guest = Guest { role: GuestRole::Client, ..Guest::new(connection.unwrap(), begun) };
+        (0..3).any(|look| {
+            if look < times {
+                happen(&mut guest, &mut theirs, &mut poll);
+            }
+            guest.is_overdue(begun + look * CLIENT_STUCK_MAX)
+        })
+    }
+
+    fn a_byte_comes(guest: &mut Guest, theirs: &mut TcpStream, poll: &mut Poll) {
+        theirs.write_all(&[1]).unwrap();
+        let mut events = Events::with_capacity(1);
+        while !guest.connection.has_work() {
+            poll.poll(&mut events, None).unwrap();
+            events.iter().for_each(|event| guest.connection.note(event));
+        }
+        guest.connection.read_turn(&mut [0; READ_BYTES]).unwrap();
+    }
+
+    fn answers_pile_up(guest: &mut Guest, _: &mut TcpStream, _: &mut Poll) {
+        let answer = ByteBuf::from(vec![0; 1 << 20]);
+        while guest.connection.waiting_bytes() == 0 {
+            assert!(guest.connection.send(Kind::Reply, GroupId(0), &answer, CLIENT_OUT_BYTES_MAX));
+            guest.connection.flush().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_client_that_is_stuck_is_let_go_and_one_that_is_idle_or_slow_is_not() {
+        assert!(is_let_go(1, a_byte_comes), "in the middle of a frame");
+        assert!(is_let_go(1, answers_pile_up), "it reads nothing");
+        assert!(!is_let_go(0, a_byte_comes), "idle");
+        assert!(!is_let_go(3, a_byte_comes), "slow");
+        let is_held = is_let_go(1, |guest, theirs, poll| {
+            a_byte_comes(guest, theirs, poll);
+            guest.ready = true;
+        });
+        assert!(!is_held, "it is we who do not read");
+    }
+}
