@@ -10,6 +10,7 @@ pub use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use ordeal_wal::SyncMode;
 
 use crate::engine::EngineConfig;
+use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::raft::{self, lease_ticks};
 use crate::storage::{self, Identity};
 
@@ -114,8 +115,8 @@ impl NodeConfig {
             kept_changes: None,
             heartbeat: Duration::from_millis(50),
             election_timeout: Duration::from_millis(250),
-            snapshot_entries: 100_000,
-            snapshot_bytes: 32 << 20,
+            snapshot_entries: SNAPSHOT_ENTRIES,
+            snapshot_bytes: SNAPSHOT_BYTES,
             sync: SyncMode::Always,
             leases: false,
             seed: 1,

@@ -8,12 +8,11 @@
 //!
 //! The leader answers, from what it has applied: a watcher of a leader that is none any more is told less, and nothing wrong.
 
-use std::collections::BTreeMap;
-
 use ordeal_client::wire::{
     CHANGES_BYTES_MAX, GroupId, Interest, KEY_BYTES_MAX, Mark, RefusalReason, Reply, ShardId, shard_of,
 };
 
+use super::group::Group;
 use super::io::ClientKey;
 use super::node::Engine;
 use super::requests::check_length;
@@ -43,7 +42,7 @@ struct Watch {
 
 /// Those who watch shards of a group.
 #[derive(Debug, Default)]
-struct OfGroup {
+pub(super) struct OfGroup {
     /// In the order in which they came.
     watches: Vec<Watch>,
     /// The last entry that was applied when they were looked at; `None`: somebody was not looked at yet.
@@ -53,16 +52,9 @@ struct OfGroup {
 /// All who watch keys on this node.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    groups: BTreeMap<GroupId, OfGroup>,
     count: usize,
     /// Bytes told since the last tick.
     told_bytes: usize,
-}
-
-/// What comes of a look.
-enum Look {
-    Answer(Reply),
-    Wait(Watch),
 }
 
 impl Engine {
@@ -98,7 +90,7 @@ impl Engine {
         }
         let token = self.waiters.add(Waiter { client, request, awaited: Awaited::Changes });
         let until = self.moves.ticks() + WATCH_TICKS;
-        let of_group = self.watches.groups.entry(group).or_default();
+        let of_group = &mut self.groups[group].watchers;
         of_group.watches.push(Watch { token, until, shard, of, behind });
         of_group.looked = None;
         self.watches.count += 1;
@@ -107,14 +99,12 @@ impl Engine {
 
     /// Tells those who watch what was applied since they were looked at. True if anybody was told anything.
     pub(super) fn tell_watchers(&mut self) -> bool {
-        let moved_on = |(group, of_group): (&GroupId, &OfGroup)| {
-            let applied = self.groups[group].applied.index;
-            (of_group.looked != Some(applied)).then_some(*group)
-        };
-        let groups: Vec<GroupId> = self.watches.groups.iter().filter_map(moved_on).collect();
         let mut any = false;
-        for group in groups {
-            any |= self.look_at_watches(group, false);
+        for place in 0..self.groups.len() {
+            let Group { id, applied, ref watchers, .. } = *self.groups.at(place);
+            if !watchers.watches.is_empty() && watchers.looked != Some(applied.index) {
+                any |= self.look_at_watches(id, false);
+            }
         }
         any
     }
@@ -122,67 +112,57 @@ impl Engine {
     /// Time passes: who has waited for long enough, or whose group is led elsewhere, is told so.
     pub(super) fn tick_watches(&mut self) {
         self.watches.told_bytes = 0;
-        for group in self.watches.groups.keys().copied().collect::<Vec<_>>() {
-            self.look_at_watches(group, true);
+        for place in 0..self.groups.len() {
+            let Group { id, ref watchers, .. } = *self.groups.at(place);
+            if !watchers.watches.is_empty() {
+                self.look_at_watches(id, true);
+            }
         }
     }
 
     fn look_at_watches(&mut self, group: GroupId, is_tick: bool) -> bool {
-        let Some(OfGroup { watches, .. }) = self.watches.groups.remove(&group) else { return false };
-        let before = watches.len();
-        self.watches.count -= before;
-        let refusal = self.not_led(group);
-        let mut waiting = Vec::with_capacity(before);
-        for watch in watches {
+        let mut watches = std::mem::take(&mut self.groups[group].watchers.watches);
+        let (before, refusal) = (watches.len(), self.not_led(group));
+        watches.retain_mut(|watch| {
             // Those who are gone.
             if !self.waiters.is_waiting(watch.token) {
-                continue;
+                return false;
             }
-            let token = watch.token;
-            let look = match &refusal {
-                Some(refusal) => Look::Answer(refusal.clone()),
-                None => self.look_at_watch(group, watch, is_tick),
-            };
-            match look {
-                Look::Wait(watch) => waiting.push(watch),
-                Look::Answer(reply) => {
-                    let waiter = self.waiters.take(token).expect("it is waiting");
-                    self.answer(group, &waiter, reply);
-                }
-            }
-        }
-        let any = waiting.len() < before;
-        self.watches.count += waiting.len();
-        if !waiting.is_empty() {
-            let looked = Some(self.groups[&group].applied.index);
-            self.watches.groups.insert(group, OfGroup { watches: waiting, looked });
-        }
-        any
+            let reply = refusal.clone().or_else(|| self.look_at_watch(group, watch, is_tick));
+            let Some(reply) = reply else { return true };
+            let waiter = self.waiters.take(watch.token).expect("it is waiting");
+            self.answer(group, &waiter, reply);
+            false
+        });
+        let (gone, member) = (before - watches.len(), &mut self.groups[group]);
+        self.watches.count -= gone;
+        member.watchers = OfGroup { watches, looked: Some(member.applied.index) };
+        gone > 0
     }
 
-    /// What there is to tell one who watches.
-    fn look_at_watch(&mut self, group: GroupId, watch: Watch, is_tick: bool) -> Look {
+    /// What there is to tell one who watches; nothing, if it is to wait.
+    fn look_at_watch(&mut self, group: GroupId, watch: &mut Watch, is_tick: bool) -> Option<Reply> {
         if self.watches.told_bytes >= TICK_BYTES_MAX {
-            return Look::Wait(watch);
+            return None;
         }
-        let Watch { until, shard, ref of, behind, .. } = watch;
-        let machine = self.groups[&group].state.data().expect("of a data group");
-        match machine.changes(shard, of, behind, CHANGES_BYTES_MAX) {
-            Err(reason) => Look::Answer(Reply::Refused(reason)),
+        let machine = self.groups[group].state.data().expect("of a data group");
+        match machine.changes(watch.shard, &watch.of, watch.behind, CHANGES_BYTES_MAX) {
+            Err(reason) => Some(Reply::Refused(reason)),
             Ok(Told { changes, upto, bytes }) => {
-                let is_late = is_tick && until <= self.moves.ticks();
-                if changes.is_empty() && behind.is_some() && !is_late {
-                    return Look::Wait(Watch { behind: Some(upto), ..watch });
+                let is_late = is_tick && watch.until <= self.moves.ticks();
+                if changes.is_empty() && watch.behind.is_some() && !is_late {
+                    watch.behind = Some(upto);
+                    return None;
                 }
                 self.watches.told_bytes += bytes;
-                Look::Answer(Reply::Changes { changes, upto })
+                Some(Reply::Changes { changes, upto })
             }
         }
     }
 
     /// What to say where this node does not lead the group.
     fn not_led(&self, group: GroupId) -> Option<Reply> {
-        let Some(member) = self.groups.get(&group) else { return Some(self.moves.elsewhere(group)) };
+        let Some(member) = self.groups.get(group) else { return Some(self.moves.elsewhere(group)) };
         let status = member.raft.status();
         if status.role == Role::Leader {
             return None;

@@ -8,6 +8,12 @@ use super::state::StateError;
 use crate::kv::{Kept, digest};
 use crate::raft::{self, Membership};
 
+/// A snapshot is due after so many entries, unless a node is told otherwise. It holds the last 262,144 changes, however few keys there
+/// are: much more often, and snapshots would take more of the disk than the log does. A restart applies so many in a third of a second.
+pub const SNAPSHOT_ENTRIES: u64 = 200_000;
+/// Or after so many bytes of them: about as many, where values have 256 bytes.
+pub const SNAPSHOT_BYTES: u64 = 64 << 20;
+
 /// The controller's group.
 pub const CONTROLLER: GroupId = GroupId(0);
 
@@ -102,8 +108,8 @@ impl EngineConfig {
             heartbeat_ticks: 5,          // 50 ms
             election_ticks: 25,          // 250 ms: 5 × heartbeat
             rest_after_ticks: Some(100), // a second: who is busy never gets there
-            snapshot_entries: 100_000,   // a restart applies so many in a tenth of a second
-            snapshot_bytes: 32 << 20,
+            snapshot_entries: SNAPSHOT_ENTRIES,
+            snapshot_bytes: SNAPSHOT_BYTES,
             held_bytes: 1 << 20,
             trailing_entries: 1_000,
             leases: false,
@@ -161,10 +167,10 @@ impl EngineConfig {
     }
 
     /// Where a member is, given what the log says.
-    pub(super) fn address(&self, node: NodeId, logged: &str) -> String {
+    pub(super) fn address<'a>(&'a self, node: NodeId, logged: &'a str) -> &'a str {
         match self.moved.get(&node) {
-            Some((first, now)) if first == logged => now.clone(),
-            Some(_) | None => logged.to_owned(),
+            Some((first, now)) if first == logged => now,
+            Some(_) | None => logged,
         }
     }
 

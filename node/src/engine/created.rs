@@ -30,7 +30,7 @@ use crate::raft::{Membership, Recovered, Role};
 impl Engine {
     /// Makes the groups that the controller's state names and this node has not, and begins those that it is a first member of.
     pub(super) fn make_groups(&mut self) {
-        let controller = self.groups[&CONTROLLER].state.controller().expect("the controller's");
+        let controller = self.groups[CONTROLLER].state.controller().expect("the controller's");
         let mut to_begin: Vec<(GroupId, Option<Membership>)> = Vec::new();
         for (&group, created) in controller.created() {
             let first = match created.directories.get(&self.config.node) {
@@ -43,10 +43,11 @@ impl Engine {
             to_begin.push((group, first));
         }
         for (group, first) in to_begin {
-            let member = self.groups.entry(group).or_insert_with(|| {
+            if self.groups.get(group).is_none() {
                 let member = Group::new(&self.config, group, Recovered::default(), self.ticks);
-                member.expect("an empty log is one of this build")
-            });
+                self.groups.insert(member.expect("an empty log is one of this build"));
+            }
+            let member = &mut self.groups[group];
             if let Some(first) = first.filter(|_| !member.raft.has_begun()) {
                 member.raft.begin(first);
             }
@@ -58,7 +59,7 @@ impl Engine {
     /// else. Who follows refuses in any case, and says who leads.
     pub(super) fn check_places(&self, change: &AdminChange) -> Result<(), Reply> {
         let unfit = |words: String| Err(Reply::Refused(RefusalReason::Unfit(words)));
-        let controller = &self.groups[&CONTROLLER];
+        let controller = &self.groups[CONTROLLER];
         if controller.raft.status().role != Role::Leader {
             return Ok(());
         }
@@ -66,7 +67,8 @@ impl Engine {
             return Err(Reply::Refused(RefusalReason::Busy)); // it has not applied yet what others were promised
         }
         match change {
-            AdminChange::Join(groups) => match groups.keys().find(|group| !self.groups.contains_key(group)) {
+            AdminChange::Join(groups) => match groups.keys().find(|&&group| self.groups.get(group).is_none())
+            {
                 Some(group) => unfit(format!("there never was a {group}")),
                 None => Ok(()),
             },

@@ -32,6 +32,9 @@ impl Engine {
 
     /// Answers those who have waited long enough: as soon as the new owner is known, or it is clear that there is none.
     pub(super) fn thaw(&mut self) {
+        if self.frozen.0.is_empty() {
+            return;
+        }
         let now = self.moves.ticks();
         for ((group, shard), waiting) in std::mem::take(&mut self.frozen.0) {
             let verdict = self.handed_over(group, shard);
@@ -53,7 +56,7 @@ impl Engine {
 
     /// What to say of a shard that was frozen; `None` as long as nobody knows.
     fn handed_over(&self, group: GroupId, shard: ShardId) -> Option<RefusalReason> {
-        let member = &self.groups[&group];
+        let member = &self.groups[group];
         match member.state.data()?.stage(shard) {
             Stage::Frozen { epoch, id, to } => {
                 // Its recipient serves it before this log has the end of the move.

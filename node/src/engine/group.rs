@@ -2,35 +2,25 @@
 //! promise.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use ordeal_client::wire::{
     GroupId, GroupStatus, NodeId, PeerMode, PeerStatus, RefusalReason, Reply, RoleName, ShardId,
 };
 
+use super::changes::OfGroup;
 use super::config::{EngineConfig, EngineError};
-use super::io::{RestoreJob, Restored, SnapshotJob, StoreJob};
+use super::io::{Output, Restored};
 use super::pause::Pause;
-use super::state::{Effect, State};
-use super::turn::Turn;
-use super::waiters::{Awaited, Waiter, Waiters};
+use super::state::State;
+use super::waiters::{Waiter, Waiters};
 use super::watched::Watched;
 use super::writes::Writes;
 use crate::mover::Mover;
 use crate::raft::{
-    Entry, Event, FollowerMode, FollowerStatus, LogId, Message, Payload, Persist, Raft, Recovered, Role,
-    Term, Ticket,
+    FollowerMode, FollowerStatus, Index, LogId, Message, Persist, Raft, Ready, Recovered, Role, Term, Ticket,
 };
+use crate::shard::Machine;
 use crate::shard::moving::Stage;
-use crate::shard::{Leftover, Machine};
-
-/// What an entry counts for beside its command, so that empty ones count as well: its head in the log.
-const ENTRY_BYTES: u64 = 64;
-
-/// So many entries are looked at together before they are applied: what they touch, some 3 KiB each, fits into a core's own
-/// cache. With fewer than the second there is nothing to gain.
-const AHEAD: usize = 64;
-const AHEAD_MIN: usize = 8;
 
 /// A member of a group and all that belongs to it.
 ///
@@ -49,6 +39,8 @@ pub(super) struct Group {
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries applied since.
     pub(super) bytes_since: u64,
+    /// Where its log ended when it started.
+    pub(super) recovered: Index,
     /// Whether a snapshot is being taken.
     pub(super) taking: bool,
     /// Whether the next one is due already.
@@ -65,30 +57,14 @@ pub(super) struct Group {
     writes: Writes,
     /// Whether it wished nothing when it was last asked, and nothing has happened since but what `raft` knows of.
     pub(super) is_quiet: bool,
-    held: VecDeque<(Ticket, Vec<(NodeId, Message)>)>,
+    held: VecDeque<(Ticket, NodeId, Message)>,
+    /// What its member said last: empty, but for events that are still to happen.
+    pub(super) ready: Ready,
     /// Drives the moves of its shards while it leads: in this term.
     pub(super) mover: Option<(Term, Mover)>,
     /// Whether the mover is to look how things stand.
     pub(super) look: bool,
-}
-
-/// What a group wants done this turn.
-#[derive(Debug, Default)]
-pub(super) struct Wishes {
-    /// Messages that may leave now.
-    pub(super) sends: Vec<(NodeId, Message)>,
-    /// What to make durable.
-    pub(super) persist: Option<Persist>,
-    /// A state to make a snapshot of.
-    pub(super) snapshot: Option<SnapshotJob>,
-    /// A snapshot of the leader to write aside.
-    pub(super) store: Option<StoreJob>,
-    /// A snapshot to make a state of.
-    pub(super) restore: Option<RestoreJob>,
-    /// What is to be dropped.
-    pub(super) leftovers: Vec<Leftover>,
-    /// Answers to those who waited.
-    pub(super) replies: Vec<(Waiter, Reply)>,
+    pub(super) watchers: OfGroup,
 }
 
 impl Group {
@@ -113,6 +89,7 @@ impl Group {
         assert!(state.applied() == applied.index, "a snapshot is of the entry that it names");
         Ok(Group {
             id,
+            recovered: recovered.entries.last().map_or(0, |entry| entry.id.index),
             raft: Watched::new(Raft::new(config.raft(id, ticks), recovered)),
             state,
             applied,
@@ -129,8 +106,10 @@ impl Group {
             is_quiet: false,
             durable: Ticket::default(),
             held: VecDeque::new(),
+            ready: Ready::default(),
             mover: None,
             look: true,
+            watchers: OfGroup::default(),
         })
     }
 
@@ -152,62 +131,61 @@ impl Group {
         self.raft.persisted(ticket);
     }
 
-    /// What to do now, if anything.
-    pub(super) fn wishes(
-        &mut self,
-        config: &EngineConfig,
-        waiters: &mut Waiters,
-        turn: &mut Turn,
-    ) -> Option<Wishes> {
-        if self.is_quiet && !self.raft.is_touched() {
-            return None;
-        }
-        let wishes = self.wishes_now(config, waiters, turn);
-        self.is_quiet = wishes.is_none() && !self.raft.needs_state();
-        wishes
+    /// Whether it has to be asked what it wishes.
+    pub(super) fn may_wish(&self) -> bool {
+        !self.is_quiet || self.raft.is_touched()
     }
 
-    fn wishes_now(
+    /// Gives out what is work for others: for members, for the disk, for other threads. Events stay for [`Group::happen`]. False when
+    /// there is nothing of either.
+    pub(super) fn give_out(
         &mut self,
         config: &EngineConfig,
-        waiters: &mut Waiters,
-        turn: &mut Turn,
-    ) -> Option<Wishes> {
-        let (snapshot, mut sends) = (self.snapshot_when_due(config), Vec::new());
-        self.release(&mut sends);
-        let Some(ready) = self.raft.ready() else {
-            let (persist, store) = self.writes.next(self.id, self.applied);
-            let any = snapshot.is_some() || !sends.is_empty() || persist.is_some() || store.is_some();
-            return any.then(|| Wishes { sends, persist, snapshot, store, ..Wishes::default() });
-        };
-        let mut wishes = Wishes { snapshot, sends, ..Wishes::default() };
-        wishes.sends.extend(ready.send_now);
-        if let Some(persist) = ready.persist {
+        outputs: &mut VecDeque<Output>,
+        batch: &mut Vec<(GroupId, Persist)>,
+    ) -> bool {
+        let (group, before) = (self.id, outputs.len() + batch.len());
+        let snapshot = self.snapshot_when_due(config);
+        self.release(outputs);
+        self.raft.fill(&mut self.ready);
+        let is_ready = !self.ready.is_empty();
+        if is_ready {
+            self.take_ready(outputs);
+        }
+        if let Some(job) = snapshot {
+            outputs.push_back(Output::TakeSnapshot(job));
+        }
+        if !self.writes.is_empty() {
+            let (persist, store) = self.writes.next(group, self.applied);
+            batch.extend(persist.map(|persist| (group, persist)));
+            outputs.extend(store.map(Output::StoreSnapshot));
+        }
+        let any = is_ready || outputs.len() + batch.len() > before;
+        self.is_quiet = !any && !self.raft.needs_state();
+        any
+    }
+
+    /// All that its member has said, but the events.
+    fn take_ready(&mut self, outputs: &mut VecDeque<Output>) {
+        for (to, message) in self.ready.send_now.drain(..) {
+            outputs.push_back(Output::Send { to, group: self.id, message });
+        }
+        if let Some(persist) = self.ready.persist.take() {
             assert!(persist.ticket > self.issued, "{}: tickets grow", self.id);
             self.issued = persist.ticket;
             self.writes.push(persist);
         }
-        (wishes.persist, wishes.store) = self.writes.next(self.id, self.applied);
-        if !ready.send_after_persist.is_empty() {
-            self.held.push_back((self.issued, ready.send_after_persist));
-            self.release(&mut wishes.sends);
+        for (to, message) in self.ready.send_after_persist.drain(..) {
+            self.held.push_back((self.issued, to, message));
         }
-        let mut ahead = 0;
-        let mut events = VecDeque::from(ready.events);
-        while let Some(event) = events.pop_front() {
-            ahead = if ahead == 0 { self.look_ahead(&events) } else { ahead - 1 };
-            self.happened(config, event, waiters, turn, &mut wishes);
-        }
-        if self.raft.has_more_to_apply() {
-            turn.applied_a_portion(config);
-        }
-        Some(wishes)
+        self.release(outputs);
     }
 
     /// Refuses what only a leader may do, and says who leads.
     pub(super) fn not_leader(&self, config: &EngineConfig, leader: Option<NodeId>) -> Reply {
         let known = self.raft.membership().addresses();
-        let address = |node| known.get(&node).map(|logged| (node, config.address(node, logged)));
+        let address =
+            |node| known.get(&node).map(|logged: &String| (node, config.address(node, logged).to_owned()));
         Reply::Refused(RefusalReason::NotLeader { group: self.id, leader: leader.and_then(address) })
     }
 
@@ -243,7 +221,7 @@ impl Group {
             keys: self.state.data().map_or(0, Machine::keys) as u64,
             sessions: self.state.data().map_or(0, Machine::sessions) as u64,
             members: (membership.addresses().iter())
-                .map(|(&node, logged)| (node, config.address(node, logged)))
+                .map(|(&node, logged)| (node, config.address(node, logged).to_owned()))
                 .collect(),
             voters: membership.voters().iter().copied().collect(),
             outgoing: membership.outgoing().iter().copied().collect(),
@@ -258,109 +236,21 @@ impl Group {
         }
     }
 
-    fn release(&mut self, sends: &mut Vec<(NodeId, Message)>) {
-        while self.held.front().is_some_and(|&(ticket, _)| ticket <= self.durable) {
-            let (_, messages) = self.held.pop_front().expect("there is a front");
-            sends.extend(messages);
-        }
-    }
-
-    fn happened(
-        &mut self,
-        config: &EngineConfig,
-        event: Event,
-        waiters: &mut Waiters,
-        turn: &mut Turn,
-        wishes: &mut Wishes,
-    ) {
-        match event {
-            Event::Apply(entry) => self.apply(&entry, waiters, turn, wishes),
-            // The one that this node started from.
-            Event::Install(snapshot) if snapshot.last == self.applied => self.raft.installed(snapshot.last),
-            Event::Install(snapshot) => {
-                self.restoring = Some(snapshot.last);
-                wishes.restore = Some(RestoreJob { group: self.id, snapshot });
-            }
-            Event::ReadReady { token } => {
-                let Some(waiter) = waiters.take(token) else { return };
-                let reply = turn.read(|| self.read(&waiter.awaited));
-                wishes.replies.push((waiter, reply));
-            }
-            Event::ReadFailed { token } => {
-                let Some(waiter) = waiters.take(token) else { return };
-                wishes.replies.push((waiter, self.not_leader(config, self.raft.leader_heard())));
-            }
-            Event::Role { role, term, leader: _ } => {
-                let outdated = waiters.take_outdated(self.id, term, role == Role::Leader);
-                wishes.replies.extend(outdated.into_iter().map(|waiter| (waiter, Reply::Unknown)));
-            }
-        }
-    }
-
-    /// Looks at what the first of these events will touch, if they are entries to apply; says of how many.
-    fn look_ahead(&self, events: &VecDeque<Event>) -> usize {
-        let command = |event: &'_ Event| match event {
-            Event::Apply(Entry { payload: Payload::Command(command), .. }) => Some(Arc::clone(command)),
-            Event::Apply(Entry { payload: Payload::Noop | Payload::Membership(_), .. })
-            | Event::Install(_)
-            | Event::ReadReady { .. }
-            | Event::ReadFailed { .. }
-            | Event::Role { .. } => None,
-        };
-        let commands: Vec<Arc<[u8]>> = events.iter().take(AHEAD).map_while(command).collect();
-        if let Some(machine) = self.state.data().filter(|_| commands.len() >= AHEAD_MIN) {
-            std::hint::black_box(machine.look_ahead(commands.iter().map(|command| &**command)));
-        }
-        commands.len()
-    }
-
-    /// What a read sees that may be answered now.
-    fn read(&self, awaited: &Awaited) -> Reply {
-        match (awaited, &self.state) {
-            (Awaited::Read { key }, State::Data(machine)) => machine.read(key),
-            (Awaited::Configuration { number }, State::Controller(machine)) => {
-                let newest = machine.latest().number;
-                match machine.query(number.unwrap_or(newest)) {
-                    Some(configuration) => Reply::Configuration(Box::new(configuration)),
-                    None => {
-                        let words = format!("there is no such configuration, the newest is {newest}");
-                        Reply::Refused(RefusalReason::Unfit(words))
-                    }
-                }
-            }
-            (Awaited::Members, _) => Reply::Members { done: true },
-            (awaited, _) => panic!("{} reads no {awaited:?}", self.id),
-        }
-    }
-
-    fn apply(&mut self, entry: &Entry, waiters: &mut Waiters, turn: &mut Turn, wishes: &mut Wishes) {
-        let index = entry.id.index;
-        let Effect { reply, moves, leftover } = match &entry.payload {
-            Payload::Noop | Payload::Membership(_) => {
-                self.state.skip(index);
-                Effect::none()
-            }
-            Payload::Command(command) => self.state.apply(index, command),
-        };
-        self.look |= moves;
-        wishes.leftovers.extend(leftover);
-        self.applied = entry.id;
-        self.bytes_since += ENTRY_BYTES + entry.payload.len() as u64;
-        for waiter in waiters.take_upto(self.id, index) {
-            let awaits_this = matches!(waiter.awaited, Awaited::Entry { id, .. } if id == entry.id);
-            wishes.replies.push((waiter, if awaits_this { turn.written(&reply) } else { Reply::Unknown }));
+    fn release(&mut self, outputs: &mut VecDeque<Output>) {
+        while let Some((_, to, message)) = self.held.pop_front_if(|(ticket, ..)| *ticket <= self.durable) {
+            outputs.push_back(Output::Send { to, group: self.id, message });
         }
     }
 
     /// Whether this node leads it, and has applied all that was committed before.
     pub(super) fn leads(&self) -> bool {
-        let status = self.raft.status();
-        status.role == Role::Leader && self.applied.term == status.term
+        let (term, role, ..) = self.raft.standing();
+        role == Role::Leader && self.applied.term == term
     }
 
     /// Sees to it that there is a mover of this term: one that knows nothing of what others did in terms before.
     pub(super) fn mover(&mut self) {
-        let term = self.raft.status().term;
+        let (term, ..) = self.raft.standing();
         if self.mover.as_ref().is_none_or(|&(of, _)| of != term) {
             self.mover = Some((term, Mover::new(self.id)));
         }
@@ -403,7 +293,7 @@ impl Group {
         self.look = true;
         self.covered_by_snapshot(bytes);
         self.raft.installed(last);
-        waiters.take_upto(self.id, last.index)
+        std::iter::from_fn(|| waiters.take_upto(self.id, last.index)).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ordeal_client::wire::{GroupId, MemberChange, NodeId, RefusalReason, Reply};
 
 use super::config::EngineConfig;
-use super::group::Group;
+use super::groups::Groups;
 use super::io::{ClientKey, Output};
 use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
@@ -24,16 +24,16 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn of(config: &EngineConfig, groups: &BTreeMap<GroupId, Group>) -> Self {
-        let of: Vec<_> = groups.values().map(|group| Arc::clone(group.raft.membership())).collect();
+    pub(super) fn of(config: &EngineConfig, groups: &Groups) -> Self {
+        let of: Vec<_> = groups.iter().map(|group| Arc::clone(group.raft.membership())).collect();
         let all = of.iter().flat_map(|membership| membership.addresses());
-        let addresses = all.map(|(&node, logged)| (node, config.address(node, logged))).collect();
+        let addresses = all.map(|(&node, logged)| (node, config.address(node, logged).to_owned())).collect();
         Members { addresses, of }
     }
 
     /// Whether nothing has changed: asked after every turn, and so by looking whether they are the same values in memory.
-    fn are_current(&self, groups: &BTreeMap<GroupId, Group>) -> bool {
-        let mut pairs = self.of.iter().zip(groups.values());
+    fn are_current(&self, groups: &Groups) -> bool {
+        let mut pairs = self.of.iter().zip(groups.iter());
         self.of.len() == groups.len()
             && pairs.all(|(known, group)| Arc::ptr_eq(known, group.raft.membership()))
     }
@@ -49,7 +49,7 @@ impl Engine {
     /// Whether leadership is on its way from here to another: not for longer than an election timeout.
     #[must_use]
     pub fn hands_over(&self) -> bool {
-        self.groups.values().any(|group| group.raft.is_handing_over())
+        self.groups.iter().any(|group| group.raft.is_handing_over())
     }
 
     /// Says who the members are, if that is news. True if it was.
@@ -68,7 +68,7 @@ impl Engine {
 
     /// Whatever is led here is handed over, to whoever is best prepared.
     pub(super) fn hand_over(&mut self) {
-        for group in self.groups.values_mut() {
+        for group in self.groups.iter_mut() {
             // Who follows has nothing to hand over, and who has no heir keeps it to the end.
             let _not_mine = group.raft.transfer(None);
         }
@@ -82,10 +82,10 @@ impl Engine {
         group: GroupId,
         change: MemberChange,
     ) -> Result<(), Reply> {
-        if let Some(refusal) = self.groups.get(&group).and_then(|group| self.refusal_when_full(&group.raft)) {
+        if let Some(refusal) = self.groups.get(group).and_then(|group| self.refusal_when_full(&group.raft)) {
             return Err(refusal);
         }
-        let member = self.groups.get_mut(&group).ok_or_else(|| no_such(group))?;
+        let member = self.groups.get_mut(group).ok_or_else(|| no_such(group))?;
         let change = match change {
             MemberChange::Add { node, address } => Change::Add { node, address },
             MemberChange::AddLearner { node, address } => Change::AddLearner { node, address },
@@ -103,7 +103,7 @@ impl Engine {
     }
 
     pub(super) fn transfer(&mut self, group: GroupId, to: Option<NodeId>) -> Reply {
-        let Some(member) = self.groups.get_mut(&group) else { return no_such(group) };
+        let Some(member) = self.groups.get_mut(group) else { return no_such(group) };
         match member.raft.transfer(to) {
             Ok(to) => Reply::Transferring { to },
             Err(TransferError::NotLeader { leader }) => member.not_leader(&self.config, leader),

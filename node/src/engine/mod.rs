@@ -24,8 +24,9 @@
 //! * `members`: who belongs to the groups, how that changes, and leadership handed over.
 //! * `changes`: who watches keys.
 //! * `created`: groups that are made while the cluster runs.
+//! * `events`: entries are applied, and who waited is answered.
 //! * `frozen`: who asks for a shard while it is handed over.
-//! * `group`: one group's member and its state machine.
+//! * `group`: one group's member and its state machine; `groups`: all of them.
 //! * `moves`: what the controller and the leaders of other groups are told, and the movers of the groups that are led here.
 //! * `pause`: what had no success is tried again later.
 //! * `requests`: what clients ask for.
@@ -40,8 +41,10 @@
 mod changes;
 pub mod config;
 mod created;
+mod events;
 mod frozen;
 mod group;
+mod groups;
 pub mod io;
 mod members;
 mod moves;

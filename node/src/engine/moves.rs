@@ -106,7 +106,7 @@ impl Engine {
     /// The epoch in which a group owns a shard, as far as this node has applied its log; `None` where it does not.
     #[must_use]
     pub fn epoch(&self, group: GroupId, shard: ShardId) -> Option<u64> {
-        self.groups.get(&group)?.epoch(shard)
+        self.groups.get(group)?.epoch(shard)
     }
 
     /// Who owns each shard, by ascending shard, as far as this node knows.
@@ -122,10 +122,10 @@ impl Engine {
         for (&group, info) in &self.moves.configuration.groups {
             places.insert(group, info.members.keys().copied().collect());
         }
-        for (&group, member) in &self.groups {
+        for member in self.groups.iter() {
             let members: Vec<NodeId> = member.raft.membership().members().collect();
             if !members.is_empty() {
-                places.insert(group, members);
+                places.insert(member.id, members);
             }
         }
         places.into_iter().collect()
@@ -143,7 +143,7 @@ impl Engine {
     }
 
     fn newest_owner(&self, shard: ShardId, told: Owner) -> Owner {
-        let here = |(&group, member): (&GroupId, &Group)| Some(Owner { group, epoch: member.epoch(shard)? });
+        let here = |member: &Group| Some(Owner { group: member.id, epoch: member.epoch(shard)? });
         self.groups.iter().filter_map(here).fold(told, Owner::max_epoch)
     }
 
@@ -164,7 +164,7 @@ impl Engine {
     /// Time passes for the movers.
     pub(super) fn tick_moves(&mut self) {
         self.moves.ticks += 1;
-        self.groups.values_mut().for_each(Group::tick);
+        self.groups.iter_mut().for_each(Group::tick);
         let now = self.moves.ticks;
         while self.moves.watchers.front().is_some_and(|&(until, _)| until <= now) {
             let (_, token) = self.moves.watchers.pop_front().expect("there is a front");
@@ -182,10 +182,10 @@ impl Engine {
     /// Looks where something has changed. True if there was something to do.
     pub(super) fn drive_moves(&mut self) -> bool {
         let mut any = self.follow_controller();
-        let due =
-            |(&group, member): (&GroupId, &mut Group)| std::mem::take(&mut member.look).then_some(group);
-        for group in self.groups.iter_mut().filter_map(due).collect::<Vec<_>>() {
-            any |= group != CONTROLLER && self.look(group);
+        for place in 0..self.groups.len() {
+            let member = self.groups.at(place);
+            let (group, is_due) = (member.id, std::mem::take(&mut member.look));
+            any |= is_due && group != CONTROLLER && self.look(group);
         }
         while let Some((group, letter)) = self.moves.letters.pop_front() {
             any = true;
@@ -196,14 +196,14 @@ impl Engine {
 
     /// Takes the newest configuration from this node's member of the controller.
     fn follow_controller(&mut self) -> bool {
-        let newest = self.groups[&CONTROLLER].state.latest().expect("the controller's");
+        let newest = self.groups[CONTROLLER].state.latest().expect("the controller's");
         if newest.number == self.moves.configuration.number {
             return false;
         }
         assert!(newest.number > self.moves.configuration.number, "numbers grow");
         self.moves.configuration = Arc::new(newest.clone());
         self.make_groups();
-        self.groups.values_mut().for_each(|member| member.look = true);
+        self.groups.iter_mut().for_each(|member| member.look = true);
         for (_, token) in std::mem::take(&mut self.moves.watchers) {
             self.tell_watcher(token);
         }
@@ -213,22 +213,22 @@ impl Engine {
 
     /// Lets the mover of a group look how things stand, while this node leads it.
     fn look(&mut self, group: GroupId) -> bool {
-        let configuration = Arc::clone(&self.moves.configuration);
-        let member = self.groups.get_mut(&group).expect("groups stay");
+        let member = &mut self.groups[group];
         if !member.leads() {
             member.mover = None;
             return false;
         }
         member.mover();
         let told = self.tell_of_members(group);
-        let member = self.groups.get_mut(&group).expect("groups stay");
+        let member = &mut self.groups[group];
         let machine = member.state.data().expect("of a data group");
+        let configuration = &self.moves.configuration;
         let concerned = configuration.moves.values().any(|open| open.from == group || open.to == group);
         if !concerned && machine.on_their_way().next().is_none() {
             return told;
         }
         let (_, mover) = member.mover.as_mut().expect("made just now");
-        mover.look(machine, &configuration);
+        mover.look(machine, configuration);
         self.do_wishes(group) || told
     }
 
@@ -237,7 +237,7 @@ impl Engine {
         if self.moves.configuration.groups.contains_key(&letter.from) {
             self.moves.leaders.insert(letter.from, (letter.writer, self.moves.ticks));
         }
-        let Some(member) = self.groups.get(&group) else { return };
+        let Some(member) = self.groups.get(group) else { return };
         if member.leads() {
             self.take_letter(group, letter);
         } else if letter.writer == from
@@ -255,7 +255,7 @@ impl Engine {
     }
 
     fn hear(&mut self, group: GroupId, letter: Letter) {
-        let member = self.groups.get_mut(&group).expect("looked up before");
+        let member = &mut self.groups[group];
         if !member.leads() || group == CONTROLLER {
             return;
         }
@@ -269,7 +269,7 @@ impl Engine {
     }
 
     fn do_wishes(&mut self, group: GroupId) -> bool {
-        let member = self.groups.get_mut(&group).expect("groups stay");
+        let member = &mut self.groups[group];
         let Some((_, mover)) = &mut member.mover else { return false };
         let wishes: Vec<Wish> = mover.wishes().collect();
         let any = !wishes.is_empty();
@@ -277,7 +277,7 @@ impl Engine {
             match wish {
                 Wish::Propose(command) => {
                     if self.has_room_for(group, &command) {
-                        let member = self.groups.get_mut(&group).expect("groups stay");
+                        let member = &mut self.groups[group];
                         // What finds no room now is proposed again.
                         let _busy = member.raft.propose(command);
                     }
@@ -291,7 +291,7 @@ impl Engine {
 
     fn write_to(&mut self, from: GroupId, to: GroupId, message: Message) {
         let letter = Letter { from, writer: self.config.node, message };
-        let here = self.groups.get(&to).filter(|member| !member.raft.membership().is_empty());
+        let here = self.groups.get(to).filter(|member| !member.raft.membership().is_empty());
         if here.is_some_and(Group::leads) {
             return self.take_letter(to, letter);
         }
@@ -308,14 +308,17 @@ impl Engine {
         if self.moves.ticks % MEMBERS_TICKS != u64::from(group.0) % MEMBERS_TICKS {
             return false;
         }
-        let member = &self.groups[&group];
+        let member = &self.groups[group];
         let at = member.applied.index;
         let membership = member.raft.membership_at(at);
         let known = self.moves.configuration.groups.get(&group);
-        let address = |(&node, logged): (&NodeId, &String)| (node, self.config.address(node, logged));
-        let members: BTreeMap<NodeId, String> = membership.addresses().iter().map(address).collect();
-        let news = known.is_some_and(|info| info.members != members && info.at < at);
+        let members =
+            membership.addresses().iter().map(|(&node, logged)| (node, self.config.address(node, logged)));
+        let news = known.is_some_and(|info| {
+            info.at < at && members.clone().ne(info.members.iter().map(|(&node, address)| (node, &**address)))
+        });
         if news && !membership.is_joint() {
+            let members = members.map(|(node, address)| (node, address.to_owned())).collect();
             self.tell_controller(&Command::GroupMembers { group, at, members });
         }
         news
@@ -323,7 +326,7 @@ impl Engine {
 
     fn tell_controller(&mut self, command: &Command) {
         let command = command.encode();
-        let status = self.groups[&CONTROLLER].raft.status();
+        let status = self.groups[CONTROLLER].raft.status();
         match status.leader {
             Some(node) if node == self.config.node && status.role == Role::Leader => self.control(&command),
             Some(to) if to != self.config.node => self.outputs.push_back(Output::Control { to, command }),
@@ -344,7 +347,7 @@ impl Engine {
             Ok(Command::Admin { .. }) | Err(_) => false,
         };
         let has_room = self.has_room_for(CONTROLLER, command);
-        let controller = self.groups.get_mut(&CONTROLLER).expect("every node has a member of it");
+        let controller = &mut self.groups[CONTROLLER];
         if news && has_room && controller.leads() {
             // What finds no room now is said again.
             let _busy = controller.raft.propose(Arc::clone(command));

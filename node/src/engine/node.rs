@@ -1,13 +1,16 @@
 //! The engine: inputs to the groups they concern, the groups' wishes to one ordered stream of outputs.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, Reply, Welcome};
 
 use super::changes::Watches;
 use super::config::{CONTROLLER, EngineConfig, EngineError};
+use super::events::Concerned;
 use super::frozen::Frozen;
-use super::group::{Group, Wishes};
+use super::group::Group;
+use super::groups::Groups;
 use super::io::{Batch, BatchTicket, ClientKey, Input, Output, StoredSnapshot};
 use super::members::Members;
 use super::moves::Moves;
@@ -16,11 +19,14 @@ use super::turn::Turn;
 use super::waiters::{Waiter, Waiters};
 use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
 
+/// So many events take some 20 µs, longer than it takes to send what was said before them.
+const EVENTS_MANY: usize = 16;
+
 /// A node without a world.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) config: EngineConfig,
-    pub(super) groups: BTreeMap<GroupId, Group>,
+    pub(super) groups: Groups,
     pub(super) members: Members,
     pub(super) moves: Moves,
     pub(super) frozen: Frozen,
@@ -29,14 +35,18 @@ pub struct Engine {
     pub(super) outputs: VecDeque<Output>,
     pub(super) space: Space,
     pub(super) turn: Turn,
+    /// Answers of groups, on their way to `outputs`.
+    replies: VecDeque<(GroupId, Waiter, Reply)>,
+    /// Whether the groups have given out their wishes, and their events are next.
+    is_gathered: bool,
     /// Whether the last turn left something over.
     has_more: bool,
     /// Ticks since this node started.
     pub(super) ticks: u64,
     /// Number of the newest batch.
     batches: u64,
-    /// Batches given out and not yet durable, with the writes in them, oldest first.
-    outstanding: VecDeque<(BatchTicket, Vec<(GroupId, Ticket)>)>,
+    /// Writes given out and not yet durable, with their batches, oldest first.
+    outstanding: VecDeque<(BatchTicket, GroupId, Ticket)>,
 }
 
 impl Engine {
@@ -53,16 +63,16 @@ impl Engine {
         mut recovered: BTreeMap<GroupId, Recovered>,
     ) -> Result<Self, EngineError> {
         config.check();
-        let mut groups = BTreeMap::new();
+        let mut groups = Groups::default();
         for &id in [CONTROLLER].iter().chain(&config.groups) {
-            groups.insert(id, Group::new(&config, id, recovered.remove(&id).unwrap_or_default(), 0)?);
+            groups.insert(Group::new(&config, id, recovered.remove(&id).unwrap_or_default(), 0)?);
         }
         for (id, recovered) in recovered {
-            groups.insert(id, Group::new(&config, id, recovered, 0)?);
+            groups.insert(Group::new(&config, id, recovered, 0)?);
         }
         let mut engine = Engine {
             members: Members::of(&config, &groups),
-            moves: Moves::new(groups[&CONTROLLER].state.latest().expect("the controller's")),
+            moves: Moves::new(groups[CONTROLLER].state.latest().expect("the controller's")),
             frozen: Frozen::default(),
             watches: Watches::default(),
             config,
@@ -71,6 +81,8 @@ impl Engine {
             outputs: VecDeque::new(),
             space: Space::default(),
             turn: Turn::default(),
+            replies: VecDeque::new(),
+            is_gathered: false,
             has_more: false,
             ticks: 0,
             batches: 0,
@@ -88,12 +100,12 @@ impl Engine {
         match input {
             Input::Tick => self.tick(),
             Input::Beat(node) => {
-                for group in self.groups.values_mut() {
+                for group in self.groups.iter_mut() {
                     group.raft.node_alive(node);
                 }
             }
             Input::LongMessage(node) => {
-                for group in self.groups.values_mut() {
+                for group in self.groups.iter_mut() {
                     group.raft.long_message(node);
                 }
             }
@@ -101,17 +113,17 @@ impl Engine {
             Input::Letter { from, group, letter } => self.letter(from, group, *letter),
             Input::Control(command) => self.control(&command),
             Input::TicksLost => {
-                for group in self.groups.values_mut() {
+                for group in self.groups.iter_mut() {
                     group.raft.ticks_lost();
                 }
             }
             Input::PeerClosed(peer) => {
-                for group in self.groups.values_mut() {
+                for group in self.groups.iter_mut() {
                     group.raft.leader_unreachable(peer);
                 }
             }
             Input::PeerUp(peer) => {
-                for group in self.groups.values_mut() {
+                for group in self.groups.iter_mut() {
                     group.raft.peer_reachable(peer);
                 }
             }
@@ -122,16 +134,16 @@ impl Engine {
             Input::DiskFull => self.disk_full(),
             Input::DiskHasRoom => self.disk_has_room(),
             Input::SnapshotGivenUp(group) => {
-                self.groups.get_mut(&group).expect("groups stay").snapshot_given_up();
+                self.groups[group].snapshot_given_up();
             }
             Input::SnapshotTaken(taken) => {
-                self.groups.get_mut(&taken.group).expect("groups stay").snapshot_taken(taken);
+                self.groups[taken.group].snapshot_taken(taken);
             }
             Input::SnapshotStored(StoredSnapshot { group, last }) => {
-                self.groups.get_mut(&group).expect("groups stay").stored(last);
+                self.groups[group].stored(last);
             }
             Input::SnapshotRestored(restored) => {
-                let group = self.groups.get_mut(&restored.group).expect("groups stay");
+                let group = &mut self.groups[restored.group];
                 for waiter in group.restored(restored, &mut self.waiters) {
                     self.reply(waiter.client, waiter.request, Reply::Unknown);
                 }
@@ -141,12 +153,18 @@ impl Engine {
 
     /// The next thing to do, in order, or `None` when the turn is over.
     pub fn poll(&mut self) -> Option<Output> {
-        while self.outputs.is_empty() && !self.turn.is_over && self.gather() {}
-        let next = self.outputs.pop_front();
-        if next.is_none() {
+        while self.outputs.is_empty() && self.go_on() {}
+        if self.outputs.is_empty() {
             self.has_more = std::mem::take(&mut self.turn).is_over;
         }
-        next
+        self.outputs.pop_front()
+    }
+
+    /// Whether the next [`Engine::poll`] takes its time, as there is much to apply: what was said so far had better leave before.
+    #[must_use]
+    pub fn applies_much_next(&self) -> bool {
+        self.outputs.is_empty()
+            && self.groups.iter().map(|group| group.ready.events.len()).sum::<usize>() >= EVENTS_MANY
     }
 
     /// Whether the last turn ended before all was done: then the next one needs no input.
@@ -158,7 +176,7 @@ impl Engine {
     /// Whether a snapshot is being taken so slowly that its group's next one is due already: a restart applies all that is behind.
     #[must_use]
     pub fn hurries_snapshots(&self) -> bool {
-        self.groups.values().any(|group| group.is_late)
+        self.groups.iter().any(|group| group.is_late)
     }
 
     /// What to tell those who connect.
@@ -185,63 +203,66 @@ impl Engine {
             uptime_ms,
             log_disk_bytes,
             configuration: self.moves.configuration().number,
-            groups: self.groups.values().map(|group| group.status(&self.config)).collect(),
+            groups: self.groups.iter().map(|group| group.status(&self.config)).collect(),
         }
     }
 
     /// How this node's member of a group is.
     #[must_use]
     pub fn member(&self, group: GroupId) -> Option<raft::Status> {
-        self.groups.get(&group).map(|group| group.raft.status())
+        self.groups.get(group).map(|group| group.raft.status())
     }
 
     /// Who leads each group, as far as this node knows, and in which term.
     pub fn leaders(&self) -> impl Iterator<Item = (GroupId, Term, Option<NodeId>)> {
-        let of = |(&group, member): (&GroupId, &Group)| {
+        let of = |member: &Group| {
             let status = member.raft.status();
-            (group, status.term, status.leader)
+            (member.id, status.term, status.leader)
         };
         self.groups.iter().map(of)
     }
 
     /// Term, role, commit index and applied index of this node's member of a group: cheap, for whoever looks after every turn.
     #[must_use]
+    #[inline]
     pub fn standing(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
-        self.groups.get(&group).map(|group| group.raft.standing())
+        self.groups.get(group).map(|group| group.raft.standing())
     }
 
     /// Who belongs to a group, as far as this node's log says.
     #[must_use]
-    pub fn membership(&self, group: GroupId) -> Option<&Membership> {
-        self.groups.get(&group).map(|group| &**group.raft.membership())
+    pub fn membership(&self, group: GroupId) -> Option<&Arc<Membership>> {
+        self.groups.get(group).map(|group| group.raft.membership())
     }
 
     /// Term of an entry of a group's log, as this node holds it in memory: its disk may be behind.
     #[must_use]
     pub fn term_at(&self, group: GroupId, index: Index) -> Option<Term> {
-        self.groups.get(&group)?.raft.term_at(index)
+        self.groups.get(group)?.raft.term_at(index)
     }
 
     /// Checksum of the state of a group after all that was applied of it.
     #[must_use]
     pub fn digest(&self, group: GroupId) -> Option<u64> {
-        self.groups.get(&group).map(|group| group.state.digest())
+        self.groups.get(group).map(|group| group.state.digest())
     }
 
     /// Time passes for all groups, and for those at rest a beat goes to each node that counts on us.
     fn tick(&mut self) {
         self.ticks += 1;
-        let writing = self.groups.values().map(|group| group.raft.writing()).sum();
-        for group in self.groups.values_mut() {
+        let writing = self.groups.iter().map(|group| group.raft.writing()).sum();
+        for group in self.groups.iter_mut() {
             group.raft.tick(writing);
         }
         self.tick_moves();
         self.tick_watches();
         self.tick_space();
-        let is_silent = self.groups.values().any(|group| group.raft.wants_silence());
-        if self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks)) && !is_silent {
-            let counting: BTreeSet<NodeId> =
-                self.groups.values().flat_map(|group| group.raft.counting_on_us()).collect();
+        let is_beat = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks));
+        if is_beat && !self.groups.iter().any(|group| group.raft.wants_silence()) {
+            let mut counting: Vec<NodeId> =
+                self.groups.iter().flat_map(|group| group.raft.counting_on_us()).collect();
+            counting.sort_unstable();
+            counting.dedup();
             self.outputs.extend(counting.into_iter().map(|to| Output::Beat { to }));
         }
     }
@@ -249,51 +270,68 @@ impl Engine {
     /// Of any node of this cluster, which the server's handshake has made sure of: it may be a member and we not know it
     /// yet. Groups that we have not are dropped.
     fn peer(&mut self, from: NodeId, group: GroupId, message: Message) {
-        if let Some(group) = self.groups.get_mut(&group) {
+        if let Some(group) = self.groups.get_mut(group) {
             group.raft.step(from, message);
         }
     }
 
     fn persisted(&mut self, ticket: BatchTicket) {
         assert!(ticket.0 <= self.batches, "batch {} was never given out", ticket.0);
-        while self.outstanding.front().is_some_and(|&(oldest, _)| oldest <= ticket) {
-            let (_, writes) = self.outstanding.pop_front().expect("there is a front");
-            for (group, write) in writes {
-                self.groups.get_mut(&group).expect("groups stay").persisted(write);
-            }
+        while let Some((_, group, write)) = self.outstanding.pop_front_if(|(batch, ..)| *batch <= ticket) {
+            self.groups[group].persisted(write);
         }
     }
 
-    /// Asks every group once, and queues what they wish: sends, one batch, replies. False when they wish nothing.
+    /// The next step of a turn: what is work for others, when that is given out our own, and at last what follows from it. False
+    /// when nothing is left.
+    fn go_on(&mut self) -> bool {
+        if std::mem::take(&mut self.is_gathered) {
+            self.happen();
+            // After each portion: a whole turn may make more changes than a shard keeps.
+            self.tell_watchers();
+            if self.turn.is_over {
+                self.follow_up();
+            }
+            return true;
+        }
+        if self.turn.is_over {
+            return false;
+        }
+        self.is_gathered = self.gather();
+        self.is_gathered || self.follow_up()
+    }
+
+    /// Asks every group once, and queues what they wish: sends, one batch. False when they wish nothing.
     fn gather(&mut self) -> bool {
         let mut writes: Vec<(GroupId, Persist)> = Vec::new();
-        let mut replies: Vec<(GroupId, Waiter, Reply)> = Vec::new();
         let mut any = self.tell_members();
-        for (&group, member) in &mut self.groups {
-            let Some(wishes) = member.wishes(&self.config, &mut self.waiters, &mut self.turn) else {
-                continue;
-            };
-            any = true;
-            let Wishes { sends, persist, snapshot, store, restore, leftovers, replies: answers } = wishes;
-            self.outputs.extend(sends.into_iter().map(|(to, message)| Output::Send { to, group, message }));
-            self.outputs.extend(snapshot.map(Output::TakeSnapshot));
-            self.outputs.extend(store.map(Output::StoreSnapshot));
-            self.outputs.extend(restore.map(Output::RestoreSnapshot));
-            self.outputs.extend(leftovers.into_iter().map(Output::Discard));
-            writes.extend(persist.map(|persist| (group, persist)));
-            replies.extend(answers.into_iter().map(|(waiter, reply)| (group, waiter, reply)));
+        for member in self.groups.iter_mut().filter(|member| member.may_wish()) {
+            any |= member.give_out(&self.config, &mut self.outputs, &mut writes);
         }
         if !writes.is_empty() {
             self.batches += 1;
             let ticket = BatchTicket(self.batches);
-            let tickets = writes.iter().map(|(group, persist)| (*group, persist.ticket)).collect();
-            self.outstanding.push_back((ticket, tickets));
+            self.outstanding.extend(writes.iter().map(|(group, persist)| (ticket, *group, persist.ticket)));
             self.outputs.push_back(Output::Persist(Batch { ticket, groups: writes }));
         }
-        for (group, waiter, reply) in replies {
+        any
+    }
+
+    /// Lets the events of all groups happen, and answers who waited for them.
+    fn happen(&mut self) {
+        let Engine { config, waiters, turn, outputs, replies, groups, .. } = self;
+        let mut node = Concerned { config, waiters, turn, outputs, replies };
+        for member in groups.iter_mut().filter(|member| !member.ready.events.is_empty()) {
+            member.happen(&mut node);
+        }
+        while let Some((group, waiter, reply)) = self.replies.pop_front() {
             self.answer(group, &waiter, reply);
         }
-        any |= self.tell_watchers();
+    }
+
+    /// Sees to watchers and moves. False when there was nothing to do.
+    fn follow_up(&mut self) -> bool {
+        let mut any = self.tell_watchers();
         any |= self.drive_moves();
         self.thaw();
         any

@@ -128,10 +128,10 @@ impl Engine {
         if !self.waiters.has_room(client) {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
-        if let Some(refusal) = self.groups.get(&group).and_then(|group| self.refusal_when_full(&group.raft)) {
+        if let Some(refusal) = self.groups.get(group).and_then(|group| self.refusal_when_full(&group.raft)) {
             return Err(refusal);
         }
-        let member = self.groups.get_mut(&group).ok_or_else(|| self.moves.elsewhere(group))?;
+        let member = self.groups.get_mut(group).ok_or_else(|| self.moves.elsewhere(group))?;
         match member.raft.propose(command) {
             Ok(id) => {
                 self.waiters.add(Waiter { client, request, awaited: Awaited::Entry { group, id } });
@@ -153,7 +153,7 @@ impl Engine {
     }
 
     fn read_stale(&mut self, group: GroupId, key: &[u8]) -> Reply {
-        let here = self.groups.get(&group);
+        let here = self.groups.get(group);
         let here = here.filter(|group| !group.raft.membership().is_empty() && group.has_state());
         match here.and_then(|group| group.state.data()) {
             Some(machine) => self.turn.read(|| machine.read(key)),
@@ -175,7 +175,7 @@ impl Engine {
         if !self.waiters.has_room(waiter.client) {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
-        let member = self.groups.get_mut(&group).ok_or_else(|| self.moves.elsewhere(group))?;
+        let member = self.groups.get_mut(group).ok_or_else(|| self.moves.elsewhere(group))?;
         let token = self.waiters.add(waiter);
         ask(&mut member.raft, token).map_err(|error| {
             self.waiters.take(token);
@@ -188,7 +188,7 @@ impl Engine {
         match error {
             ProposeError::Busy => Reply::Refused(RefusalReason::Busy),
             ProposeError::NotLeader { leader } => {
-                let member = &self.groups[&group];
+                let member = &self.groups[group];
                 if member.raft.membership().is_empty() {
                     self.moves.elsewhere(group)
                 } else {

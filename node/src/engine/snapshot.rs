@@ -58,6 +58,9 @@ impl Group {
         if self.taking || self.restoring.is_some() || !(due || idle || needed) {
             return None;
         }
+        if self.applied.index < self.recovered && self.raft.has_more_to_apply() {
+            return None; // all wait for the rest of the log after a start, and beside a snapshot each write would copy its part
+        }
         let membership = Arc::clone(self.raft.membership_at(self.applied.index));
         if membership.is_empty() {
             return None; // one that was told of nobody yet has nothing that others could not tell it

@@ -44,7 +44,7 @@ impl Engine {
             // A little more is taken of leaders than of clients: so whoever leads is full before those are who follow, and
             // refuses, instead of waiting for them.
             let bytes = self.config.full_append_bytes / self.groups.len().max(1);
-            let untold = self.groups.values_mut().filter(|group| !group.raft.refuses_entries());
+            let untold = self.groups.iter_mut().filter(|group| !group.raft.refuses_entries());
             untold.for_each(|group| group.raft.refuse_entries_beyond(bytes));
         }
     }
@@ -53,7 +53,7 @@ impl Engine {
     pub(super) fn disk_has_room(&mut self) {
         self.space.is_full = false;
         self.space.rest.forget();
-        for group in self.groups.values_mut() {
+        for group in self.groups.iter_mut() {
             group.raft.accept_entries();
             group.no_space = Pause::default();
         }
@@ -76,14 +76,14 @@ impl Engine {
     /// Whether a step of a move, which nobody waits for as a client does, may be written here. On a full disk short ones only, and one
     /// after the other: where the others have no space either, none of them would ever be committed, and each takes a block.
     pub(super) fn has_room_for(&self, group: GroupId, step: &[u8]) -> bool {
-        let raft = &self.groups[&group].raft;
+        let raft = &self.groups[group].raft;
         let status = raft.status();
         let is_alone = status.commit == status.last.index;
         self.refusal_when_full(raft).is_none() || (step.len() <= STEP_BYTES_MAX && is_alone)
     }
 
     fn hand_over_when_full(&mut self) {
-        let leads = self.groups.values().any(|group| group.raft.status().role == Role::Leader);
+        let leads = self.groups.iter().any(|group| group.raft.status().role == Role::Leader);
         if leads && self.space.rest.is_over() {
             self.space.rest.begin(HAND_OVER_TICKS);
             self.hand_over();

@@ -7,7 +7,7 @@ use crate::raft::{Raft, Ready};
 
 /// A member.
 ///
-/// Invariant: while `touched` is false, [`Raft::ready`] would say nothing. It did when it was last asked, and nobody has had a
+/// Invariant: while `touched` is false, [`Raft::ready`] would say nothing. It had no more when it was last asked, and nobody has had a
 /// way to change it since: who takes it as `&mut` touches it.
 #[derive(Debug)]
 pub(super) struct Watched {
@@ -33,14 +33,12 @@ impl Watched {
         self.touched
     }
 
-    /// [`Raft::ready`], asked only when there may be something.
-    pub(super) fn ready(&mut self) -> Option<Ready> {
-        if !self.touched {
-            return None;
+    /// [`Raft::fill`], asked only when there may be something.
+    pub(super) fn fill(&mut self, ready: &mut Ready) {
+        if self.touched {
+            self.raft.fill(ready);
+            self.touched = self.raft.has_more();
         }
-        let ready = self.raft.ready();
-        self.touched = ready.is_some();
-        ready
     }
 }
 

@@ -24,6 +24,11 @@ impl Writes {
         self.waiting.push_back(persist);
     }
 
+    /// Whether none waits.
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// What to do next: a write, or a snapshot to be stored before it. What covers no more than `applied` was taken here, and
     /// stored by who took it.
     pub(super) fn next(&mut self, group: GroupId, applied: LogId) -> (Option<Persist>, Option<StoreJob>) {

@@ -440,6 +440,9 @@ impl Server {
                 Output::RestoreSnapshot(job) => self.snapshots.restore(job),
                 Output::Discard(leftover) => self.snapshots.discard(leftover),
             }
+            if self.engine.applies_much_next() {
+                self.links.flush(self.poll.registry(), now);
+            }
         }
     }
 }

@@ -69,13 +69,15 @@ struct Portions<'a> {
     filled: usize,
     /// Bytes in the file already.
     put: u64,
+    /// Whether writes go past the system's cache: then a portion is with the disk without a sync.
+    is_direct: bool,
 }
 
 impl<'a> Portions<'a> {
     fn new(file: File, is_waiting: &'a dyn Fn() -> bool) -> Self {
         let room = vec![0; BLOCK + PORTION];
         let begin = room.as_ptr().align_offset(BLOCK);
-        Portions { file, is_waiting, room, begin, filled: 0, put: 0 }
+        Portions { file, is_waiting, room, begin, filled: 0, put: 0, is_direct: false }
     }
 
     /// Puts what there is into the file, in whole blocks.
@@ -83,11 +85,13 @@ impl<'a> Portions<'a> {
         if self.put == 0 {
             // Nobody reads it soon, and a copy in the system's cache costs more than all else. A file system that has no such
             // writes says so, and makes one.
-            let _refused = fcntl_setfl(&self.file, OFlags::DIRECT);
+            self.is_direct = fcntl_setfl(&self.file, OFlags::DIRECT).is_ok();
         }
         let begun = Instant::now();
         self.file.write_all(&self.room[self.begin..][..self.filled.next_multiple_of(BLOCK)])?;
-        self.file.sync_data()?;
+        if !self.is_direct {
+            self.file.sync_data()?;
+        }
         if !(self.is_waiting)() {
             std::thread::sleep((begun.elapsed() * REST_SHARE).min(REST_MAX));
         }

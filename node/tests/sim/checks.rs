@@ -11,6 +11,7 @@
 //! And of our own: what is committed is durable on a majority; term, commit index and applied index never go back.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_node::engine::{Batch, Engine};
@@ -51,7 +52,7 @@ struct Seen {
     /// How each member was when it last changed, since it started; by the number of its node's id.
     members: [Option<Status>; NODES_MAX],
     /// Who belonged to the group then, as that member knew it.
-    memberships: BTreeMap<NodeId, Membership>,
+    memberships: [Option<Arc<Membership>>; NODES_MAX],
 }
 
 /// What the id of an entry stands for.
@@ -143,8 +144,9 @@ impl Checks {
                 seen.committed(id, (group, now.term, index), nodes);
             }
             let membership = engine.membership(group).expect("a group of the plan");
-            if seen.memberships.get(&id) != Some(membership) {
-                seen.memberships.insert(id, membership.clone());
+            let before = &mut seen.memberships[id.0 as usize];
+            if before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, membership)) {
+                *before = Some(Arc::clone(membership));
             }
             let digest = engine.digest(group).expect("a group of the plan");
             let (known, first) = *place(&mut seen.digests, now.applied).get_or_insert_with(|| {
@@ -263,7 +265,7 @@ impl Seen {
                     .iter()
                     .all(|half| half.is_empty() || half.iter().filter(holds).count() > half.len() / 2)
             };
-            let known = enough(now) || self.memberships.get(&id).is_some_and(enough);
+            let known = enough(now) || self.memberships[id.0 as usize].as_deref().is_some_and(enough);
             assert!(known, "durability: {id}: {found} of {group} is durable on no majority of {now}");
         }
         for (later, leader) in self.leaders.range(term + 1..) {

@@ -173,7 +173,7 @@ fn a_frozen_shard_tells_nothing_until_it_has_its_next_owner() {
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: shard(&key), to: G2 });
     until(&mut rig, |rig| {
-        let machine = rig.engines[&at].groups[&G1].state.data().expect("of a data group");
+        let machine = rig.engines[&at].groups[G1].state.data().expect("of a data group");
         matches!(machine.stage(shard(&key)), Stage::Frozen { .. })
     });
     let asked = rig.ask(at, CLIENT, watch(&key, Some(start)));
@@ -253,4 +253,20 @@ fn so_many_may_watch_and_who_goes_away_makes_room() {
     let waiting = rig.ask(N1, CLIENT, watch("b", behind));
     rig.settle();
     assert!(rig.replies_to(waiting).is_empty(), "there is room");
+}
+
+#[test]
+fn who_waits_keeps_up_with_a_turn_that_makes_more_changes_than_are_kept() {
+    let (mut rig, mut settings) = (Rig::new(1, 1), config(1, 1, 1));
+    // Two portions a turn, of some ten entries each.
+    (settings.apply_bytes_max, settings.kept_changes) = (1_000, Some(15));
+    rig.engines.insert(N1, started(settings, BTreeMap::new()));
+    rig.elect();
+    let (session, behind) = (rig.session(N1, "a"), now(&mut rig, N1, "a"));
+    let watching = rig.ask(N1, CLIENT, watch("a", Some(behind)));
+    for sequence in 1..=20 {
+        rig.ask(N1, ClientKey(2), append(session, sequence, "{a}b", "x"));
+    }
+    rig.settle();
+    assert_eq!(rig.replies_to(watching), []);
 }

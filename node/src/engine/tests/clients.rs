@@ -201,8 +201,10 @@ fn waiters_are_told_apart_by_index_and_term() {
         waiters
     };
     let requests = |taken: Vec<Waiter>| taken.into_iter().map(|waiter| waiter.request).collect::<Vec<_>>();
-    assert_eq!(requests(filled().take_upto(g1, 5)), [0, 1]);
-    assert_eq!(requests(filled().take_upto(g1, 4)), [0; 0]);
+    let upto =
+        |mut waiters: Waiters, index| requests(std::iter::from_fn(|| waiters.take_upto(g1, index)).collect());
+    assert_eq!(upto(filled(), 5), [0, 1]);
+    assert_eq!(upto(filled(), 4), [0; 0]);
     assert_eq!(
         requests(filled().take_outdated(g1, 4, true)),
         [0],
@@ -216,7 +218,7 @@ fn waiters_are_told_apart_by_index_and_term() {
     );
     let mut waiters = filled();
     waiters.client_gone(CLIENT);
-    assert_eq!(requests(waiters.take_upto(g1, u64::MAX)), [0; 0]);
+    assert_eq!(waiters.take_upto(g1, u64::MAX), None);
 }
 
 #[test]

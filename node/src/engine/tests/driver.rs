@@ -401,3 +401,38 @@ fn a_turn_applies_a_portion_and_the_next_one_needs_no_input() {
     assert!(portions.len() > 5 && portions.iter().all(|&count| count <= 5), "{portions:?}");
     assert!(portions.iter().any(|&count| count > 2), "the other group left its half: {portions:?}");
 }
+
+#[test]
+fn the_disk_has_the_next_batch_before_the_last_one_is_applied() {
+    let mut rig = Rig::single(1);
+    let session = rig.session(N1, "a");
+    for sequence in 1..=20 {
+        rig.ask(N1, CLIENT, append(session, sequence, "a", "x"));
+    }
+    let (ticket, _) = batch_of(&rig.turn(N1));
+    rig.ask(N1, CLIENT, append(session, 21, "a", "x"));
+    let engine = rig.engines.get_mut(&N1).expect("a node");
+    let before = engine.digest(GroupId(1));
+    engine.handle(Input::Persisted(ticket));
+    assert!(matches!(engine.poll(), Some(Output::Persist(_))));
+    assert_eq!((engine.digest(GroupId(1)), engine.applies_much_next()), (before, true));
+    assert!(matches!(engine.poll(), Some(Output::Reply { .. })));
+    assert_ne!(engine.digest(GroupId(1)), before);
+}
+
+#[test]
+fn after_a_start_the_log_is_applied_before_a_snapshot_is_taken() {
+    let mut rig = Rig::single(1);
+    let session = rig.session(N1, "a");
+    for sequence in 1..=20 {
+        rig.call(N1, append(session, sequence, "a", "x"));
+    }
+    let last = rig.engines[&N1].member(GroupId(1)).expect("a member").last;
+    let (mut settings, recovered) = (config(1, 1, 1), rig.recovered(N1));
+    (settings.apply_bytes_max, settings.snapshot_entries) = (200, 5);
+    rig.slow_snapshots = true;
+    rig.engines.insert(N1, started(settings, recovered));
+    (0..100).for_each(|_| rig.tick());
+    let job = rig.jobs.iter().find(|job| job.group == GroupId(1)).expect("one is due");
+    assert!(job.last.index >= last.index, "{} is before {last}", job.last);
+}

@@ -19,7 +19,7 @@ fn frozen() -> (Rig, String, SessionId, NodeId) {
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: shard(&key), to: G2 });
     until(&mut rig, |rig| {
-        let machine = rig.engines[&at].groups[&G1].state.data().expect("of a data group");
+        let machine = rig.engines[&at].groups[G1].state.data().expect("of a data group");
         matches!(machine.stage(shard(&key)), Stage::Frozen { .. })
     });
     // Soon the part will be sent again.
