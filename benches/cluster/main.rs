@@ -128,35 +128,43 @@ fn restart() {
     let started = Instant::now();
     cluster.put_many(4, 1_000, ENTRIES, |number| format!("key-{number}").into_bytes(), 100);
     println!("{ENTRIES} entries of 100 bytes: {:.1?}, {}", started.elapsed(), cluster.footprint());
-    // First as it was killed at work, then after a rest, in which it takes a snapshot.
-    for round in 0..2 * RESTARTS {
-        if round == RESTARTS {
-            cluster.rested();
-        }
-        cluster.end();
-        let started = Instant::now();
-        cluster.nodes = (0..NODES).map(|place| cluster.spawn(place)).collect();
-        cluster.nodes.iter_mut().for_each(ready);
-        let (up, cpu) = (started.elapsed(), cluster.cpu());
-        let mut client = cluster.client();
-        client.put(b"key", b"value").expect("a put");
-        let serving = started.elapsed();
-        println!(
-            "restart of all{}: ready after {up:.1?} ({cpu}), serving after {serving:.1?} ({})",
-            if round < RESTARTS { ", killed at work" } else { "" },
-            cluster.cpu()
-        );
-    }
+    // Each time with the same log behind the snapshots: none lives for long enough to finish another.
+    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "killed at work"));
+    restart_one(&mut cluster, "killed at work");
+    cluster.rested();
+    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "at rest"));
+    restart_one(&mut cluster, "at rest");
     println!("afterwards: {}", cluster.footprint());
-    let alone = cluster.settled();
+}
+
+fn restart_all(cluster: &mut Cluster, how: &str) {
+    cluster.end();
+    let started = Instant::now();
+    cluster.nodes = (0..NODES).map(|place| cluster.spawn(place)).collect();
+    cluster.nodes.iter_mut().for_each(ready);
+    let (up, cpu) = (started.elapsed(), cluster.cpu());
+    cluster.client().put(b"key", b"value").expect("a put");
+    let serving = started.elapsed();
+    println!(
+        "restart of all, {how}: ready after {up:.1?} ({cpu}), serving after {serving:.1?} ({})",
+        cluster.cpu()
+    );
+}
+
+/// Of a follower, some times, until it has applied what its leader has.
+fn restart_one(cluster: &mut Cluster, how: &str) {
+    let place = (cluster.settled() + 1) % NODES;
     for _ in 0..RESTARTS {
-        let mut node = cluster.nodes.remove(alone);
+        let node = &mut cluster.nodes[place];
         drop(node.kill().and_then(|()| node.wait()));
         let started = Instant::now();
-        cluster.nodes.insert(alone, cluster.node(alone));
+        cluster.nodes[place] = cluster.node(place);
         let up = started.elapsed();
-        println!("restart of one: ready after {up:.1?} ({})", cpu_of(&cluster.nodes[alone]));
         cluster.settled();
+        let (level, cpu) = (started.elapsed(), cpu_of(&cluster.nodes[place]));
+        println!(
+            "restart of one, {how}: ready after {up:.1?}, level with its leader after {level:.1?} ({cpu})"
+        );
     }
 }
 

@@ -37,11 +37,18 @@ pub struct Sum {
     pub told: u64,
     pub created: u64,
     pub compared: u64,
+    all: Speed,
+    /// Of worlds of five nodes; and of those among them with one data group, whose clients are never silent.
+    of_five: Speed,
+    of_plain: Speed,
+}
+
+/// What some worlds came to, and the processor time that they took.
+#[derive(Debug, Default)]
+struct Speed {
     simulated: Duration,
     spent: Duration,
-    /// The same of worlds of five nodes.
-    simulated_of_five: Duration,
-    spent_of_five: Duration,
+    operations: u64,
 }
 
 /// Plays seeds; tells of every one that fails, and how to see it again.
@@ -62,17 +69,17 @@ pub fn sweep(args: &Args, seeds: Range<u64>) -> Sum {
                     }
                     let plan = Plan::new(seed, args.seconds);
                     let course = play(&plan, &Script::new(&plan), args.trace);
-                    sender.send((seed, plan.nodes, course)).expect("somebody listens until all is told");
+                    sender.send((seed, plan, course)).expect("somebody listens until all is told");
                 }
             });
         }
         drop(sender);
         let (mut early, mut expected) = (BTreeMap::new(), seeds.start);
-        for (seed, nodes, course) in courses {
-            early.insert(seed, (nodes, course));
-            while let Some((nodes, course)) = early.remove(&expected) {
+        for (seed, plan, course) in courses {
+            early.insert(seed, (plan, course));
+            while let Some((plan, course)) = early.remove(&expected) {
                 if !stop.load(Ordering::Relaxed) {
-                    sum.take(args, expected, nodes, &course);
+                    sum.take(args, expected, &plan, &course);
                     stop.store(args.stop && sum.failed > 0, Ordering::Relaxed);
                     if sum.seeds.is_multiple_of(1_000) {
                         eprintln!("… {} seeds, {} failed, {:.0?}", sum.seeds, sum.failed, start.elapsed());
@@ -87,7 +94,7 @@ pub fn sweep(args: &Args, seeds: Range<u64>) -> Sum {
 }
 
 impl Sum {
-    fn take(&mut self, args: &Args, seed: u64, nodes: u64, course: &Course) {
+    fn take(&mut self, args: &Args, seed: u64, plan: &Plan, course: &Course) {
         self.seeds += 1;
         if let Some(failure) = &course.failure {
             self.failed += 1;
@@ -110,12 +117,12 @@ impl Sum {
         self.told += course.told;
         self.created += course.created;
         self.compared += course.compared;
-        let simulated = Duration::from_micros(course.simulated_us);
-        self.simulated += simulated;
-        self.spent += course.spent;
-        if nodes == 5 {
-            self.simulated_of_five += simulated;
-            self.spent_of_five += course.spent;
+        self.all.take(course);
+        if plan.nodes == 5 {
+            self.of_five.take(course);
+            if plan.groups == 1 && plan.lull_seconds == 0 {
+                self.of_plain.take(course);
+            }
         }
     }
 
@@ -126,7 +133,7 @@ impl Sum {
              {} events",
             self.seeds,
             self.failed,
-            self.simulated.as_secs_f64(),
+            self.all.simulated.as_secs_f64(),
             self.faults,
             self.elections,
             self.operations,
@@ -143,17 +150,27 @@ impl Sum {
             self.compared,
             self.events,
         );
-        let rate =
-            |simulated: Duration, spent: Duration| simulated.as_secs_f64() / spent.as_secs_f64().max(1e-9);
-        println!(
-            "in {took:.1?} on {} threads: {:.0} simulated s a second; of one core {:.0}, with 5 nodes {:.0} at {:.0} \
-             operations a simulated second",
-            args.threads,
-            rate(self.simulated, took),
-            rate(self.simulated, self.spent),
-            rate(self.simulated_of_five, self.spent_of_five),
-            self.operations as f64 / self.simulated.as_secs_f64().max(1e-9),
-        );
+        let rate = self.all.simulated.div_duration_f64(took);
+        println!("in {took:.1?} on {} threads: {rate:.0} simulated s a second; of one core", args.threads);
+        self.all.tell("all worlds");
+        self.of_five.tell("5 nodes");
+        self.of_plain.tell("5 nodes, one data group, no lulls");
+    }
+}
+
+impl Speed {
+    fn take(&mut self, course: &Course) {
+        self.simulated += Duration::from_micros(course.simulated_us);
+        self.spent += course.spent;
+        self.operations += course.operations;
+    }
+
+    fn tell(&self, worlds: &str) {
+        if !self.spent.is_zero() {
+            let rate = self.simulated.div_duration_f64(self.spent);
+            let operations = self.operations as f64 / self.simulated.as_secs_f64();
+            println!("{rate:>6.0} at {operations:.0} operations a simulated second: {worlds}");
+        }
     }
 }
 
