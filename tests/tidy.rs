@@ -20,8 +20,8 @@ const CRATE_EDGES: [(&str, &[&str]); 6] = [
     ("history", &[]),
 ];
 
-/// node's simulator judges its clients' histories, and reads the harness's schedules.
-const DEV_EDGES: [(&str, &[&str]); 1] = [("node", &["history", "harness"])];
+/// The simulator checks histories and reads schedules. The compatibility test imports every crate.
+const DEV_EDGES: [(&str, &[&str]); 2] = [("node", &["history", "harness"]), (".", &["history", "wal"])];
 
 /// Which rooms of `node` each room may import.
 const NODE_ROOMS: [(&str, &[&str]); 12] = [

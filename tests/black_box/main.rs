@@ -11,6 +11,8 @@ mod inspect;
 mod members;
 mod picture;
 mod power;
+mod released_api;
+mod released_data;
 mod remains;
 mod runs;
 mod scenarios;

@@ -1,0 +1,18 @@
+//! Data directories and runs written by earlier releases still open. `tests/releases` has one archive per release.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::{ORDEAL, done};
+
+#[test]
+fn every_released_archive_opens() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
+    let files = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+    let archives: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "xz")).collect();
+    assert!(!archives.is_empty());
+    for archive in archives {
+        let checked = done(Command::new("bash").arg(dir.join("compat.sh")).arg(ORDEAL).arg(archive)).exits(0);
+        assert!(checked.stdout.ends_with("of 200: 200\n"), "{}", checked.stdout);
+    }
+}
