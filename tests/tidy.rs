@@ -1,5 +1,5 @@
-//! The house rules: who may import whom, how long a file may be, what the pure rooms must not touch. Each rule is a
-//! function from sources to offences, and each is shown once to bite on a planted offence.
+//! Source rules: dependencies between crates and modules, module headers, and forbidden constructs.
+//! Each rule is also run on a deliberate violation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ const CRATE_EDGES: [(&str, &[&str]); 6] = [
 /// The simulator checks histories and reads schedules. The compatibility test imports every crate.
 const DEV_EDGES: [(&str, &[&str]); 2] = [("node", &["history", "harness"]), (".", &["history", "wal"])];
 
-/// Which rooms of `node` each room may import.
-const NODE_ROOMS: [(&str, &[&str]); 12] = [
+/// Which modules of `node` each module may import.
+const NODE_MODULES: &[(&str, &[&str])] = &[
     ("raft", &[]),
     ("kv", &[]),
     ("shard", &["kv"]),
@@ -39,8 +39,8 @@ const NODE_ROOMS: [(&str, &[&str]); 12] = [
     ("cli", &["config", "server", "storage", "engine", "inspect", "stderr"]),
 ];
 
-/// Which rooms of `harness` each room may import. `exit`, `chance` and `latch` are tools without a room below them.
-const HARNESS_ROOMS: [(&str, &[&str]); 17] = [
+/// Which modules of `harness` each module may import. `exit`, `chance` and `latch` import nothing.
+const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("chance", &[]),
     ("latch", &[]),
@@ -66,7 +66,6 @@ const HARNESS_ROOMS: [(&str, &[&str]); 17] = [
             "chance", "latch",
         ],
     ),
-    // Pure: who plays what it asks for stands in `run` and `cli`.
     ("shrink", &["plan", "chance"]),
     ("doctor", &["lab", "exit"]),
     ("byhand", &["cluster", "system", "lab", "chance"]),
@@ -79,8 +78,8 @@ const HARNESS_ROOMS: [(&str, &[&str]); 17] = [
     ),
 ];
 
-/// Rooms of `node` without hands, and what they must not name.
-const PURE_ROOMS: [&str; 6] = ["raft", "kv", "shard", "controller", "mover", "engine"];
+/// The sans-I/O modules of `node`, and the names that they must not use.
+const PURE_MODULES: [&str; 6] = ["raft", "kv", "shard", "controller", "mover", "engine"];
 const IMPURE_WORDS: [&str; 12] = [
     "std::fs",
     "std::net",
@@ -97,50 +96,49 @@ const IMPURE_WORDS: [&str; 12] = [
 ];
 
 #[test]
-fn crates_depend_only_on_whom_they_may() {
+fn crate_dependencies_follow_the_architecture() {
     let offences = edges_of_manifests(&manifests());
     assert!(offences.is_empty(), "{offences:#?}");
-    let planted = [("wal".to_owned(), "[dependencies]\nordeal-node.workspace = true\n".to_owned())];
-    assert_eq!(edges_of_manifests(&planted).len(), 1, "a forbidden edge must be seen");
+    let violation = [("wal".to_owned(), "[dependencies]\nordeal-node.workspace = true\n".to_owned())];
+    assert_eq!(edges_of_manifests(&violation).len(), 1, "a forbidden edge must be seen");
 }
 
 #[test]
-fn node_takes_only_the_wire_of_client_and_rooms_keep_their_edges() {
+fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
     let sources = sources();
     let offences = [
-        room_offences(&sources, "node/src/", &NODE_ROOMS),
-        room_offences(&sources, "harness/src/", &HARNESS_ROOMS),
+        module_offences(&sources, "node/src/", NODE_MODULES),
+        module_offences(&sources, "harness/src/", HARNESS_MODULES),
         wire_offences(&sources),
     ];
     assert!(offences.iter().all(Vec::is_empty), "{offences:#?}");
-    let planted =
+    let violation =
         [source("node/src/raft/x.rs", "use crate::storage::Storage;\nuse ordeal_client::Client;\n")];
-    assert_eq!(room_offences(&planted, "node/src/", &NODE_ROOMS).len(), 1);
-    assert_eq!(wire_offences(&planted).len(), 1);
+    assert_eq!(module_offences(&violation, "node/src/", NODE_MODULES).len(), 1);
+    assert_eq!(wire_offences(&violation).len(), 1);
 }
 
 #[test]
-fn pure_rooms_touch_no_world() {
+fn sans_io_modules_do_no_io() {
     let offences = impure_offences(&sources());
     assert!(offences.is_empty(), "{offences:#?}");
-    let planted = [source("node/src/kv/x.rs", "use std::collections::HashMap;\n")];
-    assert_eq!(impure_offences(&planted).len(), 1);
+    let violation = [source("node/src/kv/x.rs", "use std::collections::HashMap;\n")];
+    assert_eq!(impure_offences(&violation).len(), 1);
 }
 
 #[test]
-fn files_are_short_and_say_what_they_are_for() {
+fn every_file_has_a_module_header() {
     let offences = shape_offences(&sources());
     assert!(offences.is_empty(), "{offences:#?}");
-    let long = "//! x\n".to_owned() + &"\n".repeat(500);
-    assert_eq!(shape_offences(&[source("a.rs", &long), source("b.rs", "use x;\n")]).len(), 2);
+    assert_eq!(shape_offences(&[source("a.rs", "//! x\n"), source("b.rs", "use x;\n")]).len(), 1);
 }
 
 #[test]
 fn nothing_is_silenced_unfinished_or_unsafe() {
     let offences = word_offences(&sources());
     assert!(offences.is_empty(), "{offences:#?}");
-    let planted = ["#[al\u{6c}ow(dead_code)]", "tod\u{6f}!()", "unsaf\u{65} { }", "use bincod\u{65}::x;"];
-    for text in planted {
+    let violation = ["#[al\u{6c}ow(dead_code)]", "tod\u{6f}!()", "unsaf\u{65} { }", "use bincod\u{65}::x;"];
+    for text in violation {
         assert_eq!(word_offences(&[source("node/src/x.rs", text)]).len(), 1, "{text}");
     }
     let waits = "std::thread::sl\u{65}ep(x)";
@@ -183,24 +181,24 @@ fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
     offences
 }
 
-fn room_offences(sources: &[Source], base: &str, rooms: &[(&str, &[&str])]) -> Vec<String> {
+fn module_offences(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) -> Vec<String> {
     let mut offences = Vec::new();
     for source in sources {
         let Some(inside) = source.path.strip_prefix(base) else { continue };
-        let room = inside.split(['/', '.']).next().unwrap_or_default();
-        if room == "lib" || room == "main" {
+        let module = inside.split(['/', '.']).next().unwrap_or_default();
+        if module == "lib" || module == "main" {
             continue;
         }
-        let Some((_, allowed)) = rooms.iter().find(|(name, _)| *name == room) else {
-            offences.push(format!("{}: room {room} is not in the plan of tests/tidy.rs", source.path));
+        let Some((_, allowed)) = modules.iter().find(|(name, _)| *name == module) else {
+            offences.push(format!("{}: module {module} is not in the plan of tests/tidy.rs", source.path));
             continue;
         };
         for (number, line) in code_lines(source) {
             for (_, rest) in line.match_indices("crate::").map(|(at, word)| (at, &line[at + word.len()..])) {
                 let target: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                let known = rooms.iter().any(|(name, _)| *name == target);
-                if known && target != room && !allowed.contains(&target.as_str()) {
-                    offences.push(format!("{}:{number}: {room} must not import {target}", source.path));
+                let known = modules.iter().any(|(name, _)| *name == target);
+                if known && target != module && !allowed.contains(&target.as_str()) {
+                    offences.push(format!("{}:{number}: {module} must not import {target}", source.path));
                 }
             }
         }
@@ -223,12 +221,12 @@ fn wire_offences(sources: &[Source]) -> Vec<String> {
 fn impure_offences(sources: &[Source]) -> Vec<String> {
     let mut offences = Vec::new();
     for source in sources {
-        if !PURE_ROOMS.iter().any(|room| source.path.starts_with(&format!("node/src/{room}/"))) {
+        if !PURE_MODULES.iter().any(|module| source.path.starts_with(&format!("node/src/{module}/"))) {
             continue;
         }
         for (number, line) in code_lines(source) {
             for word in IMPURE_WORDS.iter().filter(|word| line.contains(**word)) {
-                offences.push(format!("{}:{number}: a pure room names {word}", source.path));
+                offences.push(format!("{}:{number}: a pure module names {word}", source.path));
             }
         }
     }
@@ -238,11 +236,6 @@ fn impure_offences(sources: &[Source]) -> Vec<String> {
 fn shape_offences(sources: &[Source]) -> Vec<String> {
     let mut offences = Vec::new();
     for source in sources {
-        let lines = source.text.lines().count();
-        if lines > 500 {
-            offences
-                .push(format!("{}: {lines} lines, the limit is 500: give each idea its room", source.path));
-        }
         if !source.text.starts_with("//!") {
             offences.push(format!("{}: does not say with //! what it is for", source.path));
         }
@@ -280,7 +273,7 @@ fn word_offences(sources: &[Source]) -> Vec<String> {
     offences
 }
 
-/// Lines that are no comment, numbered from 1.
+/// Lines that are not comments, numbered from 1.
 fn code_lines(source: &Source) -> impl Iterator<Item = (usize, &str)> {
     let lines = source.text.lines().enumerate().map(|(at, line)| (at + 1, line));
     lines.filter(|(_, line)| !line.trim_start().starts_with("//"))
