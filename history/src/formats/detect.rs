@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::Format;
 use super::binary::MAGIC;
-use super::text::LOG_PREFIX;
-use super::trouble::{FormatError, io_error};
-use super::wide::{Wide, is_wide};
-use crate::file::ReadError;
+use super::error::{FormatError, io_error};
+use super::jepsen::text::LOG_PREFIX;
+use super::jsonl::ReadError;
+use super::utf16::{Wide, is_wide};
 
 /// Bytes that are looked at: some ten operations, past any comment that a person puts on top.
 const START_BYTES: u64 = 16 << 10;

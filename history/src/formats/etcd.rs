@@ -19,11 +19,11 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 
-use super::form::Form;
-use super::forms::{Flavour, Forms};
+use super::edn::parser::{Flavour, Forms};
+use super::edn::value::Form;
+use super::error::{ParseError, Place};
 use super::record::Record;
 use super::source::Source;
-use super::trouble::{Place, Trouble};
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value};
 
 /// Operations of a report, which are sorted in memory. A report of a minute has some ten thousand.
@@ -51,7 +51,7 @@ pub(crate) struct Operations {
 
 impl Operations {
     /// The operations of one file.
-    pub(crate) fn read<R: Read>(inner: R) -> Result<Self, Trouble> {
+    pub(crate) fn read<R: Read>(inner: R) -> Result<Self, ParseError> {
         let mut report = Report::default();
         report.add(inner)?;
         report.finish()
@@ -67,22 +67,22 @@ pub(crate) struct Report {
 
 impl Report {
     /// Reads the file of a client.
-    pub(crate) fn add<R: Read>(&mut self, inner: R) -> Result<(), Trouble> {
+    pub(crate) fn add<R: Read>(&mut self, inner: R) -> Result<(), ParseError> {
         let mut forms = Forms::new(inner, Flavour::Json);
         while let Some((form, place)) = forms.next_form()? {
-            match ops_of(&form, place).map_err(|detail| Trouble::at(place, detail, HINT))? {
+            match ops_of(&form, place).map_err(|detail| ParseError::at(place, detail, HINT))? {
                 Found::Ops(found) => self.ops.extend(found),
                 Found::LeftOut(what) => *self.left_out.entry(what).or_default() += 1,
             }
             if self.ops.len() > OPERATIONS_MAX {
                 let detail = format!("more than {OPERATIONS_MAX} operations");
-                return Err(Trouble::at(place, detail, "judge the report of a shorter test"));
+                return Err(ParseError::at(place, detail, "judge the report of a shorter test"));
             }
         }
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> Result<Operations, Trouble> {
+    pub(crate) fn finish(self) -> Result<Operations, ParseError> {
         let events = events_of(self.ops)?.into_iter();
         let place = Place::Text { line: 1, column: 1 };
         Ok(Operations { events, place, left_out: self.left_out })
@@ -90,7 +90,7 @@ impl Report {
 }
 
 impl Source for Operations {
-    fn next(&mut self) -> Result<Option<Record>, Trouble> {
+    fn next(&mut self) -> Result<Option<Record>, ParseError> {
         let Some((event, place)) = self.events.next() else { return Ok(None) };
         self.place = place;
         Ok(Some(Record::Event(event)))
@@ -107,7 +107,7 @@ impl Source for Operations {
 }
 
 /// The events in the order of time; calls before returns where they are at the same time, since such are concurrent.
-fn events_of(mut ops: Vec<Op>) -> Result<Vec<(Event, Place)>, Trouble> {
+fn events_of(mut ops: Vec<Op>) -> Result<Vec<(Event, Place)>, ParseError> {
     ops.sort_by_key(|op| (op.call_ns, op.return_ns));
     let clients = renumbered(&ops)?;
     let mut events = Vec::with_capacity(ops.len() * 2);
@@ -123,7 +123,7 @@ fn events_of(mut ops: Vec<Op>) -> Result<Vec<(Event, Place)>, Trouble> {
 }
 
 /// Clients that have one operation open at a time: the further operations of a transaction get clients of their own.
-fn renumbered(ops: &[Op]) -> Result<Vec<ClientId>, Trouble> {
+fn renumbered(ops: &[Op]) -> Result<Vec<ClientId>, ParseError> {
     // By client of the report: ours, and until when each is busy.
     let mut lanes: BTreeMap<u64, Vec<(ClientId, u64)>> = BTreeMap::new();
     let mut next = 0;
@@ -139,7 +139,7 @@ fn renumbered(ops: &[Op]) -> Result<Vec<ClientId>, Trouble> {
                 let client = ClientId(next);
                 next = next
                     .checked_add(1)
-                    .ok_or_else(|| Trouble::at(op.place, "more clients than can be numbered", HINT))?;
+                    .ok_or_else(|| ParseError::at(op.place, "more clients than can be numbered", HINT))?;
                 lanes.push((client, op.return_ns));
                 client
             }

@@ -7,27 +7,16 @@
 //! What each format may hold, and how it is understood, stands in docs/formats.md and on top of each module here.
 
 mod binary;
-mod binary_write;
-mod cursor;
-pub(crate) mod deeds;
 mod detect;
+mod edn;
+mod error;
 mod etcd;
-mod export;
-mod export_txn;
-mod form;
-mod forms;
-mod jepsen;
-mod line;
-mod order;
+pub(crate) mod jepsen;
+pub mod jsonl;
 mod own;
-mod pack;
-pub(crate) mod pairing;
 mod record;
 mod source;
-mod store;
-mod text;
-mod trouble;
-mod wide;
+mod utf16;
 mod write;
 
 use std::fmt;
@@ -36,27 +25,27 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-pub use binary_write::BinaryWriter;
-pub(crate) use form::Form;
-pub use pairing::SOLE_KEY;
+pub use binary::write::BinaryWriter;
+pub(crate) use edn::value::Form;
+pub use error::{FormatError, Place};
+pub use jepsen::pairing::SOLE_KEY;
 pub use record::{FaultNote, Record};
-pub use trouble::{FormatError, Place};
 pub use write::Writer;
 
-use crate::file::{Header, Loaded};
+use crate::formats::jsonl::{Header, Loaded};
 use crate::history::{HistoryBuilder, HistoryError};
 use crate::operation::Event;
-use forms::Flavour;
-use pairing::Dialect;
+use edn::parser::Flavour;
+use error::ParseError;
+pub(crate) use error::io_error;
+use jepsen::pairing::Dialect;
+pub(crate) use jepsen::store::history_in;
 use source::{Halt, Source};
-pub(crate) use store::history_in;
-use trouble::Trouble;
-pub(crate) use trouble::io_error;
 
 /// A format of histories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
-    /// Our JSON lines, see [`crate::file`].
+    /// Our JSON lines, see [`crate::formats::jsonl`].
     Ordeal,
     /// Our compact form: frames of records.
     Binary,
@@ -125,7 +114,7 @@ impl Format {
     /// Whether it can be written.
     #[must_use]
     pub fn can_be_written(self) -> bool {
-        matches!(self, Format::Ordeal | Format::Binary) || export::Shape::of(self).is_some()
+        matches!(self, Format::Ordeal | Format::Binary) || jepsen::export::Shape::of(self).is_some()
     }
 }
 
@@ -174,9 +163,9 @@ impl Reader {
     /// [`FormatError`].
     pub fn open(path: &Path, format: Option<Format>) -> Result<Self, FormatError> {
         if path.is_dir() {
-            let Some(history) = store::history_in(path) else { return Reader::of_report(path) };
+            let Some(history) = jepsen::store::history_in(path) else { return Reader::of_report(path) };
             let mut reader = Reader::open(&history, format)?;
-            reader.notes.extend(store::said_in(path));
+            reader.notes.extend(jepsen::store::said_in(path));
             return Ok(reader);
         }
         let file = File::open(path).map_err(|error| io_error(path, error))?;
@@ -192,9 +181,9 @@ impl Reader {
         let mut report = etcd::Report::default();
         for file in report_files(path).map_err(|error| io_error(path, error))? {
             let inner = File::open(&file).map_err(|error| io_error(&file, error))?;
-            report.add(inner).map_err(|trouble| trouble.in_file(&file))?;
+            report.add(inner).map_err(|error| error.in_file(&file))?;
         }
-        let source = report.finish().map_err(|trouble| trouble.in_file(path))?;
+        let source = report.finish().map_err(|error| error.in_file(path))?;
         Ok(Reader {
             path: path.to_owned(),
             format: Format::Etcd,
@@ -211,7 +200,7 @@ impl Reader {
     pub fn on<R: Read + 'static>(path: &Path, inner: R, format: Option<Format>) -> Result<Self, FormatError> {
         let (whole, format) = detect::begin(path, inner, format)?;
         let source = source_of(path, format, whole);
-        let source = source.map_err(|trouble| trouble.in_file(path))?;
+        let source = source.map_err(|error| error.in_file(path))?;
         Ok(Reader { path: path.to_owned(), format, source, operations_hint: 0, notes: Vec::new() })
     }
 
@@ -232,7 +221,7 @@ impl Reader {
     /// # Errors
     /// [`FormatError`], which says where; nothing more is to be read then.
     pub fn next_record(&mut self) -> Result<Option<Record>, FormatError> {
-        self.source.next().map_err(|trouble| trouble.in_file(&self.path))
+        self.source.next().map_err(|error| error.in_file(&self.path))
     }
 
     /// That the record which was handed out last cannot follow those before it.
@@ -255,7 +244,7 @@ impl Reader {
 /// Whether this is a folder with a history: a report of etcd's robustness tests, or what Jepsen keeps of a test.
 #[must_use]
 pub fn is_report(path: &Path) -> bool {
-    store::history_in(path).is_some() || report_files(path).is_ok()
+    jepsen::store::history_in(path).is_some() || report_files(path).is_ok()
 }
 
 /// The files of the clients of a report, in the order of their names.
@@ -277,15 +266,19 @@ fn report_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn source_of<R: Read + 'static>(path: &Path, format: Format, inner: R) -> Result<Box<dyn Source>, Trouble> {
+fn source_of<R: Read + 'static>(
+    path: &Path,
+    format: Format,
+    inner: R,
+) -> Result<Box<dyn Source>, ParseError> {
     use jepsen::Maps;
     Ok(match format {
         Format::Ordeal => Box::new(own::OwnLines::new(inner, path)?),
         Format::Binary => Box::new(binary::Binary::new(inner)?),
         Format::Jepsen => Box::new(Maps::new(inner, Flavour::Edn, Dialect::Jepsen)),
         Format::JepsenVersions => Box::new(Maps::new(inner, Flavour::Edn, Dialect::Versions)),
-        Format::JepsenText => Box::new(text::Lines::new(inner, Dialect::Jepsen)),
-        Format::JepsenLog => Box::new(text::Lines::new(inner, Dialect::OldLog)),
+        Format::JepsenText => Box::new(jepsen::text::Lines::new(inner, Dialect::Jepsen)),
+        Format::JepsenLog => Box::new(jepsen::text::Lines::new(inner, Dialect::OldLog)),
         Format::PorcupineKv => Box::new(Maps::new(inner, Flavour::Edn, Dialect::PorcupineKv)),
         Format::Etcd => Box::new(etcd::Operations::read(inner)?),
         Format::Elle => Box::new(Maps::new(inner, Flavour::Json, Dialect::Jepsen)),
@@ -320,7 +313,7 @@ pub fn collect(mut reader: Reader) -> Result<Imported, FormatError> {
     builder.reserve(reader.operations_hint);
     let mut faults = Vec::new();
     reader.source.collect(&mut builder, &mut faults).map_err(|halt| match halt {
-        Halt::Trouble(trouble) => trouble.in_file(&reader.path),
+        Halt::Parse(error) => error.in_file(&reader.path),
         Halt::Impossible(error) => reader.impossible(error),
     })?;
     let history = builder.finish();
@@ -338,7 +331,7 @@ pub fn collect(mut reader: Reader) -> Result<Imported, FormatError> {
 /// A text as EDN writes it, in quotes: for the values of [`FaultNote`].
 #[must_use]
 pub fn edn_text(text: &str) -> String {
-    form::Form::Text(text.to_owned()).to_string()
+    edn::value::Form::Text(text.to_owned()).to_string()
 }
 
 /// What a conversion moved.

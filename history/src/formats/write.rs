@@ -5,12 +5,12 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use super::Format;
-use super::binary_write::BinaryWriter;
-use super::export::{Export, Shape};
-use super::order::InOrder;
+use super::binary::write::BinaryWriter;
+use super::error::{FormatError, io_error};
+use super::jepsen::export::{Export, Shape};
+use super::jepsen::order::InOrder;
+use super::jsonl::{Header, line_of};
 use super::record::Record;
-use super::trouble::{FormatError, io_error};
-use crate::file::{Header, line_of};
 
 /// Writes a file in a format.
 pub struct Writer {

@@ -401,5 +401,4 @@ impl<'a, M: Model> Search<'a, M> {
 }
 
 #[cfg(test)]
-#[path = "search_tests.rs"]
 mod tests;

@@ -1,14 +1,16 @@
 //! Sequential things that histories are compared with, each a stateright `SequentialSpec` and a [`Model`](crate::linear::Model)
-//! for the search. The key of a key-value store is [`crate::model::KeyModel`]; several keys are [`crate::linear::Keyed`].
+//! for the search. The key of a key-value store is [`crate::models::key::KeyModel`]; several keys are [`crate::linear::Keyed`].
 
 mod bank;
 mod counter;
+pub mod key;
 mod list;
 mod lock;
 mod queue;
 mod register;
 mod set;
 mod store;
+pub mod tagged;
 
 /// What the models are, for whoever plays one.
 pub use stateright::semantics::SequentialSpec;

@@ -1,0 +1,72 @@
+//! Few transactions on a tag that no order explains, out of those that no order explains.
+//!
+//! Beside the steps of the search's own cores (`linear::core`) there is one for the whole: what came before an answered transaction that
+//! told of all keys how it left them is forgotten (see `reduce`); it counts as one that gave them these values, whatever was there.
+//! Compares of versions are left out at first: see [`without_versions`].
+
+use std::collections::BTreeSet;
+
+use crate::check::witness::reduce::{Left, behind_the_last};
+use crate::check::witness::{Certificate, KeyEntry};
+use crate::linear::{Entry, Limits, smallest_core};
+use crate::models::tagged::{TxnModel, after, as_left, without_versions};
+use crate::operation::{Answer, Call, Operation, Value};
+
+/// Of more operations no core is searched for, unless it is behind one of them.
+const OPERATIONS_MAX: usize = 300;
+
+/// Finds them.
+pub(crate) fn core_of_txns(operations: &[&Operation], limits: &Limits<'_>) -> Certificate {
+    let counted: Vec<&Operation> =
+        operations.iter().copied().filter(|operation| !operation.is_failed()).collect();
+    let entries: Option<Vec<KeyEntry>> = counted.iter().map(|operation| entry_of(operation)).collect();
+    let Some(trace) = entries else { return Certificate::None };
+    if let Some(certificate) = core_behind(&counted, &trace, limits) {
+        return certificate;
+    }
+    if trace.len() > OPERATIONS_MAX {
+        return Certificate::None;
+    }
+    let ids = |places: Vec<usize>| places.into_iter().map(|at| counted[at].id).collect();
+    smallest_core(&TxnModel::default(), &trace, limits)
+        .map_or(Certificate::None, |core| Certificate::Core(ids(core.answered), ids(core.open)))
+}
+
+/// An operation as the proof sees it; `None`: what it did without an answer nobody can tell.
+pub(crate) fn entry_of(operation: &Operation) -> Option<KeyEntry> {
+    let (op, answer) = without_versions(&operation.call, operation.answer())?;
+    Some(Entry { op, called: operation.invoked_ns, returned: operation.answered_ns().zip(answer) })
+}
+
+/// The one before which nothing had been: as if it had given all keys what it left there.
+pub(crate) fn txn_as_left(operation: &Operation) -> Option<KeyEntry> {
+    let (Call::Txn(txn), Some(Answer::Txn(ret))) = (&operation.call, operation.answer()) else { return None };
+    let (op, answer) = as_left(&after(txn, ret));
+    Some(Entry { op, called: operation.invoked_ns, returned: Some((operation.answered_ns()?, answer)) })
+}
+
+/// The core of what is left behind the last transaction that it fails behind; `None`: it fails behind none.
+fn core_behind(operations: &[&Operation], trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Certificate> {
+    let keys: BTreeSet<&Value> = trace.iter().flat_map(|entry| keys_of(&entry.op)).collect();
+    let tells_all = |at: &usize| match (&operations[*at].call, operations[*at].answer()) {
+        (Call::Txn(txn), Some(Answer::Txn(ret))) => {
+            let left = after(txn, ret);
+            keys.iter().all(|&key| left.contains_key(key))
+        }
+        (_, _) => false,
+    };
+    let base = |at: usize| Some((at, txn_as_left(operations[at])?));
+    let bases = (0..trace.len()).filter(tells_all).filter_map(base).collect();
+    let left = behind_the_last::<TxnModel>(trace, bases, limits)?;
+    let core = Left::with_first(smallest_core(&TxnModel::default(), &left.entries, limits)?);
+    let id = |at: usize| operations[left.places[at]].id;
+    let ids = |few: Vec<usize>| few.into_iter().map(id).collect();
+    Some(Certificate::CoreBehind(id(0), ids(core.answered), ids(core.open)))
+}
+
+fn keys_of(call: &Call) -> Vec<&Value> {
+    match call {
+        Call::Txn(txn) => txn.keys().collect(),
+        Call::Read | Call::Write(_) | Call::Append(_) | Call::Cas { .. } | Call::Delete => Vec::new(),
+    }
+}

@@ -1,0 +1,5 @@
+//! EDN and JSON: values and a streaming parser.
+
+mod cursor;
+pub(crate) mod parser;
+pub(crate) mod value;
