@@ -5,6 +5,7 @@
 //! keep the others from their verdict. Whatever is not decided within the budget is unknown, never valid; so is a key
 //! whose judgement panicked.
 
+mod analysis;
 pub(crate) mod decide;
 pub(crate) mod explain;
 mod fast;
@@ -27,6 +28,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rayon::prelude::*;
+
+pub use analysis::Analysis;
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
 use crate::check::problem::at_the_end;

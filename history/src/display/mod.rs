@@ -1,6 +1,9 @@
 //! Times, values and operations in words, for the sentences about anomalies.
 
+mod timeline;
 pub mod txn;
+
+pub use timeline::{Row, Status, Timeline};
 
 use crate::operation::{Answer, Call, Operation, Value};
 

@@ -1,0 +1,45 @@
+//! The model-independent result of a check.
+
+use super::report::{Counts, Verdict};
+
+/// A verdict with its counterexample. Operation ids are those of [`crate::display::Row`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Analysis {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The verdict in one line, such as `invalid: …`.
+    pub sentence: String,
+    /// The number of operations by outcome.
+    pub counts: Counts,
+    /// The number of objects that were checked independently.
+    pub keys: usize,
+    /// The operations of the counterexample. The first is the one that `sentence` blames.
+    pub counterexample: Vec<u64>,
+    /// The operations of the counterexample whose completion the proof does not rely on.
+    pub open: Vec<u64>,
+    /// The counterexample in words, line by line.
+    pub explanation: Vec<String>,
+    /// Warnings about the file, and hints.
+    pub warnings: Vec<String>,
+    /// The duration of the check.
+    pub elapsed_ms: u64,
+}
+
+impl Analysis {
+    /// Returns a result without a counterexample. The sentence is the verdict followed by `reason`.
+    #[must_use]
+    pub fn new(verdict: Verdict, reason: &str) -> Self {
+        Analysis {
+            verdict,
+            sentence: format!("{verdict}: {reason}"),
+            counts: Counts::default(),
+            keys: 1,
+            counterexample: Vec::new(),
+            open: Vec::new(),
+            explanation: Vec::new(),
+            warnings: Vec::new(),
+            elapsed_ms: 0,
+        }
+    }
+}
