@@ -1,5 +1,6 @@
 //! The model-independent result of a check.
 
+use super::isolation::IsolationReport;
 use super::report::{Counts, Verdict};
 
 /// A verdict with its counterexample. Operation ids are those of [`crate::display::Row`].
@@ -22,6 +23,8 @@ pub struct Analysis {
     pub explanation: Vec<String>,
     /// Warnings about the file, and hints.
     pub warnings: Vec<String>,
+    /// The details of an isolation check.
+    pub isolation: Option<IsolationReport>,
     /// The duration of the check.
     pub elapsed_ms: u64,
 }
@@ -39,6 +42,7 @@ impl Analysis {
             open: Vec::new(),
             explanation: Vec::new(),
             warnings: Vec::new(),
+            isolation: None,
             elapsed_ms: 0,
         }
     }

@@ -10,6 +10,7 @@ pub(crate) mod decide;
 pub(crate) mod explain;
 mod fast;
 pub(crate) mod guarantees;
+pub mod isolation;
 pub mod objects;
 pub mod online;
 mod problem;

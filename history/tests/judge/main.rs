@@ -7,6 +7,7 @@ mod claims;
 mod cores;
 mod files;
 mod generator;
+mod isolation;
 mod online;
 mod promises;
 mod second_opinions;

@@ -1,0 +1,205 @@
+//! Checks transactional isolation with a dependency graph: Adya's anomalies, inferred in the manner of Elle.
+//!
+//! 1. `infer` derives ww, wr and rw edges from unique values, and finds the anomalies that are not cycles.
+//! 2. `cycles` decides which classes of cycle exist, and picks short examples.
+//! 3. If no cycle is prohibited, `version_order` orders the writes whose order no read revealed. A valid verdict
+//!    therefore means that an execution exists, not merely that no anomaly was found.
+//!
+//! ```
+//! use ordeal_history::Budget;
+//! use ordeal_history::check::isolation::{Header, Status, Transactions, check};
+//!
+//! // Write skew: each transaction misses the other's append.
+//! let mut txns = Transactions::default();
+//! let (x, y, one) = (txns.atom("x"), txns.atom("y"), txns.int(1));
+//! for (id, read, written) in [(0, x, y), (1, y, x)] {
+//!     txns.begin(Header { id, process: None, status: Status::Committed, invoked: Some(0), completed: 1 });
+//!     txns.read_list(read, &[]);
+//!     txns.append(written, one);
+//! }
+//! let report = check(&txns, &["serializable".parse()?], &Budget::default())?;
+//! assert_eq!(report.anomaly_types, ["G2-item"]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod cycles;
+mod describe;
+mod graph;
+mod infer;
+mod model;
+mod recorded;
+mod report;
+mod transactions;
+mod version_order;
+
+use std::time::Instant;
+
+pub use model::{ConsistencyModel, UnknownModel};
+pub use report::{Anomaly, Dependency, IsolationReport, Participant};
+pub use transactions::{Atom, Header, InputError, Status, Transactions};
+
+use self::cycles::Cycle;
+use self::describe::Describer;
+use self::graph::Projection;
+use self::infer::Inferred;
+use self::model::{Class, Kind, Order};
+use self::transactions::{SIZE_MAX, index};
+use self::version_order::Solution;
+use crate::check::Budget;
+use crate::check::report::Verdict;
+
+/// Checks `txns` against each of `models`, or against strict serializability if there are none.
+///
+/// The budget limits only the search for the order of writes that no read reveals.
+///
+/// # Errors
+/// [`InputError`] if dependencies cannot be inferred from the history.
+pub fn check(
+    txns: &Transactions,
+    models: &[ConsistencyModel],
+    budget: &Budget,
+) -> Result<IsolationReport, InputError> {
+    let started = Instant::now();
+    let mut models: Vec<_> = ConsistencyModel::all().filter(|model| models.contains(model)).collect();
+    if models.is_empty() {
+        models.push(ConsistencyModel::default());
+    }
+    let mut checker = Checker::new(txns, &models)?;
+    let counts = txns.counts();
+    let mut note = (counts.ok == 0).then(|| "the history has no committed transactions".to_owned());
+    let (mut violated, mut shown) = (Vec::new(), Vec::new());
+    for &model in &models {
+        let budget = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
+        match checker.violations(model, &budget) {
+            Ok(violations) => {
+                violated.extend((!violations.is_empty()).then_some(model));
+                shown.retain(|example| !violations.contains(example));
+                shown.extend(violations);
+            }
+            Err(reason) => note = note.or(Some(format!("{model} is undecided: {reason}"))),
+        }
+    }
+    shown.sort_by_key(|example| example.kind);
+    checker.observed.retain(|example| shown.iter().all(|other| other.kind != example.kind));
+    Ok(IsolationReport {
+        verdict: match (violated.is_empty(), &note) {
+            (false, _) => Verdict::Invalid,
+            (true, Some(_)) => Verdict::Unknown,
+            (true, None) => Verdict::Valid,
+        },
+        consistency_models: models,
+        violated,
+        counts,
+        keys: txns.keys.len(),
+        anomaly_types: names(&shown),
+        anomalies: shown.into_iter().map(|example| example.anomaly).collect(),
+        allowed: names(&checker.observed),
+        note,
+        elapsed_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
+    })
+}
+
+/// The number of examples kept of each kind of anomaly.
+const EXAMPLES_MAX: usize = 5;
+
+#[derive(Clone, PartialEq)]
+struct Example {
+    kind: Kind,
+    anomaly: Anomaly,
+}
+
+impl Example {
+    fn of_cycle(txns: &Transactions, cycle: &Cycle) -> Self {
+        Example { kind: Kind::Cycle(cycle.class, cycle.order), anomaly: Describer(txns).cycle(cycle) }
+    }
+
+    fn violates(&self, model: ConsistencyModel) -> bool {
+        let edges = &self.anomaly.cycle;
+        let misses_cause = self.kind == Kind::Cycle(Class::GSingle, Order::Data)
+            && edges.iter().all(|edge| edge.kind != "ww");
+        model.prohibits(self.kind) || (misses_cause && model.prohibits_missed_cause(edges.len() - 1))
+    }
+}
+
+fn names(examples: &[Example]) -> Vec<String> {
+    let kinds: std::collections::BTreeSet<Kind> = examples.iter().map(|example| example.kind).collect();
+    kinds.iter().map(Kind::to_string).collect()
+}
+
+struct Checker<'a> {
+    txns: &'a Transactions,
+    inferred: Inferred,
+    /// The anomalies that do not depend on a choice of version order.
+    observed: Vec<Example>,
+}
+
+impl<'a> Checker<'a> {
+    fn new(txns: &'a Transactions, models: &[ConsistencyModel]) -> Result<Self, InputError> {
+        if txns.headers.len() + txns.ops.len() > SIZE_MAX {
+            return Err(InputError::TooLarge);
+        }
+        let mut inferred = infer::infer(txns)?;
+        let order = models.iter().map(|model| model.order).max().unwrap_or(Order::Data);
+        if order >= Order::Process {
+            inferred.graph.add_process_order(txns);
+        }
+        if order == Order::Realtime {
+            inferred.graph.add_realtime_order(txns);
+        }
+        let decide_g_single = models.iter().any(|model| model.suspect_cycles() == Class::GSingle);
+        let cycles = cycles::find(&inferred.graph, index(txns.headers.len()), order, decide_g_single);
+        let findings = inferred.findings.values().flatten();
+        let observed = findings
+            .map(|&finding| Example { kind: finding.kind(), anomaly: Describer(txns).finding(finding) })
+            .chain(cycles.iter().map(|cycle| Example::of_cycle(txns, cycle)))
+            .collect();
+        Ok(Checker { txns, inferred, observed })
+    }
+
+    /// Returns the counterexamples to `model`, none if it holds, or the reason why it is undecided.
+    fn violations(&self, model: ConsistencyModel, budget: &Budget) -> Result<Vec<Example>, &'static str> {
+        const PARTIAL: &str =
+            "the history violates snapshot-isolation, and the check for this weaker model is incomplete";
+        let Inferred { graph, unordered, .. } = &self.inferred;
+        let found: Vec<Example> =
+            self.observed.iter().filter(|example| example.violates(model)).cloned().collect();
+        // Where rw edges do not count, any topological order is a version order.
+        if !found.is_empty() || model.suspect_cycles() <= Class::G1c {
+            return Ok(found);
+        }
+        if unordered.iter().all(Vec::is_empty) && !self.has_cycle(model.suspect_cycles(), model.order) {
+            return Ok(found);
+        }
+        // A model without a projection of its own holds if snapshot isolation does.
+        let class = model.suspect_cycles().max(Class::GNonadjacent);
+        if self.has_cycle(class, model.order) {
+            return Err(PARTIAL);
+        }
+        match version_order::solve(
+            self.txns,
+            graph,
+            unordered,
+            Projection { class, order: model.order },
+            budget,
+        ) {
+            Solution::Exists => Ok(found),
+            Solution::GaveUp => {
+                Err("no anomaly was found, but the budget ran out while ordering blind writes")
+            }
+            Solution::Impossible(_) if class != model.prohibited_cycles() => Err(PARTIAL),
+            Solution::Impossible(edges) => {
+                let mut graph = graph.clone();
+                graph.edges.extend(edges);
+                let cycles = cycles::find(&graph, index(self.txns.headers.len()), model.order, false);
+                let cycle = cycles.iter().find(|cycle| cycle.class <= class);
+                Ok(vec![Example::of_cycle(self.txns, cycle.expect("the deduced edges close a cycle"))])
+            }
+        }
+    }
+
+    fn has_cycle(&self, class_max: Class, order_max: Order) -> bool {
+        self.observed.iter().any(|example| {
+            matches!(example.kind, Kind::Cycle(class, order) if class <= class_max && order <= order_max)
+        })
+    }
+}

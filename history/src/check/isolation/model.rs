@@ -1,0 +1,234 @@
+//! Consistency models and the anomalies that they prohibit, under Elle's names.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// An isolation level, such as `snapshot-isolation`. The default is `strict-serializable`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ConsistencyModel {
+    pub(super) level: Level,
+    pub(super) order: Order,
+}
+
+/// A name that is not a consistency model.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown consistency model {:?}; expected one of: {}", .0, list(ConsistencyModel::all()))]
+pub struct UnknownModel(String);
+
+impl ConsistencyModel {
+    /// Returns every model, roughly from weakest to strongest.
+    pub fn all() -> impl Iterator<Item = Self> {
+        NAMES.iter().map(|&(_, level, order)| ConsistencyModel { level, order })
+    }
+
+    pub(super) fn prohibits(self, kind: Kind) -> bool {
+        use Level::*;
+        match kind {
+            Kind::GarbageRead | Kind::DuplicateElements => true,
+            Kind::G1a | Kind::G1b | Kind::DirtyUpdate | Kind::IncompatibleOrder | Kind::FutureRead => {
+                self.level != ReadUncommitted
+            }
+            Kind::Internal => matches!(
+                self.level,
+                ReadAtomic | Causal | Prefix | UpdateAtomic | ParallelSnapshot | Snapshot | Serializable
+            ),
+            Kind::LostUpdate => {
+                matches!(self.level, CursorStability | UpdateAtomic)
+                    || self.prohibited_cycles() >= Class::GSingle
+            }
+            Kind::Cycle(class, order) => class <= self.prohibited_cycles() && order <= self.order,
+        }
+    }
+
+    /// Whether the model prohibits a cycle of one rw edge and `wr_edges` wr edges, although it allows some
+    /// other G-single cycles. With one wr edge that is a fractured read, with more a causality violation.
+    pub(super) fn prohibits_missed_cause(self, wr_edges: usize) -> bool {
+        match self.level {
+            Level::ReadAtomic | Level::UpdateAtomic => wr_edges == 1,
+            Level::Causal | Level::Prefix => true,
+            _ => false,
+        }
+    }
+
+    /// The widest class of which every cycle violates the model.
+    pub(super) fn prohibited_cycles(self) -> Class {
+        self.cycle_bounds().0
+    }
+
+    /// The narrowest class that contains every cycle which violates the model.
+    pub(super) fn suspect_cycles(self) -> Class {
+        self.cycle_bounds().1
+    }
+
+    fn cycle_bounds(self) -> (Class, Class) {
+        use Level::*;
+        match self.level {
+            ReadUncommitted => (Class::G0, Class::G0),
+            ReadCommitted | CursorStability => (Class::G1c, Class::G1c),
+            MonotonicAtomicView | ReadAtomic | UpdateAtomic | Causal => (Class::G1c, Class::GSingle),
+            Prefix => (Class::G1c, Class::GNonadjacent),
+            ConsistentView | ParallelSnapshot => (Class::GSingle, Class::GSingle),
+            Snapshot => (Class::GNonadjacent, Class::GNonadjacent),
+            RepeatableRead | Serializable => (Class::G2, Class::G2),
+        }
+    }
+}
+
+impl Default for ConsistencyModel {
+    fn default() -> Self {
+        ConsistencyModel { level: Level::Serializable, order: Order::Realtime }
+    }
+}
+
+impl FromStr for ConsistencyModel {
+    type Err = UnknownModel;
+
+    fn from_str(text: &str) -> Result<Self, UnknownModel> {
+        let name = match text.trim().trim_start_matches(':') {
+            "strong-serializable" | "PL-SS" => "strict-serializable",
+            "PL-1" => "read-uncommitted",
+            "PL-2" => "read-committed",
+            "PL-CS" => "cursor-stability",
+            "PL-2+" => "consistent-view",
+            "PL-SI" => "snapshot-isolation",
+            "PL-2.99" => "repeatable-read",
+            "PL-3" => "serializable",
+            name => name,
+        };
+        Self::all().find(|model| model.to_string() == name).ok_or_else(|| UnknownModel(text.to_owned()))
+    }
+}
+
+impl fmt::Display for ConsistencyModel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entry = NAMES.iter().find(|&&(_, level, order)| (level, order) == (self.level, self.order));
+        f.pad(entry.expect("every model has a name").0)
+    }
+}
+
+impl TryFrom<String> for ConsistencyModel {
+    type Error = UnknownModel;
+
+    fn try_from(name: String) -> Result<Self, UnknownModel> {
+        name.parse()
+    }
+}
+
+impl From<ConsistencyModel> for String {
+    fn from(model: ConsistencyModel) -> String {
+        model.to_string()
+    }
+}
+
+/// Joins items with commas.
+pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Level {
+    ReadUncommitted,
+    ReadCommitted,
+    MonotonicAtomicView,
+    CursorStability,
+    ReadAtomic,
+    UpdateAtomic,
+    Causal,
+    Prefix,
+    ConsistentView,
+    ParallelSnapshot,
+    Snapshot,
+    RepeatableRead,
+    Serializable,
+}
+
+/// The edges that count besides data dependencies. Each variant includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Order {
+    Data,
+    Process,
+    Realtime,
+}
+
+/// The class of a cycle, most severe first. A model that prohibits one class prohibits those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    /// No wr or rw edge.
+    G0,
+    /// No rw edge.
+    G1c,
+    /// One rw edge.
+    GSingle,
+    /// No two rw edges in a row.
+    GNonadjacent,
+    /// Any cycle.
+    G2,
+}
+
+/// The kind of an anomaly, in the order of reporting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    GarbageRead,
+    DuplicateElements,
+    G1a,
+    G1b,
+    DirtyUpdate,
+    FutureRead,
+    Internal,
+    IncompatibleOrder,
+    LostUpdate,
+    Cycle(Class, Order),
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Kind::GarbageRead => "garbage-read",
+            Kind::DuplicateElements => "duplicate-elements",
+            Kind::G1a => "G1a",
+            Kind::G1b => "G1b",
+            Kind::DirtyUpdate => "dirty-update",
+            Kind::FutureRead => "future-read",
+            Kind::Internal => "internal",
+            Kind::IncompatibleOrder => "incompatible-order",
+            Kind::LostUpdate => "lost-update",
+            Kind::Cycle(Class::G0, _) => "G0",
+            Kind::Cycle(Class::G1c, _) => "G1c",
+            Kind::Cycle(Class::GSingle, _) => "G-single-item",
+            Kind::Cycle(Class::GNonadjacent, _) => "G-nonadjacent-item",
+            Kind::Cycle(Class::G2, _) => "G2-item",
+        })?;
+        f.write_str(match self {
+            Kind::Cycle(_, Order::Process) => "-process",
+            Kind::Cycle(_, Order::Realtime) => "-realtime",
+            _ => "",
+        })
+    }
+}
+
+const NAMES: [(&str, Level, Order); 21] = [
+    ("read-uncommitted", Level::ReadUncommitted, Order::Data),
+    ("strong-session-read-uncommitted", Level::ReadUncommitted, Order::Process),
+    ("strong-read-uncommitted", Level::ReadUncommitted, Order::Realtime),
+    ("read-committed", Level::ReadCommitted, Order::Data),
+    ("strong-session-read-committed", Level::ReadCommitted, Order::Process),
+    ("strong-read-committed", Level::ReadCommitted, Order::Realtime),
+    ("monotonic-atomic-view", Level::MonotonicAtomicView, Order::Data),
+    ("cursor-stability", Level::CursorStability, Order::Data),
+    ("read-atomic", Level::ReadAtomic, Order::Data),
+    ("update-atomic", Level::UpdateAtomic, Order::Data),
+    ("causal-cerone", Level::Causal, Order::Data),
+    ("prefix", Level::Prefix, Order::Data),
+    ("consistent-view", Level::ConsistentView, Order::Data),
+    ("parallel-snapshot-isolation", Level::ParallelSnapshot, Order::Data),
+    ("snapshot-isolation", Level::Snapshot, Order::Data),
+    ("strong-session-snapshot-isolation", Level::Snapshot, Order::Process),
+    ("strong-snapshot-isolation", Level::Snapshot, Order::Realtime),
+    ("repeatable-read", Level::RepeatableRead, Order::Data),
+    ("serializable", Level::Serializable, Order::Data),
+    ("strong-session-serializable", Level::Serializable, Order::Process),
+    ("strict-serializable", Level::Serializable, Order::Realtime),
+];
