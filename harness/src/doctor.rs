@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Cause;
 use crate::lab::clocks;
-use crate::lab::exec::this_program;
-use crate::lab::trial::Trial;
+use crate::lab::sandbox::exec::this_program;
+use crate::lab::sandbox::probe::Trial;
 use crate::lab::{LabKind, NetChoice, choose};
 
 /// A run of 30 seconds with five nodes leaves about a tenth of it.

@@ -14,20 +14,28 @@
 //!
 //! It never links `node` or `wal`: it knows processes, sockets and files, as a stranger with a network cable would.
 
-pub mod byhand;
-pub mod chance;
+pub mod artifacts;
 pub mod cli;
 pub mod cluster;
 pub mod doctor;
 pub mod exit;
 pub mod lab;
 pub mod latch;
+pub mod manual;
 pub mod plan;
 pub mod report;
+pub mod rng;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
-pub mod store;
 pub mod system;
 pub mod verdict;
 pub mod workload;
+
+// Paths of the first release.
+#[doc(hidden)]
+pub use artifacts as store;
+#[doc(hidden)]
+pub use manual as byhand;
+#[doc(hidden)]
+pub use rng as chance;

@@ -20,14 +20,14 @@ use super::output::{print, print_json};
 use super::run::are_measured;
 use super::total::Total;
 use super::{Done, Failure, StoreArgs, time};
-use crate::exit::{Cause, code_of};
-use crate::plan::{FaultKind, Settings};
-use crate::report::text::availability;
-use crate::run::screen::{Screen, explain, say};
-use crate::store::{
+use crate::artifacts::{
     AnomalyRecord, Availability, Event, FaultSpan, Requirement, RunDir, RunState, Store, StoreError, Summary,
     Word, spans,
 };
+use crate::exit::{Cause, code_of};
+use crate::plan::{FaultKind, Settings};
+use crate::report::text::availability;
+use crate::run::progress::{Screen, explain, say};
 use crate::verdict::{Failing, Gathered, Whole, full_stop, judge, promise_words, required, word};
 
 /// Broken promises that are printed.

@@ -9,9 +9,9 @@ use ordeal_history::{Budget, check};
 use super::Failure;
 use super::check::CheckArgs;
 use super::choice::{Keys, are_known};
+use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
-use crate::run::screen::Screen;
-use crate::store::FaultSpan;
+use crate::run::progress::Screen;
 use crate::verdict::{Gathered, Shown};
 
 /// Of the memory that judging may take a part may take so much; the other half is the search's.

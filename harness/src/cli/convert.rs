@@ -10,9 +10,9 @@ use super::check::input;
 use super::output::{print, print_json};
 use super::place::{fill, is_stdout};
 use super::{Done, Failure, StoreArgs};
+use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
-use crate::run::screen::say;
-use crate::store::FaultSpan;
+use crate::run::progress::say;
 
 /// Flags of `ordeal convert`.
 #[derive(Debug, Args)]

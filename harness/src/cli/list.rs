@@ -5,10 +5,10 @@ use serde::Serialize;
 
 use super::output::print;
 use super::{Done, Failure, StoreArgs};
+use crate::artifacts::{RunDir, RunState, Store, Word};
 use crate::exit::Cause;
 use crate::plan::seconds;
-use crate::run::screen::say;
-use crate::store::{RunDir, RunState, Store, Word};
+use crate::run::progress::say;
 
 /// Flags of `ordeal list`.
 #[derive(Debug, Args)]

@@ -27,10 +27,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::byhand::{self, ClusterArgs};
 use crate::doctor::{self, DoctorArgs};
 use crate::exit::Cause;
-use crate::run::screen::{explain, say};
+use crate::manual;
+use crate::manual::ClusterArgs;
+use crate::run::progress::{explain, say};
 
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]
@@ -74,7 +75,7 @@ impl HarnessCommand {
             HarnessCommand::Convert(args) => convert::execute(&args),
             HarnessCommand::Report(args) => report::execute(&args),
             HarnessCommand::Cluster(args) => {
-                byhand::run(args).map(ExitCode::from).map_err(Failure::of(Cause::SetUp))
+                manual::run(args).map(ExitCode::from).map_err(Failure::of(Cause::SetUp))
             }
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
         };

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::{Done, Failure, StoreArgs};
+use crate::artifacts::{LATEST, Store, Summary};
 use crate::exit::{Cause, code_of};
 use crate::lab::NetChoice;
-use crate::run::again::{Again, Entry, enter, has};
-use crate::run::screen::say;
+use crate::run::progress::say;
+use crate::run::replay::{Again, Entry, enter, has};
 use crate::shrink::Rate;
-use crate::store::{LATEST, Store, Summary};
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]

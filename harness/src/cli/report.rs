@@ -15,10 +15,10 @@ use super::check::is_history;
 use super::output::print;
 use super::place::{fill, is_stdout};
 use super::{Done, Failure, StoreArgs, time};
+use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
 use crate::report::{GENERATOR, Paper, html, html_of_file};
-use crate::run::screen::Screen;
-use crate::store::{LATEST, RunDir, RunState, Store};
+use crate::run::progress::Screen;
 use crate::verdict::{Concluded, Known, conclude, judge, packets_around, recall};
 
 /// In so many bytes at its beginning a report says that it is one.

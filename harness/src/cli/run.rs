@@ -10,7 +10,7 @@ use ordeal_history::Budget;
 use super::output::{print, print_json};
 use super::scenarios::{self, Bill};
 use super::{Done, Failure, StoreArgs, time};
-use crate::chance::fresh_seed;
+use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{
@@ -18,9 +18,9 @@ use crate::plan::{
     check_written, kinds, swarm,
 };
 use crate::report::text;
-use crate::run::screen::say;
+use crate::rng::fresh_seed;
+use crate::run::progress::say;
 use crate::run::{Ended, Order, execute as execute_run, means};
-use crate::store::Requirement;
 
 /// What a scenario says for itself.
 const NOT_OF_SCENARIOS: [&str; 17] = [

@@ -10,15 +10,15 @@ use ordeal_history::Budget;
 use super::catalog::line;
 use super::output::{print, print_json};
 use super::{Done, Failure};
-use crate::chance::{Stream, derive};
+use crate::artifacts::Summary;
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::seconds;
 use crate::report::text;
+use crate::rng::{Stream, derive};
 use crate::run::interrupt::Interrupt;
-use crate::run::screen::Screen;
+use crate::run::progress::Screen;
 use crate::scenario::{Commission, Scenario, catalog, find, perform};
-use crate::store::Summary;
 use crate::system::{OrdealOptions, OrdealSystem};
 
 /// The name that stands for all of them.

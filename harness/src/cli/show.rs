@@ -10,10 +10,10 @@ use serde::Serialize;
 use super::check::is_history;
 use super::output::{print, print_json};
 use super::{Done, Failure, StoreArgs, show_operations, time};
+use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::plan::Plan;
 use crate::report::text;
-use crate::store::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::verdict::{figures, window};
 
 /// Flags of `ordeal show`.

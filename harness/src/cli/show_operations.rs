@@ -12,10 +12,10 @@ use super::choice::only;
 use super::output::print;
 use super::show::ShowArgs;
 use super::{Done, Failure};
+use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
 use crate::report::{asked, came};
-use crate::run::screen::{Screen, say};
-use crate::store::FaultSpan;
+use crate::run::progress::{Screen, say};
 use crate::verdict::{Failing, anomalies, failing, figures, full_stop, judge, window};
 
 /// Broken promises whose operations are shown: the others are told by `ordeal check`.

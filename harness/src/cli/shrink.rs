@@ -9,13 +9,13 @@ use clap::Args;
 use super::choice::for_shell;
 use super::output::print;
 use super::{Done, Failure, StoreArgs, time};
+use crate::artifacts::{LATEST, Requirement, RunDir, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{Script, kinds};
-use crate::run::again::{Again, Entry, enter, has, shown_ms};
-use crate::run::screen::{explain, say};
+use crate::run::progress::{explain, say};
+use crate::run::replay::{Again, Entry, enter, has, shown_ms};
 use crate::shrink::{Oracle, Seen, shrink};
-use crate::store::{LATEST, Requirement, RunDir, Store, Summary};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]

@@ -8,10 +8,10 @@ use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
 
 use super::*;
+use crate::artifacts::{EventLog, RunDir, Store, Summary, Word};
 use crate::lab::{Choice, LabKind};
 use crate::plan::{Asked, FaultKind, Plan, Script, draw};
-use crate::run::again::Again;
-use crate::store::{EventLog, RunDir, Store, Summary, Word};
+use crate::run::replay::Again;
 use crate::verdict::{Known, conclude};
 
 #[derive(Parser)]
@@ -424,7 +424,7 @@ fn the_defaults_are_those_of_the_main_job() {
     let plan = plan();
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
     // A test cannot enter namespaces as the binary does, nor start a program in place of itself, so that packets and clocks may be left alone here.
-    let means = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
+    let means = crate::run::capabilities(5, 1, crate::lab::NetChoice::Auto);
     let can_be_had = |kind: &FaultKind| !kind.is_of_groups() && means.lack(*kind).is_none();
     let of_one_group = FaultKind::ALL.into_iter().filter(can_be_had);
     assert!(plan.settings.faults.iter().copied().eq(of_one_group) && plan.faults.len() >= 25);

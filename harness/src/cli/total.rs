@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
+use crate::artifacts::Word;
 use crate::exit::Cause;
-use crate::store::Word;
 
 /// So many files, by what came of them.
 #[derive(Debug, Default, Serialize)]

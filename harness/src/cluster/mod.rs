@@ -12,19 +12,13 @@
 //! * `spawner`: the one thread that starts processes, because they die with the thread that started them.
 //! * `log`: what a node says, kept in a file of bounded size. `proof`: what /proc says of a process.
 
-mod act;
-mod change;
-mod clocks;
-mod damage;
+mod faults;
 mod freeze;
 mod log;
-mod power;
 mod process;
 mod proof;
 pub mod running;
 mod spawner;
-mod spoil;
-mod strain;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,9 +29,9 @@ use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lab::clocks::Wrong;
-use crate::lab::damage::Harm;
+use crate::lab::corruption::Harm;
 use crate::lab::disk::{Disks, Loss, Trouble};
-use crate::lab::strain::Strain;
+use crate::lab::limits::Strain;
 use crate::lab::{Link, Treatment};
 use crate::system::Unmoved;
 

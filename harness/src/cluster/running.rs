@@ -10,9 +10,9 @@ use anyhow::Context;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::NodeId;
 
+use super::faults::limits::Taken;
 use super::process::{Crash, Process, Start};
 use super::spawner::Spawner;
-use super::strain::Taken;
 use super::{ClusterConfig, NodeState};
 use crate::lab::Lab;
 use crate::lab::clocks::Page;

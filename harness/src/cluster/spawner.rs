@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use anyhow::Context;
 
 use crate::lab::clocks::{self, Page};
-use crate::lab::enter::VARIABLES;
-use crate::lab::exec;
+use crate::lab::sandbox::enter::VARIABLES;
+use crate::lab::sandbox::exec;
 
 struct Order {
     command: Command,

@@ -10,16 +10,31 @@
 //! * [`disk`]: a file system of our own under each node's data directory.
 
 pub mod clocks;
-pub mod damage;
+pub mod corruption;
 pub mod disk;
-pub mod enter;
-pub mod exec;
-pub mod kernel;
-pub mod packets;
-pub mod proxy;
-pub mod shape;
-pub mod strain;
-pub mod trial;
+pub mod limits;
+pub mod net;
+pub mod sandbox;
+
+// Paths of the first release.
+#[doc(hidden)]
+pub use corruption as damage;
+#[doc(hidden)]
+pub use limits as strain;
+#[doc(hidden)]
+pub use net::impairment as packets;
+#[doc(hidden)]
+pub use net::kernel;
+#[doc(hidden)]
+pub use net::partition as shape;
+#[doc(hidden)]
+pub use net::proxy;
+#[doc(hidden)]
+pub use sandbox::enter;
+#[doc(hidden)]
+pub use sandbox::exec;
+#[doc(hidden)]
+pub use sandbox::probe as trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,11 +46,11 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub use enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
-pub use kernel::KernelLab;
-pub use packets::Treatment;
-pub use proxy::{Count, Frames, Manner, ProxyLab, Tally, Traffic, Way, Weather};
-pub use shape::Shape;
+pub use net::impairment::Treatment;
+pub use net::kernel::KernelLab;
+pub use net::partition::Shape;
+pub use net::proxy::{Count, Frames, Manner, ProxyLab, Tally, Traffic, Way, Weather};
+pub use sandbox::enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
 
 /// How long a link must stay silent until it counts as cut: 100 × a probe's usual way of less than 1 ms, and short
 /// enough that a partition is proven within 200 ms.
@@ -140,7 +155,7 @@ pub struct Keep {
 
 impl Keep {
     fn journal(&self) -> PathBuf {
-        self.dir.join(packets::JOURNAL)
+        self.dir.join(net::impairment::JOURNAL)
     }
 }
 
@@ -162,7 +177,7 @@ pub fn open(kind: LabKind, nodes: &[NodeId]) -> anyhow::Result<Arc<dyn Lab>> {
 pub fn apart<T: Send>(kind: LabKind, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     match kind {
         // Threads and processes that it starts stay in the network that it is in.
-        LabKind::Kernel => kernel::namespace::Namespace::new()?.within(work),
+        LabKind::Kernel => net::kernel::namespace::Namespace::new()?.within(work),
         LabKind::Proxy => work(),
     }
 }

@@ -4,34 +4,31 @@
 //! "the leader" is looked up when its moment has come, and a victim that is down already gives way to the next node
 //! (see `run::schedule`).
 
-mod anchor;
-mod asked;
-mod cut;
-mod disks;
-mod draw;
-mod machines;
-mod packets;
+mod faults;
+mod generate;
+mod lexer;
+mod overrides;
 mod script;
 mod settings;
 mod swarm;
 mod text;
+mod trigger;
 mod victims;
-mod words;
 
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lab::clocks::Wrong;
-use crate::lab::damage::Harm;
+use crate::lab::corruption::Harm;
 use crate::lab::disk::{Disks, Loss, Trouble};
-use crate::lab::strain::Strain;
+use crate::lab::limits::Strain;
 use crate::lab::{Shape, Treatment};
 
-pub use anchor::Anchor;
-pub use asked::{Asked, span};
-pub use cut::{Cut, Ways};
-pub use draw::draw;
-pub use packets::{Reach, Treated};
+pub use faults::packets::{Reach, Treated};
+pub use faults::partition::{Cut, Ways};
+pub use generate::draw;
+pub use lexer::{Unread, Words};
+pub use overrides::{Asked, span};
 pub use script::{Script, ScriptError, check_written, kinds};
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, KEYS_MAX, LeftOut, Means, NODES_MAX, RATE_MAX,
@@ -39,8 +36,8 @@ pub use settings::{
 };
 pub use swarm::swarm;
 pub use text::seconds;
+pub use trigger::Anchor;
 pub use victims::{Role, Victims};
-pub use words::{Unread, Words};
 
 /// The version of `plan.json`.
 pub const PLAN_VERSION: u32 = 2;

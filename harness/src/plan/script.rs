@@ -13,8 +13,8 @@ use std::str::FromStr;
 
 use ordeal_client::wire::NodeId;
 
+use super::lexer::unquoted;
 use super::settings::wrong;
-use super::words::unquoted;
 use super::{Anchor, Asked, Fault, FaultKind, MembersChange, PlannedFault, Settings, SettingsError, Words};
 
 /// A schedule.

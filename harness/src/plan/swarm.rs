@@ -5,9 +5,9 @@
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::draw::{draw, spare, times};
+use super::generate::{draw, spare, times};
 use super::{FaultKind, PlannedFault, Role, Settings, Victims};
-use crate::chance::{Stream, generator};
+use crate::rng::{Stream, generator};
 
 /// One fault of a kind in this time, as the seed has it.
 const EVERY_MS: [u64; 4] = [3_000, 5_000, 8_000, 15_000];

@@ -19,15 +19,15 @@ use std::fmt;
 
 use ordeal_client::wire::{GroupId, NodeId, ShardId};
 
-use super::cut::Ways;
-use super::disks;
-use super::packets;
+use super::faults::disk;
+use super::faults::packets;
+use super::faults::partition::Ways;
+use super::lexer::{Unread, Words};
 use super::victims::Victims;
-use super::words::{Unread, Words};
 use super::{Anchor, Asked, Fault, FaultKind, MembersChange, Moment, Part, Plan, PlannedFault, Script};
 use crate::lab::Shape;
 use crate::lab::clocks::Wrong;
-use crate::lab::strain::Strain;
+use crate::lab::limits::Strain;
 
 /// Reads what follows the first word of a fault.
 type Reader = fn(&mut Words<'_>) -> Result<Fault, Unread>;
@@ -36,9 +36,9 @@ type Reader = fn(&mut Words<'_>) -> Result<Fault, Unread>;
 const READERS: [(&str, Reader); 16] = [
     ("kill", |words| Ok(Fault::Kill { victims: Victims::read(words)? })),
     ("pause", |words| Ok(Fault::Pause { victims: Victims::read(words)? })),
-    ("power", disks::read_power),
-    ("disk", disks::read_disk),
-    ("damage", disks::read_damage),
+    ("power", disk::read_power),
+    ("disk", disk::read_disk),
+    ("damage", disk::read_damage),
     ("clocks", |words| {
         let victims = Victims::read(words)?;
         Ok(Fault::Clocks { victims, wrong: words.read(Wrong::EXPECTED)? })
@@ -103,8 +103,8 @@ impl fmt::Display for Fault {
         match self {
             Fault::Kill { victims } => write!(f, "kill {victims}"),
             Fault::Pause { victims } => write!(f, "pause {victims}"),
-            Fault::Power { victims, loss } => disks::write_power(f, victims, loss),
-            Fault::Disk { victims, trouble } => disks::write_disk(f, victims, *trouble),
+            Fault::Power { victims, loss } => disk::write_power(f, victims, loss),
+            Fault::Disk { victims, trouble } => disk::write_disk(f, victims, *trouble),
             Fault::Damage { victims, harm, seed } => write!(f, "damage {victims} {harm} draw {seed}"),
             Fault::Clocks { victims, wrong } => write!(f, "clocks {victims} {wrong}"),
             Fault::Resources { victims, strain } => write!(f, "strain {victims} {strain}"),

@@ -12,7 +12,7 @@ use std::fmt;
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::words::{Unread, Words};
+use super::lexer::{Unread, Words};
 
 /// Whom a fault concerns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

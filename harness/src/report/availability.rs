@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use super::escape::{Escaped, head};
+use crate::artifacts::{Absence, Availability, FaultAbsence, FaultSpan, Figure};
 use crate::plan::{FaultKind, seconds};
-use crate::store::{Absence, Availability, FaultAbsence, FaultSpan, Figure};
 
 /// Faults that are listed.
 const FAULTS_MAX: usize = 300;

@@ -8,8 +8,8 @@ use ordeal_history::{History, OpId, Operation, Outcome};
 use super::escape::Escaped;
 use super::svg::{Axis, CHAR, LEFT, WIDTH, band_names, bands, bands_height, open};
 use super::words::words;
+use crate::artifacts::FaultSpan;
 use crate::plan::seconds;
-use crate::store::FaultSpan;
 use crate::verdict::Failing;
 
 /// Height of a lane.

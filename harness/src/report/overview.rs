@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::svg::{Axis, band_names, bands, bands_height, open};
-use crate::store::FaultSpan;
+use crate::artifacts::FaultSpan;
 use crate::verdict::{Bucket, Figures};
 
 /// Height of the chart of answers, and of that of latencies.

@@ -8,7 +8,7 @@ use ordeal_client::wire::NodeId;
 
 use super::escape::Escaped;
 use super::svg::{WIDTH, open};
-use crate::lab::packets::{Befell, Sighting, Window};
+use crate::lab::net::impairment::{Befell, Sighting, Window};
 
 /// Room for the times.
 const LEFT: f64 = 90.0;

@@ -14,9 +14,9 @@ use super::overview;
 use super::packets;
 use super::picture::{self, Band, Lead, Material};
 use super::stopped;
+use crate::artifacts::{AnomalyRecord, Event, FaultSpan, Summary, Word, spans};
 use crate::lab::LabKind;
 use crate::plan::seconds;
-use crate::store::{AnomalyRecord, Event, FaultSpan, Summary, Word, spans};
 use crate::verdict::{Concluded, Failing, anomalies as broken, failing, full_stop, promise_words, word};
 
 /// What pages of ours are known by.

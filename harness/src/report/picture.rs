@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::escape::{head, tail};
 use super::words;
-use crate::store::{Event, FaultSpan};
+use crate::artifacts::{Event, FaultSpan};
 use crate::verdict::Failing;
 
 /// The script: one function, so that nothing of it is global.

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::escape::Escaped;
-use crate::store::Stop;
+use crate::artifacts::Stop;
 use crate::verdict::Kept;
 
 /// The section; nothing where the run was not stopped.

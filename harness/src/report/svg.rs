@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use super::escape::{Escaped, tail};
+use crate::artifacts::FaultSpan;
 use crate::plan::FaultKind;
-use crate::store::FaultSpan;
 
 /// Width of a drawing, in its own units; the page scales it.
 pub(super) const WIDTH: f64 = 1100.0;

@@ -7,12 +7,12 @@ use ordeal_history::{
 };
 
 use super::*;
-use crate::cluster::Evidence;
-use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadKind, draw};
-use crate::store::{
+use crate::artifacts::{
     Absence, AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, Finding, SUMMARY_VERSION, Stop,
     Summary, Wait, Word,
 };
+use crate::cluster::Evidence;
+use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadKind, draw};
 use crate::verdict::{Concluded, Kept};
 use crate::verdict::{figures, window};
 
@@ -57,9 +57,9 @@ fn summary(verdict: Word, sentence: &str, anomalies: Vec<AnomalyRecord>) -> Summ
         lab_reason: String::new(),
         settings: plan().settings,
         clients_ms: 30_000,
-        operations: crate::store::Operations { completed: 10_500, failed: 3, unknown: 2 },
+        operations: crate::artifacts::Operations { completed: 10_500, failed: 3, unknown: 2 },
         ok_per_s: 350.0,
-        latency_ms: crate::store::Latency { p50: 1.5, p99: 20.0, max: 1_900.0 },
+        latency_ms: crate::artifacts::Latency { p50: 1.5, p99: 20.0, max: 1_900.0 },
         gap_longest_ms: 1_234,
         keys: 7,
         keys_unread: 0,
@@ -258,7 +258,7 @@ fn a_run_that_could_not_begin_tells_why_and_no_numbers() {
     let mut failed = summary(Word::NotJudged, "Set-up failed: no lab.", vec![]);
     failed.exit = 13;
     failed.findings = vec![Finding { code: 13, what: "set-up failed: no lab".to_owned() }];
-    failed.operations = crate::store::Operations::default();
+    failed.operations = crate::artifacts::Operations::default();
     let text = text::result(&failed);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].trim_start().starts_with("run "), "{text}");

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
+use crate::artifacts::{Availability, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary};
 use crate::exit::Cause;
 use crate::plan::seconds;
-use crate::store::{Availability, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary};
 use crate::verdict::full_stop;
 
 /// The table and the sentence.

@@ -1,9 +1,9 @@
 //! Nodes that ended uninvited, as they are told: once each, with their last words.
 
 use super::interrupt::Interrupt;
+use crate::artifacts::Event;
 use crate::cluster::{Cluster, NodeState};
 use crate::exit::Cause;
-use crate::store::Event;
 
 /// Those that are not among the causes yet: what to say of each, and what to keep of it.
 ///

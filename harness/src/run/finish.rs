@@ -3,10 +3,10 @@
 use ordeal_history::{Budget, Recorder};
 
 use super::Run;
-use super::screen::{Screen, explain};
+use super::progress::{Screen, explain};
+use crate::artifacts::{RunDir, Summary};
 use crate::exit::Cause;
 use crate::report;
-use crate::store::{RunDir, Summary};
 use crate::verdict::{Course, Known, conclude};
 
 impl Run<'_> {

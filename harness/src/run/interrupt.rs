@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::screen::say;
+use super::progress::say;
 use crate::exit::Cause;
 use crate::latch::Latch;
 

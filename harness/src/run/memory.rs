@@ -42,7 +42,7 @@ pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::schedule::tests::plan_of;
+    use crate::run::nemesis::schedule::tests::plan_of;
 
     #[test]
     fn a_run_that_records_too_much_is_told_a_rate_that_fits() {

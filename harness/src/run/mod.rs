@@ -14,26 +14,31 @@
 //! * `finish`: judges what was recorded, and writes down what came of it.
 //! * `means`: which faults this machine allows. `memory`: whether it can judge what will be recorded. [`screen`], [`interrupt`]: the user.
 
-pub mod again;
-mod anchors;
-pub mod changes;
+mod capabilities;
 pub(crate) mod crashes;
-mod faults;
 pub(crate) mod finish;
-mod gather;
-mod hunt;
 pub mod interrupt;
-pub(crate) mod ledger;
-mod means;
-mod meanwhile;
 mod memory;
+pub(crate) mod monitor;
+pub mod nemesis;
 pub mod perform;
 mod played;
-mod roles;
-pub mod schedule;
-pub mod screen;
-pub mod stage;
-pub mod trouble;
+pub mod progress;
+pub mod replay;
+
+// Paths of the first release.
+#[doc(hidden)]
+pub use nemesis::active as trouble;
+#[doc(hidden)]
+pub use nemesis::admin as changes;
+#[doc(hidden)]
+pub use nemesis::schedule;
+#[doc(hidden)]
+pub use nemesis::target as stage;
+#[doc(hidden)]
+pub use progress as screen;
+#[doc(hidden)]
+pub use replay as again;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,20 +47,20 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_history::{Budget, Header, Recorder};
 
-use crate::chance::{Stream, derive};
+use crate::artifacts::{Event, EventLog, Requirement, RunDir, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{Choice, LabKind, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
-use crate::store::{Event, EventLog, Requirement, RunDir, Store, Summary};
+use crate::rng::{Stream, derive};
 use crate::system::{OrdealOptions, OrdealSystem, System};
 
-pub use means::means;
+pub use capabilities::means;
 
-use again::Entry;
 use interrupt::Interrupt;
-use ledger::Ledger;
-use screen::Screen;
+use monitor::invariants::Ledger;
+use progress::Screen;
+use replay::Entry;
 
 /// What the user asks for.
 #[derive(Debug, Clone)]
@@ -130,7 +135,7 @@ pub(crate) struct Run<'a> {
 /// # Errors
 /// When it could not even begin: no lab, no store. Everything later is part of the summary.
 pub fn execute(order: &Order) -> anyhow::Result<Ended> {
-    match again::enter(order.net)? {
+    match replay::enter(order.net)? {
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
         Entry::Here(choice) => Ok(Ended::Here(Box::new(execute_in(order, choice, system(order))?))),
     }
@@ -258,7 +263,7 @@ impl Run<'_> {
     /// Notes what the harness itself could not do, beside whatever was found. A disk that is full says so again and again: once is enough.
     pub(crate) fn admit(&self, done: anyhow::Result<()>) {
         let Err(error) = done else { return };
-        let what = format!("set-up failed: {}", screen::explain(&error));
+        let what = format!("set-up failed: {}", progress::explain(&error));
         if !self.causes().iter().any(|(_, known)| *known == what) {
             self.blame(Cause::SetUp, what);
         }

@@ -1,8 +1,8 @@
 //! The schedule that a run leaves behind: its faults as they came, so that they can come again.
 
 use super::{Order, Run};
+use crate::artifacts::{Event, StoreError};
 use crate::plan::{Asked, Plan, PlannedFault, Script};
-use crate::store::{Event, StoreError};
 
 impl Order {
     /// All that is set for it, its nodes included.

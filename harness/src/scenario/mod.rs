@@ -20,38 +20,16 @@
 //! general: a judge that gives up fails the scenario instead of passing it; sizes of logs are watched under load, not
 //! only after it; a crash is a `kill -9` and what the disk holds then, not what a tester had saved.
 
-mod administrators;
-mod agreement;
-mod asks;
-mod backup;
-mod churn;
-mod concurrent;
-mod controller;
-mod controls;
-mod desk;
-mod election;
-mod figure8;
-mod groups;
-mod handover;
-mod hands;
-mod lock;
-mod matrix;
+mod context;
+mod kv;
 mod perform;
-mod persistence;
-mod reconfigure;
-mod rsm;
-mod sharded;
-mod single;
-mod snapshots;
-mod special;
-mod stage;
-mod watch;
-mod writers;
+mod raft;
+mod shard;
 
 use crate::exit::Cause;
 
+pub use context::Stage;
 pub use perform::{Commission, perform};
-pub use stage::Stage;
 
 /// A scenario.
 #[derive(Clone, Copy)]
@@ -133,24 +111,24 @@ impl Halt {
 /// All scenarios, in the order of the suite.
 pub fn catalog() -> impl Iterator<Item = &'static Scenario> {
     let families: [&[Scenario]; 18] = [
-        election::SCENARIOS,
-        agreement::SCENARIOS,
-        backup::SCENARIOS,
-        persistence::SCENARIOS,
-        figure8::SCENARIOS,
-        churn::SCENARIOS,
-        snapshots::SCENARIOS,
-        rsm::SCENARIOS,
-        single::SCENARIOS,
-        lock::SCENARIOS,
-        matrix::SCENARIOS,
-        special::SCENARIOS,
-        controller::SCENARIOS,
-        sharded::SCENARIOS,
-        concurrent::SCENARIOS,
-        reconfigure::SCENARIOS,
-        administrators::SCENARIOS,
-        handover::SCENARIOS,
+        raft::election::SCENARIOS,
+        raft::agreement::SCENARIOS,
+        raft::backup::SCENARIOS,
+        raft::persistence::SCENARIOS,
+        raft::figure8::SCENARIOS,
+        raft::churn::SCENARIOS,
+        raft::snapshots::SCENARIOS,
+        kv::rsm::SCENARIOS,
+        kv::single::SCENARIOS,
+        kv::lock::SCENARIOS,
+        kv::matrix::SCENARIOS,
+        kv::special::SCENARIOS,
+        shard::controller::SCENARIOS,
+        shard::sharded::SCENARIOS,
+        shard::concurrent::SCENARIOS,
+        shard::reconfigure::SCENARIOS,
+        shard::administrators::SCENARIOS,
+        shard::handover::SCENARIOS,
     ];
     families.into_iter().flatten()
 }

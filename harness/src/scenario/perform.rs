@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_history::{Budget, Header, Recorder};
 
-use super::hands::{Kit, Shared};
-use super::stage::{Asked, Faults, Stage};
-use super::watch::Watch;
+use super::context::client::{Kit, Shared};
+use super::context::monitor::Watch;
+use super::context::{Asked, Faults, Stage};
 use super::{Halt, Scenario, Step};
-use crate::chance::{Stream, generator};
+use crate::artifacts::{Event, EventLog, Measure, RunDir, Store, Summary, WireCounts};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::exit::Cause;
 use crate::lab::disk::Disks;
 use crate::lab::{Lab, LabKind, ProxyLab, Traffic, Weather};
 use crate::latch::Latch;
 use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
+use crate::rng::{Stream, generator};
 use crate::run::crashes::untold;
 use crate::run::finish::{broke_off, settle};
 use crate::run::interrupt::Interrupt;
-use crate::run::screen::{Screen, explain};
-use crate::store::{Event, EventLog, Measure, RunDir, Store, Summary, WireCounts};
+use crate::run::progress::{Screen, explain};
 use crate::system::System;
 use crate::verdict::{Course, Known};
 
@@ -192,7 +192,7 @@ impl Performance<'_> {
             desk: None,
             cluster,
             lab: Arc::clone(lab),
-            clerk: kit.hand(super::asks::AGREE_TIME_MAX)?,
+            clerk: kit.hand(super::context::expect::AGREE_TIME_MAX)?,
             kit,
             watch,
             events: &self.events,
@@ -251,7 +251,7 @@ impl Performance<'_> {
         stage.converge()?;
         let stall = stage.watch.ledger().stall_max;
         // Not the cluster's doing: a limit of time that is missed beside it means little.
-        stage.note("longest that a look was late", super::stage::ms(stall), "ms");
+        stage.note("longest that a look was late", super::context::ms(stall), "ms");
         self.phase("final reads")?;
         left.keys_unread = read_all(&stage.kit)?;
         if left.keys_unread > 0 {
@@ -336,7 +336,7 @@ fn read_all(kit: &Kit) -> Step<usize> {
         let threads: Vec<_> = (0..READERS)
             .map(|_| {
                 scope.spawn(|| -> Step {
-                    let mut hand = kit.hand(super::asks::AGREE_TIME_MAX)?;
+                    let mut hand = kit.hand(super::context::expect::AGREE_TIME_MAX)?;
                     while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                         for _ in 0..READ_TRIES {
                             if hand.get(key)?.is_some() {

@@ -94,7 +94,7 @@ mod tests {
     use rand::RngExt;
 
     use super::*;
-    use crate::chance::{Stream, generator};
+    use crate::rng::{Stream, generator};
 
     #[test]
     fn intervals_are_those_of_the_books() {

@@ -4,8 +4,8 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::*;
-use crate::chance::{Stream, generator};
 use crate::plan::{FaultKind, draw};
+use crate::rng::{Stream, generator};
 
 /// Fails so often if these faults are there, and enough clients; else so rarely.
 struct Noisy {

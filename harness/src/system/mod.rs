@@ -1,10 +1,7 @@
 //! What is tested, behind one small trait: how to start a node, how to tell that it is ready, how to ask it something.
 //! Our own cluster is [`ordeal::OrdealSystem`]; other systems can follow.
 
-mod flood;
 pub mod ordeal;
-mod shards;
-mod txns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

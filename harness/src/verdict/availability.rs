@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use ordeal_client::wire::{ShardId, shard_of};
 use ordeal_history::{History, Outcome};
 
-use super::figures::window_of;
-use crate::store::{Absence, Event, FaultAbsence, FaultSpan, Wait, spans};
+use super::metrics::window_of;
+use crate::artifacts::{Absence, Event, FaultAbsence, FaultSpan, Wait, spans};
 
 /// A longer pause between two operations on a shard says nothing of it: clients were elsewhere.
 const PAUSE_NS_MAX: u64 = 1_000_000_000;
@@ -331,5 +331,4 @@ impl Shard {
 }
 
 #[cfg(test)]
-#[path = "availability_tests.rs"]
 mod tests;

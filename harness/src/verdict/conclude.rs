@@ -6,19 +6,19 @@ use ordeal_history::formats::{Format, FormatError, load};
 use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
 
 use super::availability::Asks;
-use super::figures::{Figures, figures, window};
-use super::judge as words;
+use super::check as words;
+use super::metrics::{Figures, figures, window};
 use super::require::{Required, required};
 use super::stop::{self, Kept};
 use super::untested::{Shown, never_came};
-use crate::exit::{Cause, code_of};
-use crate::lab::LabKind;
-use crate::lab::packets::{JOURNAL, Window};
-use crate::plan::{FaultKind, Plan};
-use crate::store::{
+use crate::artifacts::{
     Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, RunDir, SUMMARY_VERSION,
     Summary, WireCounts, Word, spans,
 };
+use crate::exit::{Cause, code_of};
+use crate::lab::LabKind;
+use crate::lab::net::impairment::{JOURNAL, Window};
+use crate::plan::{FaultKind, Plan};
 
 /// A recorded history with its judgement.
 pub struct Judged {

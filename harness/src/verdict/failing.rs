@@ -3,7 +3,7 @@
 use ordeal_history::{Call, History, Impasse, Report, impasse};
 use serde::Serialize;
 
-use crate::store::AnomalyRecord;
+use crate::artifacts::AnomalyRecord;
 
 /// One of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

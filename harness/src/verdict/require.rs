@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
+use crate::artifacts::{FaultAbsence, Figure, Requirement, percent};
 use crate::plan::seconds;
-use crate::store::{FaultAbsence, Figure, Requirement, percent};
 
 /// What came of the requirements.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -82,8 +82,8 @@ fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::artifacts::{Absence, Wait};
     use crate::plan::FaultKind;
-    use crate::store::{Absence, Wait};
 
     fn fault(number: usize, kind: FaultKind, recover_ms: u64, lost_permille: Option<u64>) -> FaultAbsence {
         let recover = Some(Wait { ns: recover_ms * 1_000_000, at_least: number == 2, shard: Some(5) });

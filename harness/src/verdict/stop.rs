@@ -5,7 +5,7 @@
 
 use ordeal_history::{Report, Verdict};
 
-use crate::store::{Event, RunDir, Stop, tail};
+use crate::artifacts::{Event, RunDir, Stop, tail};
 
 /// Of each file that was kept: some 60 lines.
 const KEPT_BYTES_MAX: u64 = 8 << 10;

@@ -3,7 +3,7 @@
 use ordeal_history::models::Told;
 use ordeal_history::{Answer, Call, Claim, History, Operation};
 
-use crate::store::FaultCount;
+use crate::artifacts::FaultCount;
 
 /// Whether any answer could have been found wrong. A history may be looked at in parts.
 #[derive(Debug, Clone, Copy, Default)]

@@ -116,7 +116,7 @@ mod tests {
     use ordeal_history::models::{SequentialSpec, Store, TxnRet};
 
     use super::*;
-    use crate::chance::{Stream, generator};
+    use crate::rng::{Stream, generator};
 
     #[test]
     fn a_bank_is_opened_once_and_keeps_its_total() {

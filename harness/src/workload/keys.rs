@@ -178,7 +178,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::chance::{Stream, generator};
+    use crate::rng::{Stream, generator};
 
     #[test]
     fn a_key_has_few_clients_and_few_operations_and_every_client_has_a_key() {

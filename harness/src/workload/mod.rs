@@ -6,9 +6,15 @@
 //! * [`lanes`]: the threads, one client each, paced, every call and return recorded by the thread that makes it.
 
 pub mod bank;
-pub mod calls;
+pub mod generator;
 pub mod keys;
-pub mod lanes;
+pub mod workers;
+
+// Paths of the first release.
+#[doc(hidden)]
+pub use generator as calls;
+#[doc(hidden)]
+pub use workers as lanes;
 
 pub use keys::KeyPool;
-pub use lanes::{Lanes, LanesConfig, Tally, final_reads};
+pub use workers::{Lanes, LanesConfig, Tally, final_reads};

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use nix::unistd::Pid;
 
 use super::{Page, graft};
-use crate::lab::exec::this_program;
+use crate::lab::sandbox::exec::this_program;
 
 /// Starts `lab-exec … --traced -- PROGRAM …`, and gives the program these clocks before it begins. The thread must stay: the program may die
 /// with it.

@@ -18,7 +18,7 @@ use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::{Disk, Loss};
-use crate::lab::exec;
+use crate::lab::sandbox::exec;
 
 const SYNCED: [u8; 4096] = [b's'; 4096];
 const UNSYNCED: [u8; 4096] = [b'u'; 4096];

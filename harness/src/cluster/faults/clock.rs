@@ -1,0 +1,74 @@
+//! Clocks of nodes go wrong, and right again. The node is asked what it is told.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use ordeal_client::wire::NodeId;
+
+use super::{Proven, in_words};
+use crate::cluster::{Action, Cluster, NodeState};
+use crate::lab::clocks::{Page, Wrong};
+
+/// How long a node may go without asking for the time: far longer than any that has timeouts to keep.
+const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    pub(crate) fn set_clocks(&self, node: NodeId, wrong: Wrong) -> Proven {
+        let state = self.seat(node)?.process.state();
+        let NodeState::Up { pid } = state else { anyhow::bail!("it does not run: {}", in_words(&state)) };
+        let page = self.clocks(node)?;
+        page.set(Some(wrong))?;
+        // Who waits for a sync that is held asks for no time.
+        self.hold_sync(node, None);
+        let applied = (self.clock)();
+        let proof = page.prove(Some(wrong), ASK_TIME_MAX).with_context(|| format!("pid {pid}"))?;
+        Ok((applied, format!("pid {pid}: {proof}")))
+    }
+
+    pub(crate) fn right_clocks(&self, node: NodeId) -> Proven {
+        let page = self.clocks(node)?;
+        page.set(None)?;
+        let applied = (self.clock)();
+        let proof = match self.seat(node)?.process.state() {
+            NodeState::Up { pid } => {
+                let proof = page.prove(None, ASK_TIME_MAX).with_context(|| format!("pid {pid}"))?;
+                format!("pid {pid}: {proof}")
+            }
+            NodeState::Paused { pid } => {
+                format!("pid {pid} is paused, and goes on with clocks that go right")
+            }
+            NodeState::Down | NodeState::Crashed { .. } => {
+                "it is down, and begins with clocks that go right".to_owned()
+            }
+        };
+        Ok((applied, proof))
+    }
+
+    /// What undoes all that is still wrong with clocks and resources of nodes.
+    #[must_use]
+    pub fn remedies(&self) -> Vec<Action> {
+        let mut remedies = Vec::new();
+        for (&node, seat) in &self.seats {
+            if seat.taken.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
+                remedies.push(Action::Relieve { node });
+            }
+            if seat
+                .clocks
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .as_ref()
+                .is_some_and(|page| page.is_wrong())
+            {
+                remedies.push(Action::RightClocks { node });
+            }
+        }
+        remedies
+    }
+
+    fn clocks(&self, node: NodeId) -> anyhow::Result<Arc<Page>> {
+        ensure!(self.config.clocks, "the nodes of this cluster have no clocks of their own");
+        let clocks = self.seat(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        clocks.context("it has not been started yet")
+    }
+}

@@ -1,0 +1,123 @@
+//! The disk of a node gets into trouble: its syncs fail, it has no room, it is slow. A node that ends itself because of it was
+//! invited to.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use ordeal_client::wire::NodeId;
+
+use super::{Proven, in_words};
+use crate::cluster::process::{Excuse, describe};
+use crate::cluster::{Cluster, NodeState, Unmet, proof};
+use crate::lab::disk::reference::{Answer, probe};
+use crate::lab::disk::{Disk, Trouble};
+
+/// How long a sync is waited for that could fail. A node that clients write to makes one each millisecond; one that is cut off
+/// from all others makes none.
+const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
+/// From a sync that failed to the end of the process.
+const END_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    pub(crate) fn spoil(&self, node: NodeId, trouble: Trouble) -> Proven {
+        let seat = self.seat(node)?;
+        let disk = seat.disk()?;
+        let state = seat.process.state();
+        ensure!(matches!(state, NodeState::Up { .. }), "it does not run: {}", in_words(&state));
+        match trouble {
+            Trouble::Errors { .. } => return self.fail_syncs(node, disk, trouble),
+            Trouble::Full => seat.process.invite(Excuse::Disk),
+            Trouble::Slow { .. } => {}
+        }
+        disk.spoil(trouble);
+        // A probe would wait behind a sync that is held.
+        self.hold_sync(node, None);
+        let applied = (self.clock)();
+        let answer = probe(&self.data_dir(node))?;
+        let proof = match (trouble, answer) {
+            (Trouble::Full, Answer::Refused { .. }) => "there is no space left for a probe",
+            (Trouble::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => {
+                "a probe's sync took so long"
+            }
+            (Trouble::Errors { .. } | Trouble::Full | Trouble::Slow { .. }, answer) => {
+                disk.mend();
+                seat.process.uninvite(Excuse::Disk);
+                anyhow::bail!("a probe of the disk was {answer}")
+            }
+        };
+        Ok((applied, format!("{proof} ({answer})")))
+    }
+
+    /// Syncs fail until one of the node has. A node that is not there any more then ended with it.
+    fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: Trouble) -> Proven {
+        let process = &self.seat(node)?.process;
+        process.invite(Excuse::Disk);
+        let before = disk.failed();
+        disk.spoil(trouble);
+        // One that is held is the first that can fail.
+        self.hold_sync(node, None);
+        let (_, met) = proof::until(SYNC_TIME_MAX, || disk.failed(), |&failed| failed > before);
+        if !met {
+            disk.mend();
+        }
+        // Counted again: one may have failed just before that.
+        if disk.failed() == before {
+            process.uninvite(Excuse::Disk);
+            return Err(Unmet("the node synced nothing that could fail").into());
+        }
+        let applied = (self.clock)();
+        process.invite(Excuse::FailedSync);
+        // Meanwhile no sync succeeds: a node that goes on all the same loses whatever it says to be durable.
+        let ended = process.wait_for_end(END_TIME_MAX);
+        disk.mend();
+        if ended.is_none() {
+            process.uninvite(Excuse::Disk);
+        }
+        let then = ended.map_or_else(
+            || "the node goes on".to_owned(),
+            |status| format!("the node ended with it ({})", describe(status)),
+        );
+        Ok((applied, format!("a sync of the node was answered with an I/O error, {then}")))
+    }
+
+    /// The disk is as good as new; a node that ended because of it is started.
+    pub(crate) fn mend(&self, node: NodeId) -> Proven {
+        let seat = self.seat(node)?;
+        seat.disk()?.mend();
+        seat.process.uninvite(Excuse::Disk);
+        if seat.process.has_left() {
+            return self.start_again(node);
+        }
+        let applied = (self.clock)();
+        let answer = probe(&self.data_dir(node))?;
+        ensure!(matches!(answer, Answer::Synced { .. }), "a probe of the disk was {answer}");
+        Ok((applied, format!("a probe of the disk was {answer}")))
+    }
+
+    /// Starts nodes that found out about a failed sync only when nobody waited for that any more.
+    ///
+    /// # Errors
+    /// When one does not start.
+    pub fn start_late(&self) -> anyhow::Result<()> {
+        for (&node, _) in self.seats.iter().filter(|(_, seat)| seat.process.has_left_late()) {
+            self.in_turn(node, |this, node| {
+                // Somebody else may have been faster.
+                let left = this.seat(node)?.process.has_left_late();
+                if left { this.start_again(node) } else { Ok((0, String::new())) }
+            })
+            .with_context(|| format!("start {node}, which had ended because of a failed sync"))?;
+        }
+        Ok(())
+    }
+
+    /// Whether all nodes run, but for spare ones.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        self.states().values().all(|state| matches!(state, NodeState::Up { .. }))
+    }
+
+    /// Nothing is wrong with any disk any more.
+    pub fn mend_disks(&self) {
+        self.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::mend);
+    }
+}

@@ -1,0 +1,102 @@
+//! The power fails: processes die at the same moment, and their disks lose what was not synced.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use anyhow::{Context, bail};
+use ordeal_client::wire::NodeId;
+
+use super::Proven;
+use crate::cluster::running::Seat;
+use crate::cluster::{Cluster, NodeState};
+use crate::lab::disk::{Disk, Loss};
+
+impl Cluster {
+    /// Of nodes, also of those that are down already: their machines still had in memory what was not synced.
+    pub(crate) fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Proven {
+        let seats: Vec<(NodeId, &Seat)> =
+            nodes.iter().map(|&node| Ok((node, self.seat(node)?))).collect::<anyhow::Result<_>>()?;
+        // In the order of their numbers, and nobody else holds more than one but by trying.
+        let _turns: Vec<_> =
+            seats.iter().map(|(_, seat)| seat.turn.lock().unwrap_or_else(PoisonError::into_inner)).collect();
+        let killed = self.at_once(&seats, |node, seat| match seat.process.state() {
+            NodeState::Up { .. } | NodeState::Paused { .. } => Ok(self.kill(node)?.1),
+            NodeState::Down | NodeState::Crashed { .. } => Ok("it was down".to_owned()),
+        })?;
+        let applied = (self.clock)();
+        let lost = self.at_once(&seats, |node, seat| {
+            // Each disk loses something else.
+            let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
+            Ok(seat.disk()?.lose_power(&loss)?.to_string())
+        })?;
+        let told = |((node, _), (killed, lost)): (&(NodeId, _), _)| format!("{node}: {killed}, {lost}");
+        let proofs: Vec<String> = seats.iter().zip(killed.iter().zip(&lost)).map(told).collect();
+        Ok((applied, proofs.join("; ")))
+    }
+
+    /// Starts several nodes at once.
+    pub(crate) fn start_all(&self, nodes: &BTreeSet<NodeId>) -> Proven {
+        let seats: Vec<(NodeId, &Seat)> =
+            nodes.iter().map(|&node| Ok((node, self.seat(node)?))).collect::<anyhow::Result<_>>()?;
+        let started = self.at_once(&seats, |node, _| Ok(self.in_turn(node, Self::start_again)?.1))?;
+        Ok(((self.clock)(), started.join("; ")))
+    }
+
+    /// Does it to all of them side by side; the first failure of any.
+    fn at_once(
+        &self,
+        seats: &[(NodeId, &Seat)],
+        work: impl Fn(NodeId, &Seat) -> anyhow::Result<String> + Sync,
+    ) -> anyhow::Result<Vec<String>> {
+        std::thread::scope(|scope| {
+            let work = &work;
+            let start = |&(node, seat): &(NodeId, _)| {
+                scope.spawn(move || work(node, seat).with_context(|| node.to_string()))
+            };
+            let threads: Vec<_> = seats.iter().map(start).collect();
+            let ended: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
+            ended
+                .into_iter()
+                .map(|ended| ended.unwrap_or_else(|_| bail!("a thread of it panicked")))
+                .collect()
+        })
+    }
+
+    /// Writes what the nodes' disks hold to their data directories, where they were mounted. The nodes must have ended.
+    ///
+    /// # Errors
+    /// When somebody still uses a disk, or there is no room.
+    pub fn close_disks(&self) -> anyhow::Result<()> {
+        let seats: Vec<(NodeId, &Seat)> = self.seats.iter().map(|(&node, seat)| (node, seat)).collect();
+        self.at_once(&seats, |_, seat| {
+            seat.disk.as_ref().map_or(Ok(()), Disk::close).map(|()| String::new())
+        })?;
+        Ok(())
+    }
+
+    /// Keeps this sync of a node waiting, counted from 1 and from now on, and all behind it; `None`: they go on. Of a node that is killed
+    /// meanwhile they never come to be.
+    pub fn hold_sync(&self, node: NodeId, count: Option<u64>) {
+        if let Some(disk) = self.seats.get(&node).and_then(|seat| seat.disk.as_ref()) {
+            disk.hold(count);
+        }
+    }
+
+    /// Whether a node waits for a sync that is held.
+    #[must_use]
+    pub fn holds_sync(&self, node: NodeId) -> bool {
+        self.seats.get(&node).and_then(|seat| seat.disk.as_ref()).is_some_and(Disk::holds)
+    }
+
+    /// How often a node has synced something so far, where its disk counts.
+    #[must_use]
+    pub fn syncs(&self, node: NodeId) -> Option<u64> {
+        self.seats.get(&node)?.disk.as_ref().map(Disk::syncs)
+    }
+}
+
+impl Seat {
+    pub(crate) fn disk(&self) -> anyhow::Result<&Disk> {
+        self.disk.as_ref().context("its disk is the machine's own, which forgets nothing")
+    }
+}

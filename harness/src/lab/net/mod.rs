@@ -1,0 +1,6 @@
+//! Network backends and the faults that they inject.
+
+pub mod impairment;
+pub mod kernel;
+pub mod partition;
+pub mod proxy;

@@ -1,0 +1,6 @@
+//! One module per fault kind.
+
+pub(super) mod clocks;
+pub(super) mod disk;
+pub(super) mod packets;
+pub(super) mod partition;

@@ -1,0 +1,193 @@
+//! Faults of packets: which links are treated, and how. Drawn from a stream of chance of their own, so that they change no other fault.
+//!
+//! ```text
+//! packets around leader n3 delay=20ms,jitter=5ms seed 7    on all links to and from whoever leads
+//! packets from n1 n2 loss=10%                              what these send
+//! packets to follower hold                                 what one follower should hear
+//! packets along n1 n2 corrupt=1%                           from n1 to n2 only
+//! ```
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use ordeal_client::wire::NodeId;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
+
+use crate::lab::{Link, Treatment, all_links};
+use crate::plan::lexer::{Unread, Words};
+use crate::plan::{Fault, PlannedFault, Role, Victims};
+
+/// Which links of some nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reach {
+    /// Those to and from them: of all nodes, all links.
+    Around,
+    /// Those from them.
+    From,
+    /// Those to them.
+    To,
+    /// From the first to the second.
+    Along,
+}
+
+/// Links with their treatment, when it is known who is who.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Treated {
+    /// In words: `packets from leader n2: delay=40ms`.
+    pub name: String,
+    /// Which links.
+    pub links: BTreeSet<Link>,
+}
+
+impl Reach {
+    /// All of them.
+    pub const ALL: [Reach; 4] = [Reach::Around, Reach::From, Reach::To, Reach::Along];
+
+    fn links(self, cluster: &[NodeId], nodes: &[NodeId]) -> BTreeSet<Link> {
+        let is_of = |node: &NodeId| nodes.contains(node);
+        let is_meant = |link: &Link| match self {
+            Reach::Around => is_of(&link.from) || is_of(&link.to),
+            Reach::From => is_of(&link.from),
+            Reach::To => is_of(&link.to),
+            Reach::Along => nodes.starts_with(&[link.from, link.to]),
+        };
+        all_links(cluster).into_iter().filter(is_meant).collect()
+    }
+}
+
+impl Fault {
+    /// The links whose packets are treated in a cluster of these nodes, with its victims in place; `None` where the fault is another.
+    #[must_use]
+    pub fn treated(&self, cluster: &[NodeId]) -> Option<Treated> {
+        let Fault::Packets { reach, victims, treatment, .. } = self else { return None };
+        let place = match (reach, victims) {
+            (Reach::Around, Victims::Role { role: Role::All, .. }) => "on all links".to_owned(),
+            (Reach::Around, victims) => format!("to and from {victims}"),
+            (Reach::From | Reach::To | Reach::Along, victims) => format!("{reach} {victims}"),
+        };
+        let links = reach.links(cluster, victims.named());
+        Some(Treated { name: format!("packets {place}: {treatment}"), links })
+    }
+}
+
+/// Reads what follows `packets`.
+pub(crate) fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
+    let treatment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
+    let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
+    Ok(Fault::Packets { reach, victims, treatment, seed })
+}
+
+impl fmt::Display for Reach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Reach::Around => "around",
+            Reach::From => "from",
+            Reach::To => "to",
+            Reach::Along => "along",
+        })
+    }
+}
+
+/// On how many links a treatment may be drawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Breadth {
+    /// Also on all.
+    Any,
+    /// On those of one node: more would keep the cluster from doing anything.
+    OfOne,
+}
+
+/// What a network does to packets, one of these at a time: by turns each, so that a run of a minute has met them all. Strong enough to
+/// be seen by a few hundred probes, and weak enough that a cluster can go on.
+fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
+    let none = Treatment::default();
+    let some = |delay_ms: u32, jitter_ms: u32| Treatment {
+        delay_us: delay_ms * 1_000,
+        jitter_us: jitter_ms * 1_000,
+        ..none
+    };
+    let mut all = vec![
+        (some(rng.random_range(5..=60), rng.random_range(2..=40)), Breadth::Any),
+        (Treatment { loss_per_mille: rng.random_range(50..=300), ..none }, Breadth::Any),
+        (
+            Treatment {
+                loss_per_mille: rng.random_range(100..=300),
+                burst: rng.random_range(3..=10),
+                ..none
+            },
+            Breadth::Any,
+        ),
+        (
+            Treatment { duplicate_per_mille: 200, reorder_per_mille: rng.random_range(100..=400), ..none },
+            Breadth::Any,
+        ),
+        (Treatment { corrupt_per_mille: rng.random_range(30..=100), ..none }, Breadth::OfOne),
+        (Treatment { rate_kbit: rng.random_range(1..=8) * 1_000, ..none }, Breadth::OfOne),
+        (Treatment { hold: true, ..none }, Breadth::OfOne),
+        (
+            Treatment { loss_per_mille: 50, duplicate_per_mille: 50, reorder_per_mille: 100, ..some(2, 10) },
+            Breadth::Any,
+        ),
+    ];
+    all.shuffle(rng);
+    all
+}
+
+/// Such faults at these times.
+pub(crate) fn draw(nodes: &[NodeId], times: Vec<(u64, u64)>, rng: &mut Pcg64Mcg) -> Vec<PlannedFault> {
+    let mut treatments = treatments(rng).into_iter().cycle();
+    let mut draw = |(at_ms, for_ms): (u64, u64)| {
+        let (treatment, breadth) = treatments.next().expect("a cycle has no end");
+        let mut order = nodes.to_vec();
+        order.shuffle(rng);
+        let (first, leads) = (order[0], rng.random());
+        let one = if leads { Victims::leader(first) } else { Victims::Nodes(vec![first]) };
+        let all = Victims::Role { role: Role::All, otherwise: Vec::new() };
+        let (reach, victims) = match (rng.random_range(0..5), breadth) {
+            (0, Breadth::Any) => (Reach::Around, all),
+            (0 | 1, _) => (Reach::Around, one),
+            (2, _) => (Reach::From, one),
+            (3, _) => (Reach::To, one),
+            _ => (Reach::Along, Victims::Nodes(order[..2].to_vec())),
+        };
+        let seed = rng.random_range(0..1 << 32);
+        PlannedFault {
+            at_ms,
+            for_ms,
+            anchor: None,
+            fault: Fault::Packets { reach, victims, treatment, seed },
+        }
+    };
+    times.into_iter().map(&mut draw).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(text: &str, name: &str, links: &str) {
+        let fault = Fault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let treated = fault.treated(&[1, 2, 3].map(NodeId)).expect("is one of packets");
+        let found: Vec<String> = treated.links.iter().map(Link::to_string).collect();
+        assert_eq!((treated.name.as_str(), found.join(" ").as_str()), (name, links), "{text}");
+    }
+
+    #[test]
+    fn names_say_whose_packets() {
+        let all = "n1→n2 n1→n3 n2→n1 n2→n3 n3→n1 n3→n2";
+        check("packets around all n1 n2 n3 delay=5ms", "packets on all links: delay=5ms", all);
+        check(
+            "packets around leader n1 hold",
+            "packets to and from leader n1: hold",
+            "n1→n2 n1→n3 n2→n1 n3→n1",
+        );
+        check("packets from n3 n1 loss=5% seed 7", "packets from n3 n1: loss=5%", "n1→n2 n1→n3 n3→n1 n3→n2");
+        check("packets to leader n2 delay=5ms", "packets to leader n2: delay=5ms", "n1→n2 n3→n2");
+        check("packets along n2 n3 delay=5ms", "packets along n2 n3: delay=5ms", "n2→n3");
+    }
+}

@@ -1,0 +1,199 @@
+//! Partitions with their nodes in place: the links that are cut, and a name that says who stands where.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use ordeal_client::wire::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::lab::{Link, Shape, all_links};
+use crate::plan::{Fault, Victims};
+
+/// A partition with its nodes in place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cut {
+    /// In words: `isolate leader n2 (n2 | n1 n3 n4 n5)`.
+    pub name: String,
+    /// What is cut.
+    pub links: BTreeSet<Link>,
+}
+
+/// Which ways are cut between some nodes and the rest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ways {
+    /// The rest hears nothing of them.
+    Out,
+    /// They hear nothing of the rest.
+    In,
+    /// Both.
+    Both,
+}
+
+impl Ways {
+    /// All of them.
+    pub const ALL: [Ways; 3] = [Ways::Out, Ways::In, Ways::Both];
+}
+
+impl fmt::Display for Ways {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Ways::Out => ">",
+            Ways::In => "<",
+            Ways::Both => "<>",
+        })
+    }
+}
+
+impl Fault {
+    /// The links that it cuts in a cluster of these nodes, with its victims in place; `None` where the fault is another. The node that
+    /// comes and goes, if there is one, is cut from whom the last one is cut from: it may vote, and lead.
+    #[must_use]
+    pub fn cut(&self, cluster: &[NodeId], spare: Option<NodeId>) -> Option<Cut> {
+        match self {
+            Fault::Partition { shape, around } => {
+                let mut order = around.named().to_vec();
+                order.extend(cluster.iter().filter(|node| !around.named().contains(node)));
+                let role = match around {
+                    Victims::Role { role, .. } => Some(role.to_string()),
+                    Victims::Nodes(_) => None,
+                };
+                let mut links = shape.links(&order);
+                if let Some(spare) = spare.filter(|spare| !order.contains(spare)) {
+                    links = beside_last(links, &order, spare);
+                    order.push(spare);
+                }
+                Some(Cut { name: name(*shape, &order, &links, role.as_deref()), links })
+            }
+            Fault::Cut { victims, ways } => {
+                let is_of = |node: &NodeId| victims.named().contains(node);
+                let is_cut = |link: &Link| match ways {
+                    Ways::Out => is_of(&link.from) && !is_of(&link.to),
+                    Ways::In => !is_of(&link.from) && is_of(&link.to),
+                    Ways::Both => is_of(&link.from) != is_of(&link.to),
+                };
+                let seats: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
+                let links = all_links(&seats).into_iter().filter(is_cut).collect();
+                Some(Cut { name: self.to_string(), links })
+            }
+            Fault::Kill { .. }
+            | Fault::Pause { .. }
+            | Fault::Packets { .. }
+            | Fault::Clocks { .. }
+            | Fault::Resources { .. }
+            | Fault::Members { .. }
+            | Fault::Transfer { .. }
+            | Fault::MoveShards { .. }
+            | Fault::JoinLeave { .. }
+            | Fault::KillMover { .. }
+            | Fault::Power { .. }
+            | Fault::Disk { .. }
+            | Fault::Damage { .. } => None,
+        }
+    }
+}
+
+/// These links, and for each of the last node the same one of the spare.
+fn beside_last(links: BTreeSet<Link>, order: &[NodeId], spare: NodeId) -> BTreeSet<Link> {
+    let place = |node: NodeId| if order.last() == Some(&node) { spare } else { node };
+    let beside: Vec<Link> =
+        links.iter().map(|link| Link { from: place(link.from), to: place(link.to) }).collect();
+    links.into_iter().chain(beside).collect()
+}
+
+fn name(shape: Shape, order: &[NodeId], links: &BTreeSet<Link>, role: Option<&str>) -> String {
+    let Some(&first) = order.first() else { return shape.to_string() };
+    let who = role.map_or_else(|| first.to_string(), |role| format!("{role} {first}"));
+    match shape {
+        Shape::Halves | Shape::Minority | Shape::Isolate => {
+            let sees_first = |node: NodeId| !links.contains(&Link { from: first, to: node });
+            let (left, right): (Vec<NodeId>, Vec<NodeId>) = order.iter().partition(|&&node| sees_first(node));
+            let with = match (left.len(), role.is_some()) {
+                (1, _) => format!("isolate {who}"),
+                (_, true) => format!("{shape} around {who}"),
+                (_, false) => shape.to_string(),
+            };
+            format!("{with} ({} | {})", words(&left), words(&right))
+        }
+        Shape::Mute => format!("mute {who} (nobody hears {first})"),
+        Shape::Deaf => format!("deaf {who} ({first} hears nobody)"),
+        Shape::Bridge => {
+            let last = order[order.len() - 1];
+            let sees_last = |node: NodeId| !links.contains(&Link { from: node, to: last });
+            let (right, left): (Vec<NodeId>, Vec<NodeId>) =
+                order[1..].iter().partition(|&&node| sees_last(node));
+            format!("bridge {who} ({} | {}, {first} sees both)", words(&left), words(&right))
+        }
+        Shape::Ring => {
+            let ring: Vec<String> = order.iter().map(NodeId::to_string).collect();
+            format!("majorities ring ({}: each sees its neighbours)", ring.join(" "))
+        }
+    }
+}
+
+fn words(nodes: &[NodeId]) -> String {
+    let mut sorted = nodes.to_vec();
+    sorted.sort_unstable();
+    sorted.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(shape: Shape, leader: Option<u32>, expected: &str, links: usize) {
+        check_with(None, shape, leader, expected, links);
+    }
+
+    fn check_with(spare: Option<u32>, shape: Shape, leader: Option<u32>, expected: &str, links: usize) {
+        let order: Vec<NodeId> = (1..=5).map(NodeId).collect();
+        let around = match leader.map(NodeId) {
+            Some(leader) => Victims::leader(leader),
+            None => Victims::Nodes(order.clone()),
+        };
+        let cut = Fault::Partition { shape, around }.cut(&order, spare.map(NodeId)).expect("is a partition");
+        assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
+    }
+
+    #[test]
+    fn names_say_who_stands_where() {
+        check(Shape::Isolate, Some(2), "isolate leader n2 (n2 | n1 n3 n4 n5)", 8);
+        check(Shape::Isolate, None, "isolate n1 (n1 | n2 n3 n4 n5)", 8);
+        check(Shape::Halves, Some(4), "halves around leader n4 (n1 n4 | n2 n3 n5)", 12);
+        check(Shape::Halves, None, "halves (n1 n2 | n3 n4 n5)", 12);
+        check(Shape::Mute, None, "mute n1 (nobody hears n1)", 4);
+        check(Shape::Deaf, Some(3), "deaf leader n3 (n3 hears nobody)", 4);
+        check(Shape::Bridge, None, "bridge n1 (n2 n3 | n4 n5, n1 sees both)", 8);
+        check(Shape::Ring, None, "majorities ring (n1 n2 n3 n4 n5: each sees its neighbours)", 10);
+    }
+
+    #[test]
+    fn the_node_that_comes_and_goes_stands_beside_the_last_one() {
+        let check = |shape, leader, expected, links| check_with(Some(6), shape, leader, expected, links);
+        check(Shape::Isolate, Some(2), "isolate leader n2 (n2 | n1 n3 n4 n5 n6)", 10);
+        check(Shape::Isolate, Some(6), "isolate leader n6 (n6 | n1 n2 n3 n4 n5)", 10);
+        check(Shape::Halves, None, "halves (n1 n2 | n3 n4 n5 n6)", 16);
+        check(Shape::Mute, None, "mute n1 (nobody hears n1)", 5);
+        check(Shape::Bridge, None, "bridge n1 (n2 n3 | n4 n5 n6, n1 sees both)", 12);
+        check(Shape::Ring, None, "majorities ring (n1 n2 n3 n4 n5 n6: each sees its neighbours)", 14);
+    }
+
+    #[test]
+    fn some_nodes_are_cut_from_the_rest_in_one_way_or_both() {
+        let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
+        for (ways, expected, links) in [
+            (Ways::Out, "cut n1 n2 > rest", 6),
+            (Ways::In, "cut n1 n2 < rest", 6),
+            (Ways::Both, "cut n1 n2 <> rest", 12),
+        ] {
+            let fault = Fault::Cut { victims: Victims::Nodes(nodes[..2].to_vec()), ways };
+            let cut = fault.cut(&nodes, None).expect("it is one");
+            assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
+            let with_spare = fault.cut(&nodes, Some(NodeId(6))).expect("it is one");
+            assert_eq!(with_spare.links.len(), links / 3 * 4, "of the rest there are four");
+            let first = Link { from: NodeId(1), to: NodeId(3) };
+            assert_eq!(cut.links.contains(&first), ways != Ways::In);
+        }
+        assert_eq!(Fault::Kill { victims: Victims::Nodes(vec![]) }.cut(&nodes, None), None);
+    }
+}

@@ -1,0 +1,194 @@
+//! What is asked for of a run, as far as it is said: the flags of `ordeal run`, and the `set` lines of a schedule, which are the same.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, ValueEnum};
+
+use super::lexer::quoted;
+use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
+
+/// Each is what it is by default where nothing is said.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+pub struct Asked {
+    /// Nodes of the cluster [default: 5]
+    #[arg(long, value_name = "N")]
+    pub nodes: Option<u32>,
+    /// Clients, one thread each [default: 10]
+    #[arg(long, value_name = "N")]
+    pub clients: Option<u32>,
+    /// How long clients and faults go on [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = span)]
+    pub time: Option<Duration>,
+    /// Where all chance comes from; drawn and printed when it is not given
+    #[arg(long, value_name = "S")]
+    pub seed: Option<u64>,
+    /// What clients ask [default: register]
+    #[arg(long, value_enum)]
+    pub workload: Option<WorkloadKind>,
+    /// Operations a second, all clients together [default: 1000]
+    #[arg(long, value_name = "N")]
+    pub rate: Option<u32>,
+    /// Keys live at once [default: half the clients]
+    #[arg(long, value_name = "N")]
+    pub keys: Option<u32>,
+    /// How fresh reads must be; stale ones are a negative control that the judge must refuse [default: linearizable]
+    #[arg(long, value_enum)]
+    pub read_level: Option<ReadLevel>,
+    /// Data groups of the cluster [default: 1]
+    #[arg(long, value_name = "N")]
+    pub groups: Option<u32>,
+    /// Nodes that belong to each data group [default: all]
+    #[arg(long, value_name = "N")]
+    pub replicas: Option<u32>,
+    /// Shards of the cluster [default: 8 a group]
+    #[arg(long, value_name = "N")]
+    pub shards: Option<u32>,
+    /// How long one operation may take before its outcome counts as unknown [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = span)]
+    pub op_timeout: Option<Duration>,
+    /// Executable of the nodes [default: this one]
+    #[arg(long, value_name = "PATH")]
+    pub node_bin: Option<PathBuf>,
+    /// An argument handed through to every node; can be repeated
+    #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true)]
+    pub node_args: Vec<String>,
+}
+
+/// One line of a schedule, read as a flag.
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+struct Line {
+    #[command(flatten)]
+    asked: Asked,
+}
+
+impl Asked {
+    /// All that these settings say.
+    #[must_use]
+    pub fn of(settings: &Settings) -> Asked {
+        Asked {
+            nodes: Some(settings.nodes),
+            clients: Some(settings.clients),
+            time: Some(Duration::from_millis(settings.time_ms)),
+            seed: Some(settings.seed),
+            workload: Some(settings.workload),
+            rate: Some(settings.rate),
+            keys: Some(settings.keys),
+            read_level: Some(settings.read_level),
+            groups: Some(settings.groups),
+            replicas: settings.replicas,
+            shards: Some(settings.shards),
+            op_timeout: Some(Duration::from_millis(settings.op_timeout_ms)),
+            node_bin: None,
+            node_args: Vec::new(),
+        }
+    }
+
+    /// What this says, and where it is silent what the other says. Arguments of nodes are added to the other's.
+    #[must_use]
+    pub fn or(self, other: Asked) -> Asked {
+        Asked {
+            nodes: self.nodes.or(other.nodes),
+            clients: self.clients.or(other.clients),
+            time: self.time.or(other.time),
+            seed: self.seed.or(other.seed),
+            workload: self.workload.or(other.workload),
+            rate: self.rate.or(other.rate),
+            keys: self.keys.or(other.keys),
+            read_level: self.read_level.or(other.read_level),
+            groups: self.groups.or(other.groups),
+            replicas: self.replicas.or(other.replicas),
+            shards: self.shards.or(other.shards),
+            op_timeout: self.op_timeout.or(other.op_timeout),
+            node_bin: self.node_bin.or(other.node_bin),
+            node_args: [other.node_args, self.node_args].concat(),
+        }
+    }
+
+    /// The settings, with these faults; what is not said is by default.
+    #[must_use]
+    pub fn settings(&self, seed: u64, faults: Vec<FaultKind>) -> Settings {
+        let (clients, groups) = (self.clients.unwrap_or(10), self.groups.unwrap_or(1));
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        Settings {
+            seed: self.seed.unwrap_or(seed),
+            nodes: self.nodes.unwrap_or(5),
+            clients,
+            time_ms: self.time.map_or(30_000, ms),
+            workload: self.workload.unwrap_or(WorkloadKind::Register),
+            faults,
+            rate: self.rate.unwrap_or(1_000),
+            keys: self.keys.unwrap_or_else(|| (clients / 2).max(1)),
+            read_level: self.read_level.unwrap_or(ReadLevel::Linearizable),
+            groups,
+            replicas: self.replicas,
+            shards: self.shards.unwrap_or_else(|| groups.saturating_mul(8)),
+            op_timeout_ms: self.op_timeout.map_or(2_000, ms),
+        }
+    }
+
+    /// Reads `NAME VALUE`, as `--NAME VALUE` is read on the command line.
+    pub(super) fn read(name: &str, value: &str) -> Result<Asked, String> {
+        let told = |error: clap::Error| {
+            let text = error.to_string();
+            let first = text.lines().next().unwrap_or_default();
+            first.strip_prefix("error: ").unwrap_or(first).to_owned()
+        };
+        let flags = [format!("--{name}={value}")];
+        Line::try_parse_from(flags).map(|line| line.asked).map_err(told)
+    }
+}
+
+/// Lines that `Asked::read` reads, each with its `set`.
+impl fmt::Display for Asked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let number = |value: Option<u32>| value.map(|value| value.to_string());
+        let time = |value: Option<Duration>| value.map(|value| format!("{}ms", value.as_millis()));
+        fn name<T: ValueEnum>(value: Option<T>) -> Option<String> {
+            Some(value?.to_possible_value()?.get_name().to_owned())
+        }
+        let said = [
+            ("seed", self.seed.map(|seed| seed.to_string())),
+            ("nodes", number(self.nodes)),
+            ("groups", number(self.groups)),
+            ("replicas", number(self.replicas)),
+            ("shards", number(self.shards)),
+            ("clients", number(self.clients)),
+            ("keys", number(self.keys)),
+            ("rate", number(self.rate)),
+            ("workload", name(self.workload)),
+            ("read-level", name(self.read_level)),
+            ("op-timeout", time(self.op_timeout)),
+            ("time", time(self.time)),
+            ("node-bin", self.node_bin.as_ref().map(|path| path.display().to_string())),
+        ];
+        let args = self.node_args.iter().map(|arg| ("node-arg", Some(arg.clone())));
+        for (name, value) in said.into_iter().chain(args) {
+            if let Some(value) = value {
+                writeln!(f, "set {name} {}", quoted(&value))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a span of time: a whole number and its unit, `30s`, `500ms`, `2m`, `1h`.
+///
+/// # Errors
+/// In words.
+pub fn span(text: &str) -> Result<Duration, String> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (number, unit) = text.split_at(digits);
+    let ms_per_unit = match unit {
+        "ms" => Some(1),
+        "s" => Some(1_000),
+        "m" | "min" => Some(60_000),
+        "h" => Some(3_600_000),
+        _ => None,
+    };
+    let ms = number.parse::<u64>().ok().zip(ms_per_unit).and_then(|(number, unit)| number.checked_mul(unit));
+    ms.map(Duration::from_millis)
+        .ok_or_else(|| "expected a number with its unit, like 30s, 500ms or 2m".to_owned())
+}

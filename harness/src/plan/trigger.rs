@@ -1,0 +1,112 @@
+//! What a fault waits for when its time has come.
+//!
+//! ```text
+//! 1.043 on answer 987: kill leader for 2.104          as soon as 987 operations were answered, and at 1.043 s at the earliest
+//! 0 when n3 leads g1: partition mute n3 for 1.500     as soon as n3 leads that group
+//! 2 after 5 AppendEntries n1 n2: kill n1 for 1.000    when the fifth from n1 to n2 is on its way, counted from 2 s on
+//! 2 before sync 3 of n1: power n1 for 0.000           the third from 2 s on has been asked for, and never comes to be
+//! ```
+//!
+//! The schedule that a run leaves behind has the first of each fault: in a replay that goes slower it comes at the same point of what
+//! clients did, not of time.
+
+use std::fmt;
+use std::num::NonZeroU64;
+
+use ordeal_client::wire::{GroupId, Kind, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::lexer::{Unread, Words};
+use crate::lab::Link;
+
+/// Something that comes to be so.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Anchor {
+    /// So many operations of clients were answered.
+    Answered(u64),
+    /// A node leads a group.
+    Leads {
+        /// The node.
+        node: NodeId,
+        /// The group.
+        group: u32,
+    },
+    /// So many messages of a kind went over a link since the time of the fault. A segment counts as the first message in it.
+    Passed {
+        /// How many.
+        count: u64,
+        /// The kind, as the protocol names it.
+        message: String,
+        /// The link.
+        link: Link,
+    },
+    /// A node waits for a sync, the so many-th since the time of the fault. It is kept waiting until the fault is there.
+    BeforeSync {
+        /// Which, from 1.
+        count: u64,
+        /// Whose.
+        node: NodeId,
+    },
+}
+
+impl Anchor {
+    /// Reads what is printed, if there is one: it begins with `on`, `when`, `after` or `before`, and ends with a colon.
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Anchor>, Unread> {
+        let anchor = if words.take("on") {
+            words.must("answer")?;
+            Anchor::Answered(words.before_colon("the number of an answer, like 987:")?)
+        } else if words.take("when") {
+            let node = words.read("a node like n3")?;
+            words.must("leads")?;
+            let GroupId(group) = words.before_colon("a group like g1:")?;
+            Anchor::Leads { node, group }
+        } else if words.take("after") {
+            let count = words.read::<NonZeroU64>("how many messages, like 5")?.get();
+            let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
+            let message = kinds.into_iter().find(|kind| words.take(kind));
+            let message = message.ok_or_else(|| words.wrong("a message like AppendEntries"))?;
+            let (from, to) = (words.read("a node like n1")?, words.before_colon("a node like n2:")?);
+            Anchor::Passed { count, message, link: Link { from, to } }
+        } else if words.take("before") {
+            words.must("sync")?;
+            let count = words.read::<NonZeroU64>("which sync, like 3")?.get();
+            words.must("of")?;
+            Anchor::BeforeSync { count, node: words.before_colon("a node like n1:")? }
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(anchor))
+    }
+}
+
+impl fmt::Display for Anchor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Anchor::Answered(operations) => write!(f, "on answer {operations}:"),
+            Anchor::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
+            Anchor::Passed { count, message, link: Link { from, to } } => {
+                write!(f, "after {count} {message} {from} {to}:")
+            }
+            Anchor::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_printed_is_read() {
+        for text in
+            ["on answer 987:", "when n3 leads g1:", "after 5 AppendEntries n1 n2:", "before sync 3 of n1:"]
+        {
+            let read = Anchor::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            assert_eq!(read.expect("there is one").to_string(), text);
+        }
+        let told = |text| Anchor::read(&mut Words::of(text)).unwrap_err().to_string();
+        assert_eq!(told("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
+        assert_eq!(told("before sync 0 of n1:"), "word 3: `0`, expected which sync, like 3");
+    }
+}

@@ -1,0 +1,153 @@
+//! Who has a role at this moment, as the nodes say of themselves.
+
+use std::collections::BTreeMap;
+
+use ordeal_client::wire::{MoveStage, NodeId};
+
+use super::target::Stage;
+use crate::cluster::NodeState;
+use crate::plan::{Role, Victims};
+use crate::system::{NodeView, leaders};
+
+/// Whom a fault concerns now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// The nodes.
+    pub(crate) nodes: Vec<NodeId>,
+    /// Whether they have the role that was asked for; else they only stand in.
+    pub(crate) by_role: bool,
+}
+
+/// Looks who it is among the nodes of the cluster.
+pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> Found {
+    let (role, named) = match victims {
+        Victims::Nodes(nodes) => return Found { nodes: nodes.clone(), by_role: false },
+        Victims::Role { role, otherwise } => (*role, otherwise),
+    };
+    let states = stage.states();
+    let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
+    // Those that are named first, and of the others those that run.
+    let mut order = named.clone();
+    order.extend(cluster.iter().filter(|node| !named.contains(node) && is_up(node)));
+    let one = |node: Option<NodeId>| node.into_iter().collect();
+    let nodes: Vec<NodeId> = match role {
+        Role::Leader => one(stage.leader()),
+        Role::Follower => {
+            let leader = stage.leader();
+            one(order.iter().copied().find(|node| Some(*node) != leader && is_up(node)))
+        }
+        Role::Controller => one(leaders(&stage.views()).get(&0).map(|(_, node)| *node)),
+        Role::Source => one(mover(&stage.views(), &[MoveStage::Leaving, MoveStage::Frozen])),
+        Role::Recipient => one(mover(&stage.views(), &[MoveStage::Arriving])),
+        // Process ids ascend; that they begin anew after millions of starts is no matter here.
+        Role::Fresh => one(youngest(&states)),
+        Role::Minority | Role::Majority => order.iter().copied().take(role.count(cluster.len())).collect(),
+        Role::All => cluster.iter().copied().filter(is_up).collect(),
+    };
+    if nodes.is_empty() {
+        return Found { nodes: order.into_iter().take(1).collect(), by_role: false };
+    }
+    Found { nodes, by_role: true }
+}
+
+/// Who leads a group that has a shard on its way at one of these stages.
+fn mover(views: &BTreeMap<NodeId, NodeView>, stages: &[MoveStage]) -> Option<NodeId> {
+    let moves = |group: u32, node: NodeId| {
+        let known = views.get(&node)?.groups.iter().find(|of| of.group == group)?;
+        known.moves.values().any(|stage| stages.contains(stage)).then_some(node)
+    };
+    leaders(views).into_iter().find_map(|(group, (_, node))| moves(group, node))
+}
+
+fn youngest(states: &BTreeMap<NodeId, NodeState>) -> Option<NodeId> {
+    let pids = states.iter().filter_map(|(node, state)| match state {
+        NodeState::Up { pid } => Some((*pid, *node)),
+        NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. } => None,
+    });
+    pids.max().map(|(_, node)| node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Action, Evidence, NotVerified};
+    use crate::system::{GroupView, Moving};
+
+    /// Five nodes: n2 leads g1 and gives a shard away, n3 leads the controller, n4 leads g2 and gets the shard; n5 is down, n1 was
+    /// started last.
+    struct Still;
+
+    impl Stage for Still {
+        fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+            panic!("nobody asks for {action}")
+        }
+
+        fn states(&self) -> BTreeMap<NodeId, NodeState> {
+            let mut states: BTreeMap<NodeId, NodeState> =
+                (1..=4).map(|node| (NodeId(node), NodeState::Up { pid: 100 - node as i32 })).collect();
+            states.insert(NodeId(5), NodeState::Down);
+            states
+        }
+
+        fn views(&self) -> BTreeMap<NodeId, NodeView> {
+            let view = |node, group, stage: Option<MoveStage>| {
+                let moves = stage.map(|stage| (7, stage)).into_iter().collect();
+                let group = GroupView { group, term: 1, leads: true, moves, ..GroupView::default() };
+                (NodeId(node), NodeView { node: NodeId(node), groups: vec![group] })
+            };
+            [view(2, 1, Some(MoveStage::Frozen)), view(3, 0, None), view(4, 2, Some(MoveStage::Arriving))]
+                .into()
+        }
+
+        fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
+            panic!("nobody moves s{shard} here")
+        }
+    }
+
+    #[test]
+    fn every_role_finds_who_has_it() {
+        let cluster: Vec<NodeId> = (1..=5).map(NodeId).collect();
+        let check = |role: Role, expected: &[u32]| {
+            let found = find(&Victims::Role { role, otherwise: vec![NodeId(4)] }, &Still, &cluster);
+            let expected: Vec<NodeId> = expected.iter().copied().map(NodeId).collect();
+            assert_eq!(found, Found { nodes: expected, by_role: true }, "{role}");
+        };
+        check(Role::Leader, &[2]);
+        check(Role::Follower, &[4]);
+        check(Role::Minority, &[4, 1]);
+        check(Role::Majority, &[4, 1, 2]);
+        check(Role::Controller, &[3]);
+        check(Role::Source, &[2]);
+        check(Role::Recipient, &[4]);
+        check(Role::Fresh, &[1]);
+        check(Role::All, &[1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn where_nobody_has_a_role_somebody_stands_in() {
+        struct Silent;
+        impl Stage for Silent {
+            fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+                panic!("nobody asks for {action}")
+            }
+
+            fn states(&self) -> BTreeMap<NodeId, NodeState> {
+                (1..=3).map(|node| (NodeId(node), NodeState::Up { pid: 1 })).collect()
+            }
+
+            fn views(&self) -> BTreeMap<NodeId, NodeView> {
+                BTreeMap::new()
+            }
+
+            fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
+                panic!("nobody moves s{shard} here")
+            }
+        }
+        let cluster: Vec<NodeId> = (1..=3).map(NodeId).collect();
+        for role in [Role::Leader, Role::Controller, Role::Source, Role::Recipient] {
+            let find = |otherwise| find(&Victims::Role { role, otherwise }, &Silent, &cluster);
+            assert_eq!(find(vec![NodeId(3)]), Found { nodes: vec![NodeId(3)], by_role: false }, "{role}");
+            assert_eq!(find(vec![]), Found { nodes: vec![NodeId(1)], by_role: false }, "{role}");
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! The schedule against a played stage: every fault carried out, proven, undone.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use super::*;
+use crate::artifacts::{read_events, spans};
+use crate::lab::Link;
+use crate::lab::disk::Trouble as DiskTrouble;
+use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
+use crate::system::{Moving, NodeView};
+
+/// When nodes are started again here, if they are.
+const BORN_NS: u64 = 9;
+
+/// A cluster in memory, strict about what may follow what.
+struct FakeStage {
+    states: Mutex<BTreeMap<NodeId, NodeState>>,
+    cut: Mutex<BTreeSet<Link>>,
+    treated: Mutex<BTreeSet<Link>>,
+    leader: Option<NodeId>,
+    /// The number of the action, from 1, that has no effect.
+    fails_at: Option<usize>,
+    /// Who syncs nothing.
+    calm: Option<NodeId>,
+    acted: Mutex<Vec<String>>,
+}
+
+impl FakeStage {
+    fn new(nodes: u32, leader: Option<u32>, fails_at: Option<usize>) -> Self {
+        let up = |node| (NodeId(node), NodeState::Up { pid: 1 });
+        FakeStage {
+            states: Mutex::new((1..=nodes).map(up).collect()),
+            cut: Mutex::new(BTreeSet::new()),
+            treated: Mutex::new(BTreeSet::new()),
+            leader: leader.map(NodeId),
+            fails_at,
+            calm: None,
+            acted: Mutex::new(Vec::new()),
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        let states = self.states.lock().unwrap();
+        states.values().all(|state| matches!(state, NodeState::Up { .. }))
+            && self.cut.lock().unwrap().is_empty()
+            && self.treated.lock().unwrap().is_empty()
+    }
+}
+
+impl Stage for FakeStage {
+    fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+        let mut acted = self.acted.lock().unwrap();
+        acted.push(action.to_string());
+        let refuse = |reason: &str| NotVerified::new(action, reason);
+        if self.fails_at == Some(acted.len()) {
+            return Err(refuse("nothing happened"));
+        }
+        let mut states = self.states.lock().unwrap();
+        let (node, from, to) = match action {
+            Action::Cut { links } => {
+                *self.cut.lock().unwrap() = links.clone();
+                return Ok(evidence());
+            }
+            Action::Heal => {
+                self.cut.lock().unwrap().clear();
+                return Ok(evidence());
+            }
+            Action::Treat { links, treatment, .. } => {
+                *self.treated.lock().unwrap() =
+                    if treatment.is_none() { BTreeSet::new() } else { links.clone() };
+                return Ok(evidence());
+            }
+            Action::LosePower { nodes, .. } => {
+                states.retain(|node, _| !nodes.contains(node));
+                states.extend(nodes.iter().map(|&node| (node, NodeState::Down)));
+                return Ok(evidence());
+            }
+            Action::StartAll { nodes } => {
+                states.extend(nodes.iter().map(|&node| (node, NodeState::Up { pid: 1 })));
+                return Ok(evidence());
+            }
+            Action::SpoilDisk { node, trouble: DiskTrouble::Errors { .. } } if self.calm == Some(*node) => {
+                return Err(NotVerified { unmet: true, ..refuse("it synced nothing") });
+            }
+            Action::SpoilDisk { node, .. } => (node, "up", NodeState::Up { pid: 1 }),
+            Action::MendDisk { .. } => return Ok(evidence()),
+            Action::Kill { node } | Action::Damage { node, .. } => (node, "up", NodeState::Down),
+            Action::Start { node } | Action::StartDamaged { node } => {
+                (node, "down", NodeState::Up { pid: 1 })
+            }
+            Action::Pause { node } => (node, "up", NodeState::Paused { pid: 1 }),
+            Action::Resume { node } => (node, "paused", NodeState::Up { pid: 1 }),
+            Action::SetClocks { .. }
+            | Action::RightClocks { .. }
+            | Action::Strain { .. }
+            | Action::Relieve { .. } => return Ok(evidence()),
+            Action::Add { .. }
+            | Action::Remove { .. }
+            | Action::Transfer { .. }
+            | Action::MoveShard { .. }
+            | Action::Settle { .. }
+            | Action::Leave { .. }
+            | Action::Join { .. } => {
+                return Err(refuse("no step of a schedule"));
+            }
+        };
+        let is = match states[node] {
+            NodeState::Up { .. } => "up",
+            NodeState::Down | NodeState::Crashed { .. } => "down",
+            NodeState::Paused { .. } => "paused",
+        };
+        if is != from {
+            return Err(refuse(&format!("{node} is {is}, not {from}")));
+        }
+        states.insert(*node, to);
+        Ok(evidence())
+    }
+
+    fn states(&self) -> BTreeMap<NodeId, NodeState> {
+        self.states.lock().unwrap().clone()
+    }
+
+    fn views(&self) -> BTreeMap<NodeId, NodeView> {
+        BTreeMap::new()
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    fn born_since(&self, node: NodeId, _since_ns: u64) -> Option<u64> {
+        self.acted.lock().unwrap().contains(&format!("start {node}")).then_some(BORN_NS)
+    }
+
+    fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
+        panic!("nobody moves s{shard} here")
+    }
+}
+
+fn evidence() -> Evidence {
+    Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned() }
+}
+
+fn plan(seed: u64, nodes: u32) -> Plan {
+    let supported = |kind: &FaultKind| kind.unsupported(nodes, 2).is_none();
+    plan_of(seed, nodes, FaultKind::ALL.into_iter().filter(supported).collect())
+}
+
+/// A plan of these faults for half a minute.
+pub(in crate::run) fn plan_of(seed: u64, nodes: u32, faults: Vec<FaultKind>) -> Plan {
+    draw(&Settings {
+        seed,
+        nodes,
+        clients: 4,
+        time_ms: 30_000,
+        workload: WorkloadKind::Register,
+        faults,
+        rate: 10,
+        keys: 2,
+        read_level: ReadLevel::Linearizable,
+        groups: 1,
+        replicas: None,
+        shards: 1,
+        op_timeout_ms: 100,
+    })
+}
+
+struct Played {
+    result: Result<(), ScheduleError>,
+    events: Vec<Event>,
+}
+
+/// Plays a plan whose time has long come, so that nothing waits.
+fn play(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Played {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("events.jsonl");
+    let log = EventLog::create(&path).unwrap();
+    let long_ago =
+        Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine runs for a minute");
+    let result = Schedule::new(plan, stage, &log, &|| 7, &Trouble::default()).run(long_ago, stop);
+    Played { result, events: read_events(&path).unwrap() }
+}
+
+#[test]
+fn every_fault_is_carried_out_and_undone_whoever_leads() {
+    for seed in 0..50 {
+        for nodes in [1, 2, 3, 5] {
+            for leader in [None, Some(1), Some(nodes)] {
+                let (plan, stage) = (plan(seed, nodes), FakeStage::new(nodes, leader, None));
+                let played = play(&plan, &stage, &Latch::new());
+                played.result.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}"));
+                assert!(stage.is_whole(), "seed {seed}");
+                let spans = spans(&played.events);
+                let steps = plan.faults.iter().filter(|planned| !planned.fault.kind().is_change()).count();
+                assert_eq!(spans.len(), steps, "seed {seed}");
+                assert!(spans.iter().all(|span| !span.began.is_empty() && !span.undone.is_empty()));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_fault_without_effect_ends_the_schedule_and_is_noted() {
+    let plan = plan(1, 5);
+    for fails_at in 1..20 {
+        let stage = FakeStage::new(5, Some(1), Some(fails_at));
+        let played = play(&plan, &stage, &Latch::new());
+        assert!(matches!(played.result, Err(ScheduleError::NotVerified { .. })), "action {fails_at}");
+        assert!(matches!(played.events.last(), Some(Event::NotVerified { fault: Some(_), .. })));
+        assert_eq!(stage.acted.lock().unwrap().len(), fails_at, "nothing is done after it");
+    }
+}
+
+#[test]
+fn a_stopped_schedule_begins_nothing_more() {
+    let (stop, stage) = (Latch::new(), FakeStage::new(5, None, None));
+    stop.set();
+    let played = play(&plan(1, 5), &stage, &stop);
+    assert!(played.result.is_ok() && played.events.is_empty());
+    assert!(stage.is_whole());
+}
+
+#[test]
+fn a_victim_that_is_down_gives_way_and_with_too_few_the_fault_is_missed() {
+    let mut one = plan(1, 3);
+    one.faults.truncate(1);
+    one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(3)]) };
+    let stage = FakeStage::new(3, None, None);
+    stage.states.lock().unwrap().insert(NodeId(3), NodeState::Paused { pid: 1 });
+    assert!(play(&one, &stage, &Latch::new()).result.is_ok());
+    assert_eq!(*stage.acted.lock().unwrap(), ["kill n1", "start n1"]);
+    one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)]) };
+    let played = play(&one, &stage, &Latch::new());
+    assert!(played.result.is_ok());
+    let told = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
+    assert!(played.events.iter().any(told), "{:?}", played.events);
+}
+
+/// Plays these faults on five nodes and one that comes and goes; what was done, and why faults were missed.
+fn play_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
+    let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
+    let played = play(&Plan { faults: script.faults, ..plan(1, 5) }, stage, &Latch::new());
+    played.result.unwrap_or_else(|error| panic!("{text}: {error}"));
+    assert!(stage.is_whole(), "{text}");
+    let reason = |event: &Event| match event {
+        Event::FaultMissed { reason, .. } => Some(reason.clone()),
+        _ => None,
+    };
+    let missed = played.events.iter().filter_map(reason).collect();
+    (played.events, missed)
+}
+
+#[test]
+fn links_of_the_node_that_comes_and_goes_are_cut_and_treated_when_it_leads() {
+    let stage = FakeStage::new(5, Some(6), None);
+    let text = "1 packets from leader n1 delay=5ms for 1\n3 cut leader n1 > rest for 1\n";
+    let (events, missed) = play_written(text, &stage);
+    assert_eq!(missed, Vec::<String>::new());
+    let acted = stage.acted.lock().unwrap().clone();
+    let links = "n6→n1 n6→n2 n6→n3 n6→n4 n6→n5";
+    assert_eq!((&acted[0], &acted[2]), (&format!("packets {links}: delay=5ms"), &format!("cut {links}")));
+    let done = events.iter().find_map(|event| match event {
+        Event::FaultBegan { done, .. } => done.clone(),
+        _ => None,
+    });
+    let fault = done.expect("it came").fault.to_string();
+    assert_eq!(fault, "packets from leader delay=5ms seed 0", "a schedule cannot name n6");
+}
+
+#[test]
+fn a_fault_of_no_link_is_missed() {
+    let stage = FakeStage::new(5, Some(1), None);
+    let (events, missed) = play_written("1 packets along leader n1 hold for 1\n", &stage);
+    assert_eq!((missed, events.len()), (vec![NO_LINK.to_owned()], 1));
+    assert!(stage.acted.lock().unwrap().is_empty());
+}
+
+#[test]
+fn a_fault_that_would_end_another_is_missed() {
+    let text = "1 clocks n1 pace=0% for 5\n2 clocks n2 pace=0% for 5\n3 clocks n1 n3 pace=0% for 1\n\
+                1 packets from n1 delay=5ms for 5\n2 packets from n2 delay=5ms for 1\n\
+                1 partition isolate n1 for 5\n2 partition isolate n2 for 1\n";
+    let (events, missed) = play_written(text, &FakeStage::new(5, None, None));
+    assert_eq!(missed, [ANOTHER, ANOTHER], "partitions are merged, and clocks of two nodes are two");
+    assert_eq!(spans(&events).len(), 5);
+}
+
+#[test]
+fn a_fault_that_its_victim_never_met_is_missed() {
+    let stage = FakeStage { calm: Some(NodeId(1)), ..FakeStage::new(5, None, None) };
+    let (events, missed) = play_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &stage);
+    assert_eq!(missed, ["it synced nothing"]);
+    let spans = spans(&events);
+    assert_eq!((spans.len(), spans[0].began.len(), spans[0].undone.len()), (1, 1, 1), "n2 met it");
+}
+
+#[test]
+fn what_ends_with_a_restart_was_in_force_until_then() {
+    let stage = FakeStage::new(5, None, None);
+    let text =
+        "1 clocks n1 pace=0% for 5\n1 strain n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
+    let (events, _) = play_written(text, &stage);
+    let ends: Vec<_> = spans(&events).iter().map(|span| (span.kind, span.undone_ns())).collect();
+    let as_told = evidence().applied_ns;
+    let expected = [
+        (FaultKind::Clocks, BORN_NS),
+        // Whoever takes its time takes it from the next process, too.
+        (FaultKind::Resources, as_told),
+        (FaultKind::Kill, as_told),
+        (FaultKind::Disk, as_told),
+    ];
+    assert_eq!(ends, expected.map(|(kind, ns)| (kind, Some(ns))));
+}
+
+#[test]
+fn healing_makes_whole_whatever_is_left() {
+    let stage = FakeStage::new(5, None, None);
+    stage.states.lock().unwrap().insert(NodeId(1), NodeState::Paused { pid: 1 });
+    stage.states.lock().unwrap().insert(NodeId(2), NodeState::Down);
+    let crashed = NodeState::Crashed { how: "exit code 101".to_owned(), last_words: vec![] };
+    stage.states.lock().unwrap().insert(NodeId(3), crashed);
+    stage.cut.lock().unwrap().insert(Link { from: NodeId(1), to: NodeId(2) });
+    let dir = tempfile::tempdir().unwrap();
+    let log = EventLog::create(&dir.path().join("events.jsonl")).unwrap();
+    assert_eq!(heal_all(&stage, &log, &|| 1).unwrap(), []);
+    assert!(stage.is_whole());
+}

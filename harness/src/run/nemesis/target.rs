@@ -1,0 +1,193 @@
+//! What a run needs of a cluster. Behind a trait so that the schedule can be tested without processes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ordeal_client::wire::NodeId;
+
+use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
+use crate::lab::Link;
+use crate::system::{Moving, NodeView, leaders};
+use crate::workload::Tally;
+
+/// A cluster, as the schedule of faults sees it.
+pub trait Stage: Send + Sync {
+    /// Does it, and proves that it took effect.
+    ///
+    /// # Errors
+    /// [`NotVerified`] when it could not be done or proven.
+    fn act(&self, action: &Action) -> Result<Evidence, NotVerified>;
+
+    /// How every node's process is.
+    fn states(&self) -> BTreeMap<NodeId, NodeState>;
+
+    /// What the nodes that run say of themselves.
+    fn views(&self) -> BTreeMap<NodeId, NodeView>;
+
+    /// Has a shard go to a group so many groups on, and does not wait.
+    ///
+    /// # Errors
+    /// [`NotVerified`] when nobody agreed to it.
+    fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified>;
+
+    /// What undoes all that is still wrong with clocks and resources of nodes.
+    fn remedies(&self) -> Vec<Action> {
+        Vec::new()
+    }
+
+    /// When a node was started for the first time after this moment, both in nanoseconds of the run.
+    fn born_since(&self, _node: NodeId, _since_ns: u64) -> Option<u64> {
+        None
+    }
+
+    /// How many operations of clients were answered so far, where anybody counts them.
+    fn answered(&self) -> u64 {
+        0
+    }
+
+    /// How many messages of a kind went over a link so far, where anybody counts them.
+    fn passed(&self, _link: Link, _message: &str) -> u64 {
+        0
+    }
+
+    /// Keeps this sync of a node waiting, counted from 1 and from now on, and all behind it; `None`: they go on.
+    fn hold_sync(&self, _node: NodeId, _count: Option<u64>) {}
+
+    /// Whether a node waits for a sync that is held.
+    fn holds_sync(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Who leads most groups, if anybody says that it leads.
+    fn leader(&self) -> Option<NodeId> {
+        leader_of_most(&leaders(&self.views()))
+    }
+}
+
+impl Stage for Cluster {
+    fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+        Cluster::act(self, action)
+    }
+
+    fn states(&self) -> BTreeMap<NodeId, NodeState> {
+        Cluster::states(self)
+    }
+
+    fn views(&self) -> BTreeMap<NodeId, NodeView> {
+        Cluster::views(self)
+    }
+
+    fn remedies(&self) -> Vec<Action> {
+        Cluster::remedies(self)
+    }
+
+    fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
+        Cluster::born_since(self, node, since_ns)
+    }
+
+    fn passed(&self, link: Link, message: &str) -> u64 {
+        self.lab().passed(link, message)
+    }
+
+    fn hold_sync(&self, node: NodeId, count: Option<u64>) {
+        Cluster::hold_sync(self, node, count);
+    }
+
+    fn holds_sync(&self, node: NodeId) -> bool {
+        Cluster::holds_sync(self, node)
+    }
+
+    fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
+        let action = Action::MoveShard { shard, steps };
+        Cluster::open_move(self, shard, steps).map_err(|error| NotVerified::because(&action, &error))
+    }
+}
+
+/// A cluster whose clients are counted along.
+pub(crate) struct Observed<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) tally: &'a Tally,
+}
+
+impl Stage for Observed<'_> {
+    fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+        self.cluster.act(action)
+    }
+
+    fn states(&self) -> BTreeMap<NodeId, NodeState> {
+        self.cluster.states()
+    }
+
+    fn views(&self) -> BTreeMap<NodeId, NodeView> {
+        self.cluster.views()
+    }
+
+    fn remedies(&self) -> Vec<Action> {
+        self.cluster.remedies()
+    }
+
+    fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
+        self.cluster.born_since(node, since_ns)
+    }
+
+    fn passed(&self, link: Link, message: &str) -> u64 {
+        Stage::passed(self.cluster, link, message)
+    }
+
+    fn hold_sync(&self, node: NodeId, count: Option<u64>) {
+        self.cluster.hold_sync(node, count);
+    }
+
+    fn holds_sync(&self, node: NodeId) -> bool {
+        self.cluster.holds_sync(node)
+    }
+
+    fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
+        Stage::open_move(self.cluster, shard, steps)
+    }
+
+    fn answered(&self) -> u64 {
+        self.tally.counts().0
+    }
+}
+
+/// The node that leads most groups with data; of several the one with the lowest number.
+fn leader_of_most(leaders: &BTreeMap<u32, (u64, NodeId)>) -> Option<NodeId> {
+    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for (_, (_, node)) in leaders.iter().filter(|(group, _)| **group > 0) {
+        *counts.entry(*node).or_default() += 1;
+    }
+    counts.into_iter().max_by_key(|&(node, count)| (count, Reverse(node))).map(|(node, _)| node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::GroupView;
+
+    #[test]
+    fn the_newest_term_leads_and_the_leader_of_most_groups_is_the_leader() {
+        let view = |node: u32, groups: &[(u32, u64, bool)]| {
+            let group = |&(group, term, leads)| GroupView { group, term, leads, ..GroupView::default() };
+            (NodeId(node), NodeView { node: NodeId(node), groups: groups.iter().map(group).collect() })
+        };
+        let views = BTreeMap::from([
+            view(1, &[(0, 2, true), (1, 3, true), (2, 7, false), (3, 1, true)]),
+            view(2, &[(1, 4, true), (2, 7, true), (3, 1, false)]),
+            // The controller holds no data, and counts for nothing.
+            view(3, &[(0, 5, true)]),
+        ]);
+        let leaders = leaders(&views);
+        assert_eq!(
+            leaders,
+            BTreeMap::from([
+                (0, (5, NodeId(3))),
+                (1, (4, NodeId(2))),
+                (2, (7, NodeId(2))),
+                (3, (1, NodeId(1))),
+            ])
+        );
+        assert_eq!(leader_of_most(&leaders), Some(NodeId(2)));
+        assert_eq!(leader_of_most(&BTreeMap::new()), None);
+    }
+}
