@@ -1,29 +1,21 @@
-//! Draws the faults of a plan.
+//! The uniform strategy: each fault kind has a track of equal time slots, with one fault per slot.
 //!
 //! ```text
-//!  kill       |  ███      |     ████  |   ██      |      each kind has a track of its own, cut into equal slots;
-//!  pause      | ██        |  ███      |      ███  |      a fault begins and ends within its slot
+//!  kill       |  ███      |     ████  |   ██      |
+//!  pause      | ██        |  ███      |      ███  |
 //!  partition  |     ████  | ██        |  ████     |
-//!  members    |   ████    |    ███    |█████      |
-//!  transfer   | █         |       █   |    █      |      and likewise move-shards, join-leave and kill-mover
 //! ```
 //!
-//! Losses of power, troubles of disks and damaged files have slots of the same length (`disks.rs`).
-//! Faults of clocks and resources have slots of the same length (`machines.rs`).
-//!
-//! So every kind comes as often as every other however the dice fall, two of a kind never meet, and different kinds do.
+//! Faults of one kind never overlap; different kinds do. The order of random draws is fixed, because a seed
+//! must give the same plan in every release.
 
 use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::faults::disk;
-use super::faults::{clocks, packets};
-use super::{
-    Fault, FaultKind, MembersChange, Moment, PLAN_VERSION, Part, Plan, PlannedFault, Role, Settings,
-    VOTERS_MIN, Victims,
-};
+use super::faults::{Generator, kill_mover};
+use super::{Fault, FaultKind, Moment, PLAN_VERSION, Part, Plan, PlannedFault, Settings, Victims};
 use crate::lab::Shape;
 use crate::rng::{Stream, generator};
 
@@ -51,22 +43,6 @@ const SHAPES: [(Shape, bool); 9] = [
     (Shape::Ring, false),
 ];
 
-/// Each leader that has a part in a move, at each moment of it.
-const HUNTS: [(Part, Moment); 12] = [
-    (Part::Source, Moment::Opened),
-    (Part::Source, Moment::Copied),
-    (Part::Source, Moment::Frozen),
-    (Part::Source, Moment::Over),
-    (Part::Recipient, Moment::Opened),
-    (Part::Recipient, Moment::Copied),
-    (Part::Recipient, Moment::Frozen),
-    (Part::Recipient, Moment::Over),
-    (Part::Controller, Moment::Opened),
-    (Part::Controller, Moment::Copied),
-    (Part::Controller, Moment::Frozen),
-    (Part::Controller, Moment::Over),
-];
-
 /// Draws a plan. The same settings give the same plan, always and everywhere.
 #[must_use]
 pub fn draw(settings: &Settings) -> Plan {
@@ -78,57 +54,36 @@ pub fn draw(settings: &Settings) -> Plan {
         let mut victims = deck(count);
         let mut shapes = SHAPES.to_vec();
         shapes.retain(|(shape, _)| shape.fits(nodes.len()));
-        let mut hunts = HUNTS.to_vec();
+        let mut movers = kill_mover::targets();
         victims.shuffle(&mut rng);
         shapes.shuffle(&mut rng);
         if track.contains(&FaultKind::KillMover) {
-            hunts.shuffle(&mut rng);
+            movers.shuffle(&mut rng);
         }
         let times = times(settings.time_ms, track.len(), &mut rng);
         for (at, (kind, (at_ms, for_ms))) in track.into_iter().zip(times).enumerate() {
             let mut order = nodes.clone();
             order.shuffle(&mut rng);
-            let fault = match kind {
-                FaultKind::Kill => Fault::Kill { victims: choose(victims[at % count], &order) },
-                FaultKind::Pause => Fault::Pause { victims: choose(victims[at % count], &order) },
-                FaultKind::Power | FaultKind::Disk => unreachable!("{kind} has no track"),
-                FaultKind::Partition => {
-                    let (shape, leader_first) = shapes[at % shapes.len()];
-                    Fault::Partition { shape, around: around(leader_first, order) }
-                }
-                FaultKind::Members => {
-                    Fault::Members { change: change(settings, at, victims[at % count], &order) }
-                }
-                FaultKind::Transfer => Fault::Transfer { order },
-                FaultKind::Clocks | FaultKind::Resources | FaultKind::Damage => {
-                    unreachable!("{kind} has no track")
-                }
-                FaultKind::MoveShards => Fault::MoveShards {
-                    shard: rng.random_range(0..settings.shards),
-                    steps: rng.random_range(1..settings.groups.max(2)),
-                },
-                FaultKind::JoinLeave => Fault::JoinLeave { group: rng.random_range(1..=settings.groups) },
-                FaultKind::Packets => unreachable!("packets have a track of their own"),
-                FaultKind::KillMover => {
-                    let (part, moment) = hunts[at % hunts.len()];
-                    Fault::KillMover {
-                        shard: rng.random_range(0..settings.shards),
-                        steps: rng.random_range(1..settings.groups.max(2)),
-                        part,
-                        moment,
-                    }
-                }
+            let Generator::Shared(generate) = kind.descriptor().generator else {
+                unreachable!("{kind} has no track")
             };
+            let fault = generate(Slot {
+                settings,
+                index: at,
+                choice: victims[at % count],
+                order,
+                shapes: &shapes,
+                movers: &movers,
+                rng: &mut rng,
+            });
             faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });
         }
     }
-    if settings.faults.contains(&FaultKind::Packets) {
-        let mut rng = generator(settings.seed, Stream::Packets);
-        let times = times(settings.time_ms, count, &mut rng);
-        faults.extend(packets::draw(&nodes, times, &mut rng));
+    for kind in &settings.faults {
+        if let Generator::Own(generate) = kind.descriptor().generator {
+            faults.extend(generate(settings, count));
+        }
     }
-    faults.extend(disk::draw(settings, count));
-    faults.extend(clocks::draw(settings, count));
     faults.sort_by_key(|planned| (planned.at_ms, planned.fault.kind()));
     spare(&mut faults, nodes.len());
     Plan { version: PLAN_VERSION, scenario: None, settings: settings.clone(), faults }
@@ -177,10 +132,6 @@ pub(super) fn deck(count: usize) -> Vec<Choice> {
     suit.into_iter().cycle().take(count).collect()
 }
 
-fn around(leader_first: bool, order: Vec<NodeId>) -> Victims {
-    if leader_first { Victims::Role { role: Role::Leader, otherwise: order } } else { Victims::Nodes(order) }
-}
-
 pub(super) fn choose(choice: Choice, order: &[NodeId]) -> Victims {
     match choice {
         Choice::Leader => Victims::leader(order[0]),
@@ -191,18 +142,6 @@ pub(super) fn choose(choice: Choice, order: &[NodeId]) -> Victims {
             nodes.sort_unstable();
             Victims::Nodes(nodes)
         }
-    }
-}
-
-/// By turns somebody comes and somebody goes, where there is room for the one and a voter to spare for the other.
-fn change(settings: &Settings, at: usize, choice: Choice, order: &[NodeId]) -> MembersChange {
-    let may_leave = settings.nodes > VOTERS_MIN;
-    match settings.spare() {
-        Some(spare) if at.is_multiple_of(2) || !may_leave => MembersChange::Joins(spare),
-        Some(_) | None => MembersChange::Leaves(match choice {
-            Choice::Leader => Victims::leader(order[0]),
-            Choice::One | Choice::Majority => Victims::Nodes(vec![order[0]]),
-        }),
     }
 }
 
@@ -236,4 +175,59 @@ impl PlannedFault {
     pub(super) fn victims(&self) -> Option<Victims> {
         self.fault.victims().filter(|_| self.fault.stops_nodes())
     }
+}
+
+/// The random choices for one slot of a shared track.
+pub(super) struct Slot<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) index: usize,
+    pub(super) choice: Choice,
+    /// All nodes, shuffled.
+    pub(super) order: Vec<NodeId>,
+    pub(super) shapes: &'a [(Shape, bool)],
+    pub(super) movers: &'a [(Part, Moment)],
+    pub(super) rng: &'a mut Pcg64Mcg,
+}
+
+/// The nodes that a storage fault hits.
+#[derive(Clone, Copy)]
+pub(super) enum Extent {
+    All,
+    Majority,
+    Leader,
+    One,
+}
+
+impl Extent {
+    pub(super) fn victims(self, mut shuffled: Vec<NodeId>) -> Victims {
+        match self {
+            Extent::Leader => return Victims::leader(shuffled[0]),
+            Extent::All => {}
+            Extent::Majority => shuffled.truncate(shuffled.len() / 2 + 1),
+            Extent::One => shuffled.truncate(1),
+        }
+        shuffled.sort_unstable();
+        Victims::Nodes(shuffled)
+    }
+}
+
+/// Draws `count` faults, using every card once before repeating any.
+pub(super) fn deal<T: Copy>(
+    settings: &Settings,
+    count: usize,
+    mut cards: Vec<T>,
+    mut rng: Pcg64Mcg,
+    fault: impl Fn(Victims, T) -> Fault,
+) -> Vec<PlannedFault> {
+    cards.shuffle(&mut rng);
+    let mut choices = deck(count);
+    choices.shuffle(&mut rng);
+    let times = times(settings.time_ms, count, &mut rng);
+    let mut faults = Vec::new();
+    for (((at_ms, for_ms), choice), &card) in times.into_iter().zip(choices).zip(cards.iter().cycle()) {
+        let mut order = settings.node_ids();
+        order.shuffle(&mut rng);
+        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault: fault(choose(choice, &order), card) });
+    }
+    faults
 }

@@ -24,6 +24,8 @@ use crate::lab::disk::{Disks, Loss, Trouble};
 use crate::lab::limits::Strain;
 use crate::lab::{Shape, Treatment};
 
+pub use faults::FaultKind;
+pub(crate) use faults::Injection;
 pub use faults::packets::{Reach, Treated};
 pub use faults::partition::{Cut, Ways};
 pub use generate::draw;
@@ -31,8 +33,8 @@ pub use lexer::{Unread, Words};
 pub use overrides::{Asked, span};
 pub use script::{Script, ScriptError, check_written, kinds};
 pub use settings::{
-    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, KEYS_MAX, LeftOut, Means, NODES_MAX, RATE_MAX,
-    ReadLevel, Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
+    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultSet, KEYS_MAX, LeftOut, Means, NODES_MAX, RATE_MAX, ReadLevel,
+    Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
 };
 pub use swarm::swarm;
 pub use text::seconds;

@@ -8,6 +8,8 @@ use clap::ValueEnum;
 use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::FaultKind;
+use super::faults::Needs;
 use crate::lab::disk::Disks;
 
 /// A laboratory on one machine: more processes than this measure the scheduler, not the cluster.
@@ -85,40 +87,6 @@ pub enum ReadLevel {
     Stale,
 }
 
-/// A kind of fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FaultKind {
-    /// kill -9 and restart.
-    Kill,
-    /// SIGSTOP and SIGCONT.
-    Pause,
-    /// Links between nodes are cut.
-    Partition,
-    /// A node comes to the cluster or goes, and afterwards it is as before.
-    Members,
-    /// Leadership is handed over.
-    Transfer,
-    /// A shard moves to another group.
-    MoveShards,
-    /// A group gives all its shards away, and gets its share again.
-    JoinLeave,
-    /// A leader that has a part in the move of a shard is killed on the way, and restarted.
-    KillMover,
-    /// Packets between nodes are late, lost, doubled, overtaken, changed, slowed down or held.
-    Packets,
-    /// The power fails, and disks lose what was not synced.
-    Power,
-    /// A disk fails, is full, or is slow.
-    Disk,
-    /// Clocks of nodes jump, stand still, or go too fast or too slowly.
-    Clocks,
-    /// A node runs short of processor time, of descriptors or of memory.
-    Resources,
-    /// A file of a dead node is damaged.
-    Damage,
-}
-
 /// Which kinds of faults were asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultSet {
@@ -158,9 +126,14 @@ impl Means {
     /// Why this kind cannot be had, if it cannot.
     #[must_use]
     pub fn lack(&self, kind: FaultKind) -> Option<String> {
+        self.obstacle(kind, true)
+    }
+
+    fn obstacle(&self, kind: FaultKind, is_uniform: bool) -> Option<String> {
         // Whoever left comes back as a member of all groups.
         let spreads = kind == FaultKind::Members && self.replicas.is_some_and(|count| count < self.nodes);
-        let topology = kind.unsupported(self.nodes, self.groups);
+        let applies = is_uniform || !matches!(kind.descriptor().needs, Needs::Bystanders(..));
+        let topology = kind.unsupported(self.nodes, self.groups).filter(|_| applies);
         let topology = topology.or(spreads.then_some("with --replicas each group has nodes of its own"));
         topology.map(str::to_owned).or_else(|| self.refused.get(&kind).cloned())
     }
@@ -174,129 +147,21 @@ pub struct SettingsError {
     hint: String,
 }
 
-impl FaultKind {
-    /// All kinds.
-    pub const ALL: [FaultKind; 14] = [
-        FaultKind::Kill,
-        FaultKind::Pause,
-        FaultKind::Partition,
-        FaultKind::Members,
-        FaultKind::Transfer,
-        FaultKind::MoveShards,
-        FaultKind::JoinLeave,
-        FaultKind::KillMover,
-        FaultKind::Packets,
-        FaultKind::Power,
-        FaultKind::Disk,
-        FaultKind::Clocks,
-        FaultKind::Resources,
-        FaultKind::Damage,
-    ];
-
-    /// Whether it is of any use only where there are several groups.
-    #[must_use]
-    pub fn is_of_groups(self) -> bool {
-        matches!(self, FaultKind::MoveShards | FaultKind::JoinLeave | FaultKind::KillMover)
-    }
-
-    /// Whether it needs disks of the harness's own.
-    #[must_use]
-    pub fn is_of_disks(self) -> bool {
-        matches!(self, FaultKind::Power | FaultKind::Disk)
-    }
-
-    /// Whether its times and victims are drawn with those of the other kinds. The others have streams of their own, so that they leave
-    /// the plan of a seed as it was before there were any (`packets.rs`, `disks.rs`, `machines.rs`).
-    #[must_use]
-    pub fn has_track(self) -> bool {
-        !self.is_of_disks()
-            && !matches!(
-                self,
-                FaultKind::Packets | FaultKind::Clocks | FaultKind::Resources | FaultKind::Damage
-            )
-    }
-
-    /// Whether the cluster itself has to carry out a part of it, by a majority's agreement. It can fail to where other faults are in force.
-    #[must_use]
-    pub fn is_change(self) -> bool {
-        match self {
-            FaultKind::Kill
-            | FaultKind::Pause
-            | FaultKind::Partition
-            | FaultKind::Packets
-            | FaultKind::Power
-            | FaultKind::Disk
-            | FaultKind::Clocks
-            | FaultKind::Resources
-            | FaultKind::Damage => false,
-            FaultKind::Members
-            | FaultKind::Transfer
-            | FaultKind::MoveShards
-            | FaultKind::JoinLeave
-            | FaultKind::KillMover => true,
-        }
-    }
-
-    /// So many of them, in words: `1 kill`, `6 changes of members`.
-    #[must_use]
-    pub fn counted(self, count: usize) -> String {
-        let plural = if count == 1 { "" } else { "s" };
-        match self {
-            FaultKind::Members => format!("{count} change{plural} of members"),
-            FaultKind::MoveShards => format!("{count} move{plural} of shards"),
-            FaultKind::JoinLeave => format!("{count} group{plural} that left and joined"),
-            FaultKind::KillMover => format!("{count} kill{plural} in the middle of a move"),
-            FaultKind::Packets => format!("{count} treatment{plural} of packets"),
-            FaultKind::Disk => format!("{count} trouble{plural} of disks"),
-            FaultKind::Power if count == 1 => "1 loss of power".to_owned(),
-            FaultKind::Power => format!("{count} losses of power"),
-            FaultKind::Clocks => format!("{count} fault{plural} of clocks"),
-            FaultKind::Resources => format!("{count} shortage{plural} of resources"),
-            FaultKind::Damage if count == 1 => "1 damaged file".to_owned(),
-            FaultKind::Damage => format!("{count} damaged files"),
-            FaultKind::Kill | FaultKind::Pause | FaultKind::Partition | FaultKind::Transfer => {
-                format!("{count} {self}{plural}")
-            }
-        }
-    }
-
-    /// Why this kind cannot be had in a cluster of so many nodes and groups, if it cannot.
-    #[must_use]
-    pub fn unsupported(self, nodes: u32, groups: u32) -> Option<&'static str> {
-        match self {
-            FaultKind::Kill | FaultKind::Pause => None,
-            FaultKind::Power | FaultKind::Disk if nodes < 2 => Some("other faults may hold the only node"),
-            FaultKind::Partition | FaultKind::Packets if nodes < 2 => Some("one node has no links"),
-            FaultKind::Members if nodes < VOTERS_MIN => Some("three voters always stay"),
-            FaultKind::Clocks | FaultKind::Resources | FaultKind::Damage if nodes < VOTERS_MIN => {
-                Some("of one or two nodes all may be down")
-            }
-            FaultKind::Transfer if nodes < 2 => Some("one node has nobody to hand over to"),
-            FaultKind::MoveShards | FaultKind::JoinLeave | FaultKind::KillMover if groups < 2 => {
-                Some("one group has nowhere to move a shard to")
-            }
-            FaultKind::Power
-            | FaultKind::Disk
-            | FaultKind::Partition
-            | FaultKind::Clocks
-            | FaultKind::Resources
-            | FaultKind::Damage
-            | FaultKind::Members
-            | FaultKind::Transfer
-            | FaultKind::MoveShards
-            | FaultKind::JoinLeave
-            | FaultKind::KillMover
-            | FaultKind::Packets => None,
-        }
-    }
-}
-
 impl FaultSet {
     /// The kinds, and those of `all` that are left out with the reason.
     ///
     /// # Errors
     /// When a kind that was asked for by name cannot be had.
     pub fn resolve(&self, means: &Means) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
+        self.resolve_for(means, true)
+    }
+
+    /// Like [`FaultSet::resolve`]. Only a uniform plan needs extra nodes for faults that overlap by chance.
+    pub(crate) fn resolve_for(
+        &self,
+        means: &Means,
+        is_uniform: bool,
+    ) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
         let of_all = || FaultKind::ALL.into_iter().filter(|kind| means.groups > 1 || !kind.is_of_groups());
         let (asked, required): (Vec<FaultKind>, &[FaultKind]) = match self {
             FaultSet::All | FaultSet::Swarm => (of_all().collect(), &[]),
@@ -309,7 +174,7 @@ impl FaultSet {
             FaultSet::Named(kinds) => (kinds.clone(), kinds),
         };
         let left_out: Vec<LeftOut> =
-            asked.iter().filter_map(|&kind| Some((kind, means.lack(kind)?))).collect();
+            asked.iter().filter_map(|&kind| Some((kind, means.obstacle(kind, is_uniform)?))).collect();
         if let Some((kind, reason)) = left_out.iter().find(|(kind, _)| required.contains(kind)) {
             let Means { nodes, groups, .. } = means;
             let more = match kind {
@@ -323,7 +188,7 @@ impl FaultSet {
                 format!("{more}, or leave `{kind}` out of --faults"),
             );
         }
-        let kinds = asked.into_iter().filter(|&kind| means.lack(kind).is_none()).collect();
+        let kinds = asked.into_iter().filter(|&kind| means.obstacle(kind, is_uniform).is_none()).collect();
         Ok((kinds, left_out))
     }
 }
@@ -393,27 +258,6 @@ fn within(flag: &str, value: u64, low: u64, high: u64) -> Result<(), SettingsErr
 
 pub(super) fn wrong<T>(what: impl Into<String>, hint: impl Into<String>) -> Result<T, SettingsError> {
     Err(SettingsError { what: what.into(), hint: hint.into() })
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            FaultKind::Kill => "kill",
-            FaultKind::Pause => "pause",
-            FaultKind::Partition => "partition",
-            FaultKind::Members => "members",
-            FaultKind::Transfer => "transfer",
-            FaultKind::MoveShards => "move-shards",
-            FaultKind::JoinLeave => "join-leave",
-            FaultKind::KillMover => "kill-mover",
-            FaultKind::Packets => "packets",
-            FaultKind::Power => "power",
-            FaultKind::Disk => "disk",
-            FaultKind::Clocks => "clocks",
-            FaultKind::Resources => "resources",
-            FaultKind::Damage => "damage",
-        })
-    }
 }
 
 impl fmt::Display for WorkloadKind {

@@ -1,6 +1,273 @@
-//! One module per fault kind.
+//! One module per fault kind, each with its [`Descriptor`], syntax, generator and cluster actions.
 
-pub(super) mod clocks;
-pub(super) mod disk;
+mod clocks;
+mod damage;
+mod disk;
+mod join_leave;
+mod kill;
+pub(super) mod kill_mover;
+mod members;
+mod move_shards;
 pub(super) mod packets;
 pub(super) mod partition;
+mod pause;
+mod power;
+mod resources;
+mod transfer;
+
+use std::fmt;
+
+use ordeal_client::wire::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::generate::Slot;
+use super::{Fault, MembersChange, PlannedFault, Settings, Unread, Words};
+use crate::cluster::Action;
+
+/// A kind of fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FaultKind {
+    /// kill -9 and restart.
+    Kill,
+    /// SIGSTOP and SIGCONT.
+    Pause,
+    /// Links between nodes are cut.
+    Partition,
+    /// A node comes to the cluster or goes, and afterwards it is as before.
+    Members,
+    /// Leadership is handed over.
+    Transfer,
+    /// A shard moves to another group.
+    MoveShards,
+    /// A group gives all its shards away, and gets its share again.
+    JoinLeave,
+    /// A leader that has a part in the move of a shard is killed on the way, and restarted.
+    KillMover,
+    /// Packets between nodes are late, lost, doubled, overtaken, changed, slowed down or held.
+    Packets,
+    /// The power fails, and disks lose what was not synced.
+    Power,
+    /// A disk fails, is full, or is slow.
+    Disk,
+    /// Clocks of nodes jump, stand still, or go too fast or too slowly.
+    Clocks,
+    /// A node runs short of processor time, of descriptors or of memory.
+    Resources,
+    /// A file of a dead node is damaged.
+    Damage,
+}
+
+/// The facts about one fault kind.
+pub(super) struct Descriptor {
+    /// The name in `--faults`.
+    name: &'static str,
+    /// Singular and plural, for counts.
+    noun: (&'static str, &'static str),
+    pub(super) needs: Needs,
+    /// Whether the cluster carries it out through its admin API.
+    is_admin: bool,
+    pub(super) generator: Generator,
+    /// Schedule keywords, each with the parser for the words after it.
+    syntax: &'static [(&'static str, Parser)],
+}
+
+type Parser = fn(&mut Words<'_>) -> Result<Fault, Unread>;
+
+/// The topology that a fault kind needs.
+pub(super) enum Needs {
+    Nothing,
+    /// A minimum number of nodes, and the reason.
+    Nodes(u32, &'static str),
+    /// Like `Nodes`, but only in uniform plans, where faults overlap by chance.
+    Bystanders(u32, &'static str),
+    /// At least two data groups.
+    Groups,
+}
+
+/// How the uniform strategy draws faults of a kind.
+pub(super) enum Generator {
+    /// From the shared random stream. Adding a kind here would change the plan of every seed.
+    Shared(fn(Slot<'_>) -> Fault),
+    /// The given number of faults, from a stream of their own.
+    Own(fn(&Settings, usize) -> Vec<PlannedFault>),
+}
+
+/// A fault as cluster actions.
+pub(crate) struct Injection {
+    pub(crate) name: String,
+    /// Each action, with the action that undoes it.
+    pub(crate) steps: Vec<(Action, Action)>,
+}
+
+impl FaultKind {
+    /// The kinds that `--faults` accepts.
+    pub const ALL: [FaultKind; 14] = [
+        FaultKind::Kill,
+        FaultKind::Pause,
+        FaultKind::Partition,
+        FaultKind::Members,
+        FaultKind::Transfer,
+        FaultKind::MoveShards,
+        FaultKind::JoinLeave,
+        FaultKind::KillMover,
+        FaultKind::Packets,
+        FaultKind::Power,
+        FaultKind::Disk,
+        FaultKind::Clocks,
+        FaultKind::Resources,
+        FaultKind::Damage,
+    ];
+
+    /// Whether it needs several data groups.
+    #[must_use]
+    pub fn is_of_groups(self) -> bool {
+        matches!(self.descriptor().needs, Needs::Groups)
+    }
+
+    /// Whether it needs the FUSE disk.
+    #[must_use]
+    pub fn is_of_disks(self) -> bool {
+        matches!(self, FaultKind::Power | FaultKind::Disk)
+    }
+
+    /// Whether uniform plans draw it from the shared random stream.
+    #[must_use]
+    pub fn has_track(self) -> bool {
+        matches!(self.descriptor().generator, Generator::Shared(_))
+    }
+
+    /// Whether the cluster itself carries it out. That needs a quorum, so other faults can prevent it.
+    #[must_use]
+    pub fn is_change(self) -> bool {
+        self.descriptor().is_admin
+    }
+
+    /// Formats a count: `1 kill`, `6 membership changes`.
+    #[must_use]
+    pub fn counted(self, count: usize) -> String {
+        let (singular, plural) = self.descriptor().noun;
+        format!("{count} {}", if count == 1 { singular } else { plural })
+    }
+
+    /// Returns the reason if a uniform plan cannot use this kind on the given topology.
+    #[must_use]
+    pub fn unsupported(self, nodes: u32, groups: u32) -> Option<&'static str> {
+        match self.descriptor().needs {
+            Needs::Nothing => None,
+            Needs::Nodes(least, why) | Needs::Bystanders(least, why) => (nodes < least).then_some(why),
+            Needs::Groups => (groups < 2).then_some("a migration needs two groups"),
+        }
+    }
+
+    pub(super) fn descriptor(self) -> &'static Descriptor {
+        match self {
+            FaultKind::Kill => &kill::DESCRIPTOR,
+            FaultKind::Pause => &pause::DESCRIPTOR,
+            FaultKind::Partition => &partition::DESCRIPTOR,
+            FaultKind::Members => &members::DESCRIPTOR,
+            FaultKind::Transfer => &transfer::DESCRIPTOR,
+            FaultKind::MoveShards => &move_shards::DESCRIPTOR,
+            FaultKind::JoinLeave => &join_leave::DESCRIPTOR,
+            FaultKind::KillMover => &kill_mover::DESCRIPTOR,
+            FaultKind::Packets => &packets::DESCRIPTOR,
+            FaultKind::Power => &power::DESCRIPTOR,
+            FaultKind::Disk => &disk::DESCRIPTOR,
+            FaultKind::Clocks => &clocks::DESCRIPTOR,
+            FaultKind::Resources => &resources::DESCRIPTOR,
+            FaultKind::Damage => &damage::DESCRIPTOR,
+        }
+    }
+}
+
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.descriptor().name)
+    }
+}
+
+impl Fault {
+    /// Parses a fault in its printed form, leaving the words after it.
+    ///
+    /// # Errors
+    /// The first unexpected word.
+    pub fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+        let syntax = || FaultKind::ALL.into_iter().flat_map(|kind| kind.descriptor().syntax);
+        if let Some((_, parse)) = syntax().find(|(keyword, _)| words.take(keyword)) {
+            return parse(words);
+        }
+        let keywords: Vec<&str> = syntax().map(|(keyword, _)| *keyword).collect();
+        Err(words.wrong(&format!("a fault: one of {}", keywords.join(", "))))
+    }
+
+    /// Returns the actions of a fault whose victims are resolved, or `None` if it is not a fixed list of actions.
+    pub(crate) fn injection(&self, settings: &Settings, running: &[NodeId]) -> Option<Injection> {
+        Some(match self {
+            Fault::Kill { victims } => kill::inject(victims.named()),
+            Fault::Pause { victims } => pause::inject(victims.named()),
+            Fault::Power { victims, loss } => power::inject(victims.named(), *loss, running),
+            Fault::Disk { victims, trouble } => disk::inject(victims.named(), *trouble),
+            Fault::Damage { victims, harm, seed } => damage::inject(victims.named(), *harm, *seed),
+            Fault::Clocks { victims, wrong } => clocks::inject(victims.named(), *wrong),
+            Fault::Resources { victims, strain } => resources::inject(victims.named(), *strain),
+            Fault::Partition { .. } | Fault::Cut { .. } => {
+                partition::inject(self.cut(&settings.node_ids(), settings.spare())?)
+            }
+            Fault::Packets { treatment, seed, .. } => {
+                // The spare node may vote and lead.
+                let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
+                packets::inject(self.treated(&nodes)?, *treatment, *seed)
+            }
+            Fault::Members { .. }
+            | Fault::Transfer { .. }
+            | Fault::MoveShards { .. }
+            | Fault::JoinLeave { .. }
+            | Fault::KillMover { .. } => return None,
+        })
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fault::Kill { victims } => write!(f, "kill {victims}"),
+            Fault::Pause { victims } => write!(f, "pause {victims}"),
+            Fault::Power { victims, loss } => power::write(f, victims, loss),
+            Fault::Disk { victims, trouble } => disk::write(f, victims, *trouble),
+            Fault::Damage { victims, harm, seed } => write!(f, "damage {victims} {harm} draw {seed}"),
+            Fault::Clocks { victims, wrong } => write!(f, "clocks {victims} {wrong}"),
+            Fault::Resources { victims, strain } => write!(f, "strain {victims} {strain}"),
+            Fault::Partition { shape, around } => write!(f, "partition {shape} {around}"),
+            Fault::Cut { victims, ways } => write!(f, "cut {victims} {ways} rest"),
+            Fault::Packets { reach, victims, treatment, seed } => {
+                write!(f, "packets {reach} {victims} {treatment} seed {seed}")
+            }
+            Fault::Members { change: MembersChange::Joins(node) } => write!(f, "add {node}"),
+            Fault::Members { change: MembersChange::Leaves(who) } => write!(f, "remove {who}"),
+            Fault::Transfer { order } => {
+                write!(f, "transfer")?;
+                order.iter().try_for_each(|node| write!(f, " {node}"))
+            }
+            Fault::MoveShards { shard, steps } => write!(f, "move s{shard} +{steps}"),
+            Fault::JoinLeave { group } => write!(f, "leave g{group}"),
+            Fault::KillMover { shard, steps, part, moment } => {
+                write!(f, "kill-mover {part} s{shard} +{steps} {moment}")
+            }
+        }
+    }
+}
+
+impl Injection {
+    fn per_node(
+        verb: &str,
+        nodes: &[NodeId],
+        suffix: &str,
+        step: impl Fn(NodeId) -> (Action, Action),
+    ) -> Injection {
+        Injection { name: name(verb, nodes) + suffix, steps: nodes.iter().copied().map(step).collect() }
+    }
+}
+
+fn name(verb: &str, nodes: &[NodeId]) -> String {
+    nodes.iter().fold(verb.to_owned(), |name, node| format!("{name} {node}"))
+}

@@ -1,9 +1,9 @@
-//! Faults of packets: which links are treated, and how. Drawn from a stream of chance of their own, so that they change no other fault.
+//! Network impairments: delay, loss, duplication, reordering, corruption, rate limits and held packets.
 //!
 //! ```text
-//! packets around leader n3 delay=20ms,jitter=5ms seed 7    on all links to and from whoever leads
-//! packets from n1 n2 loss=10%                              what these send
-//! packets to follower hold                                 what one follower should hear
+//! packets around leader n3 delay=20ms,jitter=5ms seed 7    all links to and from the leader
+//! packets from n1 n2 loss=10%                              everything that n1 and n2 send
+//! packets to follower hold                                 everything sent to one follower
 //! packets along n1 n2 corrupt=1%                           from n1 to n2 only
 //! ```
 
@@ -16,9 +16,21 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
+use super::{Descriptor, Generator, Injection, Needs};
+use crate::cluster::Action;
 use crate::lab::{Link, Treatment, all_links};
-use crate::plan::lexer::{Unread, Words};
-use crate::plan::{Fault, PlannedFault, Role, Victims};
+use crate::plan::generate::times;
+use crate::plan::{Fault, PlannedFault, Role, Settings, Unread, Victims, Words};
+use crate::rng::{Stream, generator};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "packets",
+    noun: ("packet fault", "packet faults"),
+    needs: Needs::Nodes(2, "one node has no links"),
+    is_admin: false,
+    generator: Generator::Own(generate),
+    syntax: &[("packets", read)],
+};
 
 /// Which links of some nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +87,7 @@ impl Fault {
 }
 
 /// Reads what follows `packets`.
-pub(crate) fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
     let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
     let treatment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
@@ -138,12 +150,18 @@ fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
     all
 }
 
-/// Such faults at these times.
-pub(crate) fn draw(nodes: &[NodeId], times: Vec<(u64, u64)>, rng: &mut Pcg64Mcg) -> Vec<PlannedFault> {
+pub(crate) fn inject(treated: Treated, treatment: Treatment, seed: u64) -> Injection {
+    let treat = |treatment| Action::Treat { links: treated.links.clone(), treatment, seed };
+    Injection { steps: vec![(treat(treatment), treat(Treatment::default()))], name: treated.name }
+}
+
+fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+    let rng = &mut generator(settings.seed, Stream::Packets);
+    let times = times(settings.time_ms, count, rng);
     let mut treatments = treatments(rng).into_iter().cycle();
     let mut draw = |(at_ms, for_ms): (u64, u64)| {
         let (treatment, breadth) = treatments.next().expect("a cycle has no end");
-        let mut order = nodes.to_vec();
+        let mut order = settings.node_ids();
         order.shuffle(rng);
         let (first, leads) = (order[0], rng.random());
         let one = if leads { Victims::leader(first) } else { Victims::Nodes(vec![first]) };

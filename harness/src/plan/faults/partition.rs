@@ -1,4 +1,9 @@
-//! Partitions with their nodes in place: the links that are cut, and a name that says who stands where.
+//! Network partitions.
+//!
+//! ```text
+//! partition isolate leader n2 n1 n3     the leader takes the first position of the shape
+//! cut n1 n2 > rest                      drops what n1 and n2 send to the others; also `<` and `<>`
+//! ```
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,8 +11,20 @@ use std::fmt;
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::{Descriptor, Generator, Injection, Needs};
+use crate::cluster::Action;
 use crate::lab::{Link, Shape, all_links};
-use crate::plan::{Fault, Victims};
+use crate::plan::generate::Slot;
+use crate::plan::{Fault, Role, Unread, Victims, Words};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "partition",
+    noun: ("partition", "partitions"),
+    needs: Needs::Nodes(2, "one node has no links"),
+    is_admin: false,
+    generator: Generator::Shared(generate),
+    syntax: &[("partition", read_shape), ("cut", read_cut)],
+};
 
 /// A partition with its nodes in place.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,19 +93,7 @@ impl Fault {
                 let links = all_links(&seats).into_iter().filter(is_cut).collect();
                 Some(Cut { name: self.to_string(), links })
             }
-            Fault::Kill { .. }
-            | Fault::Pause { .. }
-            | Fault::Packets { .. }
-            | Fault::Clocks { .. }
-            | Fault::Resources { .. }
-            | Fault::Members { .. }
-            | Fault::Transfer { .. }
-            | Fault::MoveShards { .. }
-            | Fault::JoinLeave { .. }
-            | Fault::KillMover { .. }
-            | Fault::Power { .. }
-            | Fault::Disk { .. }
-            | Fault::Damage { .. } => None,
+            _ => None,
         }
     }
 }
@@ -135,6 +140,28 @@ fn words(nodes: &[NodeId]) -> String {
     let mut sorted = nodes.to_vec();
     sorted.sort_unstable();
     sorted.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn inject(cut: Cut) -> Injection {
+    Injection { name: cut.name, steps: vec![(Action::Cut { links: cut.links }, Action::Heal)] }
+}
+
+fn read_shape(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    Ok(Fault::Partition { shape: words.one_of(&Shape::ALL)?, around: Victims::read(words)? })
+}
+
+fn read_cut(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    let (victims, ways) = (Victims::read(words)?, words.one_of(&Ways::ALL)?);
+    words.must("rest").map(|()| Fault::Cut { victims, ways })
+}
+
+fn generate(slot: Slot<'_>) -> Fault {
+    let (shape, leader_first) = slot.shapes[slot.index % slot.shapes.len()];
+    let around = match leader_first {
+        true => Victims::Role { role: Role::Leader, otherwise: slot.order },
+        false => Victims::Nodes(slot.order),
+    };
+    Fault::Partition { shape, around }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::lab::limits::Strain;
 use crate::lab::{Link, Treatment, all_links};
 use crate::latch::Latch;
-use crate::plan::{Anchor, Fault, FaultKind, Plan, PlannedFault, Victims};
+use crate::plan::{Anchor, Fault, FaultKind, Injection, Plan, PlannedFault, Victims};
 
 /// Why a fault is missed that would do nothing, or nothing of its own.
 const NOBODY: &str = "there is nobody whom it befalls";
@@ -150,7 +150,8 @@ impl<'a> Schedule<'a> {
             // Other faults hold all whom it could befall.
             Err(why) => return missed(&why),
         };
-        let (name, actions) = self.actions(&fault);
+        let injection = fault.injection(&self.plan.settings, &super::target::running(self.stage));
+        let Injection { name, steps: actions } = injection.expect("admin faults have their own threads");
         if let Some(why) = self.is_vain(&actions) {
             return missed(why);
         }
@@ -301,79 +302,6 @@ impl<'a> Schedule<'a> {
         Ok(fault)
     }
 
-    /// Its name, and each action with the one that undoes it. The victims are in place.
-    fn actions(&self, fault: &Fault) -> (String, Vec<(Action, Action)>) {
-        match fault {
-            Fault::Kill { victims } => {
-                let nodes = victims.named();
-                let actions = nodes.iter().map(|&node| (Action::Kill { node }, Action::Start { node }));
-                (name("kill", nodes), actions.collect())
-            }
-            Fault::Pause { victims } => {
-                let nodes = victims.named();
-                let actions = nodes.iter().map(|&node| (Action::Pause { node }, Action::Resume { node }));
-                (name("pause", nodes), actions.collect())
-            }
-            Fault::Power { victims, loss } => {
-                let (nodes, states) = (victims.named(), self.stage.states());
-                let runs = |node: &&NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
-                let lose = Action::LosePower { nodes: nodes.iter().copied().collect(), loss: *loss };
-                let undo = Action::StartAll { nodes: nodes.iter().filter(runs).copied().collect() };
-                (name("power failure of", nodes), vec![(lose, undo)])
-            }
-            Fault::Disk { victims, trouble } => {
-                let spoil = |&node: &NodeId| {
-                    (Action::SpoilDisk { node, trouble: *trouble }, Action::MendDisk { node })
-                };
-                let name = format!("{} ({trouble})", name("disk trouble of", victims.named()));
-                (name, victims.named().iter().map(spoil).collect())
-            }
-            Fault::Damage { victims, harm, seed } => {
-                // Each node loses something else.
-                let damage = |&node: &NodeId| {
-                    let seed = seed.wrapping_add(u64::from(node.0));
-                    (Action::Damage { node, harm: *harm, seed }, Action::StartDamaged { node })
-                };
-                let name = format!("{} ({harm})", name("damage to files of", victims.named()));
-                (name, victims.named().iter().map(damage).collect())
-            }
-            Fault::Clocks { victims, wrong } => {
-                let (nodes, wrong) = (victims.named(), *wrong);
-                let actions = nodes
-                    .iter()
-                    .map(|&node| (Action::SetClocks { node, wrong }, Action::RightClocks { node }));
-                (format!("{} {wrong}", name("clocks", nodes)), actions.collect())
-            }
-            Fault::Resources { victims, strain } => {
-                let (nodes, strain) = (victims.named(), *strain);
-                let actions =
-                    nodes.iter().map(|&node| (Action::Strain { node, strain }, Action::Relieve { node }));
-                (format!("{} {strain}", name("strain", nodes)), actions.collect())
-            }
-            Fault::Partition { .. } | Fault::Cut { .. } => {
-                let settings = &self.plan.settings;
-                let cut = fault.cut(&settings.node_ids(), settings.spare()).expect("a partition is one");
-                (cut.name, vec![(Action::Cut { links: cut.links }, Action::Heal)])
-            }
-            Fault::Packets { treatment, seed, .. } => {
-                // The node that comes and goes may vote, and lead.
-                let settings = &self.plan.settings;
-                let seats: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
-                let treated = fault.treated(&seats).expect("is one of packets");
-                let treat =
-                    |treatment| Action::Treat { links: treated.links.clone(), treatment, seed: *seed };
-                (treated.name, vec![(treat(*treatment), treat(Treatment::default()))])
-            }
-            Fault::Members { .. }
-            | Fault::Transfer { .. }
-            | Fault::MoveShards { .. }
-            | Fault::JoinLeave { .. }
-            | Fault::KillMover { .. } => {
-                unreachable!("{fault} is no step of a schedule")
-            }
-        }
-    }
-
     /// Whose power fails: those that were killed lose it, too, but a paused one has to be there when it is resumed.
     fn machines(&self, wanted: &[NodeId]) -> Vec<NodeId> {
         let mut states = self.stage.states();
@@ -399,10 +327,6 @@ impl<'a> Schedule<'a> {
         }
         Ok(chosen)
     }
-}
-
-fn name(what: &str, nodes: &[NodeId]) -> String {
-    nodes.iter().fold(what.to_owned(), |name, node| format!("{name} {node}"))
 }
 
 /// When faults begin, in the order of their time; changes are not among them.

@@ -160,6 +160,12 @@ fn leader_of_most(leaders: &BTreeMap<u32, (u64, NodeId)>) -> Option<NodeId> {
     counts.into_iter().max_by_key(|&(node, count)| (count, Reverse(node))).map(|(node, _)| node)
 }
 
+/// The nodes that are neither down nor paused.
+pub(super) fn running(stage: &dyn Stage) -> Vec<NodeId> {
+    let states = stage.states().into_iter();
+    states.filter(|(_, state)| matches!(state, NodeState::Up { .. })).map(|(node, _)| node).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

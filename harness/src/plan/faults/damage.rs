@@ -1,0 +1,54 @@
+//! `damage n2 rot draw 17`: kills a node, corrupts one of its files and restarts it.
+
+use ordeal_client::wire::NodeId;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use super::{Descriptor, Generator, Injection, Needs};
+use crate::cluster::Action;
+use crate::lab::corruption::Harm;
+use crate::plan::generate::{Extent, times};
+use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::rng::{Stream, generator};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "damage",
+    noun: ("corrupted file", "corrupted files"),
+    needs: Needs::Nodes(3, "repair needs two intact replicas"),
+    is_admin: false,
+    generator: Generator::Own(generate),
+    syntax: &[("damage", read)],
+};
+
+pub(super) fn inject(nodes: &[NodeId], harm: Harm, seed: u64) -> Injection {
+    Injection::per_node("damage to files of", nodes, &format!(" ({harm})"), |node| {
+        // Each node loses different data.
+        let seed = seed.wrapping_add(u64::from(node.0));
+        (Action::Damage { node, harm, seed }, Action::StartDamaged { node })
+    })
+}
+
+fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    let (victims, harm) = (Victims::read(words)?, words.one_of(&Harm::ALL)?);
+    let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
+    Ok(Fault::Damage { victims, harm, seed })
+}
+
+/// One node at a time, so that the others have the data.
+fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+    let mut rng = generator(settings.seed, Stream::Damage);
+    let mut harms = Harm::ALL.to_vec();
+    harms.retain(|harm| harm.spares_the_last());
+    harms.shuffle(&mut rng);
+    let times = times(settings.time_ms, count, &mut rng).into_iter().zip(harms.into_iter().cycle());
+    times
+        .map(|((at_ms, _), harm)| {
+            let mut nodes = settings.node_ids();
+            nodes.shuffle(&mut rng);
+            let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
+            let seed = u64::from(rng.random::<u32>());
+            let fault = Fault::Damage { victims: extent.victims(nodes), harm, seed };
+            PlannedFault { at_ms, for_ms: 0, anchor: None, fault }
+        })
+        .collect()
+}

@@ -1,0 +1,70 @@
+//! `kill-mover source s3 +1 frozen`: starts a migration and kills a leader involved in it at a given stage.
+
+use std::fmt;
+
+use super::{Descriptor, Generator, Needs};
+use crate::plan::generate::Slot;
+use crate::plan::{Fault, Moment, Part, Unread, Words};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "kill-mover",
+    noun: ("kill during a migration", "kills during a migration"),
+    needs: Needs::Groups,
+    is_admin: true,
+    generator: Generator::Shared(generate),
+    syntax: &[("kill-mover", read)],
+};
+
+const PARTS: [Part; 3] = [Part::Source, Part::Recipient, Part::Controller];
+const MOMENTS: [Moment; 4] = [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over];
+
+impl Moment {
+    /// In a sentence.
+    #[must_use]
+    pub fn told(self) -> &'static str {
+        match self {
+            Moment::Opened => "as soon as the move is open",
+            Moment::Copied => "while it is copied",
+            Moment::Frozen => "while it is frozen",
+            Moment::Over => "as soon as it is served again",
+        }
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Part::Source => "source",
+            Part::Recipient => "recipient",
+            Part::Controller => "controller",
+        })
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Moment::Opened => "opened",
+            Moment::Copied => "copied",
+            Moment::Frozen => "frozen",
+            Moment::Over => "over",
+        })
+    }
+}
+
+/// Every combination of leader and stage.
+pub(crate) fn targets() -> Vec<(Part, Moment)> {
+    PARTS.into_iter().flat_map(|part| MOMENTS.map(|moment| (part, moment))).collect()
+}
+
+fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    let part = words.one_of(&PARTS)?;
+    let (shard, steps) = super::move_shards::read_route(words)?;
+    Ok(Fault::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? })
+}
+
+fn generate(mut slot: Slot<'_>) -> Fault {
+    let (part, moment) = slot.movers[slot.index % slot.movers.len()];
+    let (shard, steps) = super::move_shards::draw_route(&mut slot);
+    Fault::KillMover { shard, steps, part, moment }
+}

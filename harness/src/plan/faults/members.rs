@@ -1,0 +1,38 @@
+//! Membership changes: `add n6` or `remove leader`, undone by the opposite change.
+
+use ordeal_client::wire::NodeId;
+
+use super::{Descriptor, Generator, Needs};
+use crate::plan::generate::Choice;
+use crate::plan::{Fault, MembersChange, Settings, Unread, VOTERS_MIN, Victims, Words};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "members",
+    noun: ("membership change", "membership changes"),
+    needs: Needs::Nodes(VOTERS_MIN, "three voters always stay"),
+    is_admin: true,
+    generator: Generator::Shared(|slot| Fault::Members {
+        change: change(slot.settings, slot.index, slot.choice, &slot.order),
+    }),
+    syntax: &[("add", read_add), ("remove", read_remove)],
+};
+
+fn read_add(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    Ok(Fault::Members { change: MembersChange::Joins(words.read("a node like n6")?) })
+}
+
+fn read_remove(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    Ok(Fault::Members { change: MembersChange::Leaves(Victims::read(words)?) })
+}
+
+/// Alternates between adding and removing, as far as the cluster size allows.
+fn change(settings: &Settings, at: usize, choice: Choice, order: &[NodeId]) -> MembersChange {
+    let may_leave = settings.nodes > VOTERS_MIN;
+    match settings.spare() {
+        Some(spare) if at.is_multiple_of(2) || !may_leave => MembersChange::Joins(spare),
+        Some(_) | None => MembersChange::Leaves(match choice {
+            Choice::Leader => Victims::leader(order[0]),
+            Choice::One | Choice::Majority => Victims::Nodes(vec![order[0]]),
+        }),
+    }
+}

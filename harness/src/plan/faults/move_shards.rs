@@ -1,0 +1,35 @@
+//! `move s3 +1`: migrates a shard to the next group.
+
+use ordeal_client::wire::ShardId;
+use rand::RngExt;
+
+use super::{Descriptor, Generator, Needs};
+use crate::plan::generate::Slot;
+use crate::plan::{Fault, Unread, Words};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "move-shards",
+    noun: ("shard migration", "shard migrations"),
+    needs: Needs::Groups,
+    is_admin: true,
+    generator: Generator::Shared(generate),
+    syntax: &[("move", |words| read_route(words).map(|(shard, steps)| Fault::MoveShards { shard, steps }))],
+};
+
+/// Parses a shard and the distance to its new group: `s3 +1`.
+pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), Unread> {
+    let ShardId(shard) = words.read("a shard like s3")?;
+    let steps = words.peek().and_then(|word| word.strip_prefix('+')).and_then(|steps| steps.parse().ok());
+    let steps = steps.filter(|&steps| steps > 0);
+    let steps = steps.ok_or_else(|| words.wrong("how many groups on, like +1"))?;
+    words.next("it was seen a moment ago").map(|_| (shard, steps))
+}
+
+pub(super) fn draw_route(slot: &mut Slot<'_>) -> (u32, u32) {
+    (slot.rng.random_range(0..slot.settings.shards), slot.rng.random_range(1..slot.settings.groups.max(2)))
+}
+
+fn generate(mut slot: Slot<'_>) -> Fault {
+    let (shard, steps) = draw_route(&mut slot);
+    Fault::MoveShards { shard, steps }
+}

@@ -1,0 +1,82 @@
+//! Power failure: the processes die together and their disks lose unsynced data.
+//!
+//! ```text
+//! power n1 n2 n3                               everything unsynced is lost
+//! power leader n2 keep 40 torn 512 draw 17     40% of the 512-byte sectors survive, chosen by seed 17
+//! ```
+
+use std::fmt;
+
+use ordeal_client::wire::NodeId;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use super::{Descriptor, Generator, Injection, Needs};
+use crate::cluster::Action;
+use crate::lab::disk::{Loss, Torn};
+use crate::plan::generate::{Extent, times};
+use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::rng::{Stream, generator};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "power",
+    noun: ("power failure", "power failures"),
+    needs: Needs::Bystanders(2, "other faults may have stopped the only node"),
+    is_admin: false,
+    generator: Generator::Own(generate),
+    syntax: &[("power", read)],
+};
+
+/// Only nodes that were `running` are restarted: the others belong to another fault.
+pub(super) fn inject(nodes: &[NodeId], loss: Loss, running: &[NodeId]) -> Injection {
+    let lose = Action::LosePower { nodes: nodes.iter().copied().collect(), loss };
+    let undo =
+        Action::StartAll { nodes: nodes.iter().copied().filter(|node| running.contains(node)).collect() };
+    Injection { name: super::name("power failure of", nodes), steps: vec![(lose, undo)] }
+}
+
+pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, loss: &Loss) -> fmt::Result {
+    write!(f, "power {victims}")?;
+    if *loss == Loss::ALL {
+        return Ok(());
+    }
+    write!(f, " keep {} torn {} draw {}", loss.keep_percent, loss.torn.bytes(), loss.seed)
+}
+
+fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    let victims = Victims::read(words)?;
+    let mut loss = Loss::ALL;
+    if words.take("keep") {
+        let percent = words.peek().and_then(|word| word.parse().ok()).filter(|&percent| percent <= 100);
+        loss.keep_percent = percent.ok_or_else(|| words.wrong("how many of a hundred, like 40"))?;
+        words.next("it was seen a moment ago")?;
+        words.must("torn")?;
+        loss.torn =
+            if words.take("512") { Torn::Sector } else { words.must("4096").map(|()| Torn::Block)? };
+        words.must("draw")?;
+        loss.seed = words.read("a number like 17")?;
+    }
+    Ok(Fault::Power { victims, loss })
+}
+
+/// Power returns at once, so that other faults find running nodes.
+fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+    let mut rng = generator(settings.seed, Stream::Power);
+    let mut others = [Extent::Majority, Extent::Leader, Extent::One, Extent::All, Extent::Leader];
+    others.shuffle(&mut rng);
+    let cards = std::iter::once(Extent::All).chain(others).cycle();
+    let times = times(settings.time_ms, count, &mut rng);
+    let mut faults = Vec::new();
+    for (at, ((at_ms, _), extent)) in times.into_iter().zip(cards).enumerate() {
+        let mut nodes = settings.node_ids();
+        nodes.shuffle(&mut rng);
+        // The first failure always loses everything that is unsynced.
+        let keep_percent = if at == 0 { 0 } else { rng.random_range(0..=90) };
+        let torn = if rng.random_bool(0.5) { Torn::Sector } else { Torn::Block };
+        let part = Loss { keep_percent, torn, seed: u64::from(rng.random::<u32>()) };
+        let loss = if keep_percent == 0 { Loss::ALL } else { part };
+        let fault = Fault::Power { victims: extent.victims(nodes), loss };
+        faults.push(PlannedFault { at_ms, for_ms: 0, anchor: None, fault });
+    }
+    faults
+}

@@ -1,0 +1,52 @@
+//! Resource limits: `strain n2 cpu=20%`, `files=6` or `memory=64mb` (the last two on top of current use).
+
+use ordeal_client::wire::NodeId;
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
+
+use super::{Descriptor, Generator, Injection, Needs};
+use crate::cluster::Action;
+use crate::lab::limits::Strain;
+use crate::plan::generate::deal;
+use crate::plan::{Fault, PlannedFault, Settings, Unread, VOTERS_MIN, Victims, Words};
+use crate::rng::{Stream, generator};
+
+pub(super) const DESCRIPTOR: Descriptor = Descriptor {
+    name: "resources",
+    noun: ("resource limit", "resource limits"),
+    needs: Needs::Bystanders(3, "other faults may have stopped every node"),
+    is_admin: false,
+    generator: Generator::Own(generate),
+    syntax: &[("strain", read)],
+};
+
+pub(super) fn inject(nodes: &[NodeId], strain: Strain) -> Injection {
+    Injection::per_node("strain", nodes, &format!(" {strain}"), |node| {
+        (Action::Strain { node, strain }, Action::Relieve { node })
+    })
+}
+
+fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    Ok(Fault::Resources { victims: Victims::read(words)?, strain: words.read(Strain::EXPECTED)? })
+}
+
+fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+    let mut rng = generator(settings.seed, Stream::Resources);
+    deal(settings, count, limits(settings, &mut rng), rng, |victims, strain| Fault::Resources {
+        victims,
+        strain,
+    })
+}
+
+fn limits(settings: &Settings, rng: &mut Pcg64Mcg) -> Vec<Strain> {
+    let mut limits = vec![
+        Strain::Cpu { percent: rng.random_range(10..=30) },
+        Strain::Cpu { percent: rng.random_range(30..=70) },
+        Strain::Files { more: rng.random_range(0..=12) },
+    ];
+    // Running out of memory stops a node, and two others may be killed and paused.
+    if settings.nodes > VOTERS_MIN {
+        limits.push(Strain::Memory { more_mb: rng.random_range(0..=64) });
+    }
+    limits
+}
