@@ -5,7 +5,7 @@
 pub enum Cause {
     /// The history is not linearizable, or nodes broke a promise of safety before any client could see it.
     NotLinearizable,
-    /// A node ended uninvited, or the cluster did not recover.
+    /// A node exited unexpectedly, or the cluster did not recover.
     Cluster,
     /// The user interrupted the run.
     Interrupted,

@@ -231,7 +231,7 @@ fn crash() {
     let order = calm(dir.path(), 20_000);
     let summary = play(&order, Fault::CrashesSoon);
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 12), "{summary:#?}");
-    assert!(summary.findings[0].what.contains("n2 ended uninvited"), "{:?}", summary.findings);
+    assert!(summary.findings[0].what.contains("n2 exited unexpectedly"), "{:?}", summary.findings);
     assert!(summary.clients_ms < 15_000, "a crash ends the run early");
     check_stored(&order, &summary);
 }
@@ -241,7 +241,7 @@ fn crash_at_the_end() {
     let order = calm(dir.path(), 1_000);
     let summary = play(&order, Fault::CrashesAtTheEnd);
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 12), "{summary:#?}");
-    assert!(summary.findings[0].what.contains("n2 ended uninvited: exit code 101"), "{:?}", summary.findings);
+    assert!(summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"), "{:?}", summary.findings);
     check_stored(&order, &summary);
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Event, Requirement, StoreError, Summary, read_events};
-use crate::plan::{Plan, Script};
+use crate::plan::{Options, Plan, Script};
 
 pub(super) const PLAN: &str = "plan.json";
 const SCHEDULE: &str = "schedule";
@@ -112,7 +112,30 @@ impl RunDir {
     /// # Errors
     /// When the disk says no.
     pub fn write_schedule(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
-        write_aside(&self.schedule(), format!("# {remark}\n{script}").as_bytes())
+        self.write_schedule_with(script, &Options::default(), remark)
+    }
+
+    pub(crate) fn write_schedule_with(
+        &self,
+        script: &Script,
+        options: &Options,
+        remark: &str,
+    ) -> Result<(), StoreError> {
+        write_aside(&self.schedule(), format!("# {remark}\n{options}{script}").as_bytes())
+    }
+
+    /// Reads the options from the run's schedule. A run without a schedule has the defaults.
+    ///
+    /// # Errors
+    /// If the schedule is unreadable or invalid.
+    pub fn read_options(&self) -> Result<Options, StoreError> {
+        let path = self.schedule();
+        if !path.exists() {
+            return Ok(Options::default());
+        }
+        let text = fs::read_to_string(&path).map_err(|source| StoreError::io(&path, source))?;
+        let parsed = Script::with_options(&text).map(|(_, options)| options);
+        parsed.map_err(|error| StoreError::Damaged { path, reason: error.to_string() })
     }
 
     /// The shortest schedule known that fails in the same way.
@@ -126,7 +149,8 @@ impl RunDir {
     /// # Errors
     /// When the disk says no.
     pub fn write_shrunk(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
-        write_aside(&self.shrunk(), format!("# {remark}\n{script}").as_bytes())
+        let options = self.read_options()?;
+        write_aside(&self.shrunk(), format!("# {remark}\n{options}{script}").as_bytes())
     }
 
     /// Reads what is required of its availability: nothing where nothing was written.

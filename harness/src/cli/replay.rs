@@ -22,7 +22,7 @@ use crate::shrink::Rate;
     ordeal replay 2026-11-22T07-00-12-seed42 --times 50 --json\n      \
         more often, and the rate as one line of JSON\n\n\
     The same is what ends with the same exit code, or has it among its findings: for 10 any violation of linearizability,\n\
-    for 12 any node that ended uninvited or a cluster that did not recover, and so on. Replays in which a fault could not be\n\
+    for 12 any node that exited unexpectedly or a cluster that did not recover, and so on. Replays in which a fault could not be\n\
     carried out count for nothing. Each replay is a stored run.\n\n\
     Exit codes: as of runs, the most important one of all replays; 3 the run is missing or has no schedule.")]
 pub struct ReplayArgs {

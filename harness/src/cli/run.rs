@@ -59,7 +59,7 @@ const NOT_OF_SCENARIOS: [&str; 17] = [
         hold all nodes still at the first violation, and keep what they say\n  \
     ordeal run --scenario figure8-unreliable --scenario backup\n      \
         play scenarios of `ordeal catalog`, one after the other; `--scenario all` plays all of them\n\n\
-    Exit codes: 0 valid, 10 not linearizable, 11 unknown, 12 a node ended uninvited or the cluster did not recover,\n\
+    Exit codes: 0 valid, 10 not linearizable, 11 unknown, 12 a node exited unexpectedly or the cluster did not recover,\n\
     13 set-up or a fault failed, 14 a requirement was missed, 15 a fault kept clients waiting for longer than --require\n\
     allows, 16 a violation that the run was stopped for is none (a bug of Ordeal), 130 interrupted. Of several the first of 10,\n\
     16, 12, 130, 13, 14, 15, 11.")]

@@ -104,7 +104,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
     let required = player.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
     let command = command(&player.run.shrunk(), &short.script, &required);
     let exit = if player.interrupted { Cause::Interrupted.code() } else { 0 };
-    print(&format!("{}\n`{command}` plays it\n{short}\n", short.script), exit)
+    print(&format!("{}{}\n`{command}` runs it\n{short}\n", player.again.options, short.script), exit)
 }
 
 /// What plays the schedule in this file again, with what was required of the run as far as faults are left that it is about.

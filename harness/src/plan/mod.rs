@@ -7,6 +7,7 @@
 mod faults;
 mod generate;
 mod lexer;
+mod options;
 mod overrides;
 mod script;
 mod settings;
@@ -30,6 +31,7 @@ pub use faults::packets::{Reach, Treated};
 pub use faults::partition::{Cut, Ways};
 pub use generate::draw;
 pub use lexer::{Unread, Words};
+pub use options::{Options, Strategy};
 pub use overrides::{Asked, span};
 pub use script::{Script, ScriptError, check_written, kinds};
 pub use settings::{

@@ -129,15 +129,9 @@ impl Asked {
         }
     }
 
-    /// Reads `NAME VALUE`, as `--NAME VALUE` is read on the command line.
+    /// Parses `set NAME VALUE`.
     pub(super) fn read(name: &str, value: &str) -> Result<Asked, String> {
-        let told = |error: clap::Error| {
-            let text = error.to_string();
-            let first = text.lines().next().unwrap_or_default();
-            first.strip_prefix("error: ").unwrap_or(first).to_owned()
-        };
-        let flags = [format!("--{name}={value}")];
-        Line::try_parse_from(flags).map(|line| line.asked).map_err(told)
+        parse_flag::<Line>(name, value).map(|line| line.asked)
     }
 }
 
@@ -191,4 +185,12 @@ pub fn span(text: &str) -> Result<Duration, String> {
     let ms = number.parse::<u64>().ok().zip(ms_per_unit).and_then(|(number, unit)| number.checked_mul(unit));
     ms.map(Duration::from_millis)
         .ok_or_else(|| "expected a number with its unit, like 30s, 500ms or 2m".to_owned())
+}
+
+/// Parses `--NAME=VALUE`, keeping only the first line of an error.
+pub(super) fn parse_flag<T: Parser>(name: &str, value: &str) -> Result<T, String> {
+    T::try_parse_from([format!("--{name}={value}")]).map_err(|error| {
+        let text = error.to_string();
+        text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+    })
 }

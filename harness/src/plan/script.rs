@@ -15,7 +15,9 @@ use ordeal_client::wire::NodeId;
 
 use super::lexer::unquoted;
 use super::settings::wrong;
-use super::{Anchor, Asked, Fault, FaultKind, MembersChange, PlannedFault, Settings, SettingsError, Words};
+use super::{
+    Anchor, Asked, Fault, FaultKind, MembersChange, Options, PlannedFault, Settings, SettingsError, Words,
+};
 
 /// A schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -100,7 +102,18 @@ impl FromStr for Script {
     type Err = ScriptError;
 
     fn from_str(text: &str) -> Result<Script, ScriptError> {
-        let mut script = Script::default();
+        Script::with_options(text).map(|(script, _)| script)
+    }
+}
+
+impl Script {
+    /// Parses a schedule, including the `set` lines that are [`Options`].
+    ///
+    /// # Errors
+    /// The first invalid line.
+    pub fn with_options(text: &str) -> Result<(Script, Options), ScriptError> {
+        let (mut script, mut options) = (Script::default(), Options::default());
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (at, line) in text.lines().enumerate() {
             let mut words = Words::of(line);
             let wrong = |what: String, hint| ScriptError { line: at + 1, what, hint };
@@ -110,12 +123,15 @@ impl FromStr for Script {
             if words.take("set") {
                 let hint =
                     "`set nodes 5` stands for the flag `--nodes 5` of `ordeal run`, whose --help lists them";
-                let told = |what: String| wrong(what, hint);
-                let name = words.next("the name of a flag").map_err(|error| told(error.to_string()))?;
+                let invalid = |what: String| wrong(what, hint);
+                let name = words.next("the name of a flag").map_err(|error| invalid(error.to_string()))?;
                 let rest = line.trim_start().strip_prefix("set");
                 let value = rest.and_then(|rest| unquoted(rest.trim_start().strip_prefix(name)?));
-                let value = value.ok_or_else(|| told(words.wrong("its value").to_string()))?;
-                script.asked = Asked::read(name, &value).map_err(told)?.or(script.asked);
+                let value = value.ok_or_else(|| invalid(words.wrong("its value").to_string()))?;
+                match Options::read(name, &value) {
+                    Some(option) => options = option.map_err(invalid)?.or(options),
+                    None => script.asked = Asked::read(name, &value).map_err(invalid)?.or(script.asked),
+                }
                 continue;
             }
             let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
@@ -123,7 +139,7 @@ impl FromStr for Script {
             script.faults.push(fault);
         }
         script.faults.sort_by_key(|planned| planned.at_ms);
-        Ok(script)
+        Ok((script, options))
     }
 }
 

@@ -249,8 +249,8 @@ fn the_terminal_gets_a_table_and_one_sentence_with_the_word_first() {
     assert!(bad.lines().last().unwrap().starts_with("not linearizable: The read by c5"), "{bad}");
     let mut crashed = summary(Word::Valid, "Valid: 1 operation.", vec![]);
     crashed.exit = 12;
-    crashed.findings = vec![Finding { code: 12, what: "n3 ended uninvited".to_owned() }];
-    assert!(text::result(&crashed).contains("n3 ended uninvited (exit code 12)"));
+    crashed.findings = vec![Finding { code: 12, what: "n3 exited unexpectedly".to_owned() }];
+    assert!(text::result(&crashed).contains("n3 exited unexpectedly (exit code 12)"));
 }
 
 #[test]

@@ -138,7 +138,7 @@ pub fn troubles(events: &[Event]) -> String {
     events.iter().fold(String::new(), |mut text, event| {
         let _ = match event {
             Event::Crashed { at_ns, node, how, .. } => {
-                writeln!(text, "  {:>10}  {node} ended uninvited: {how}", at(at_ns))
+                writeln!(text, "  {:>10}  {node} exited unexpectedly: {how}", at(at_ns))
             }
             Event::NotVerified { at_ns, action, reason, .. } => {
                 writeln!(text, "  {:>10}  not verified: {action}: {reason}", at(at_ns))

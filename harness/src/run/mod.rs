@@ -1,30 +1,20 @@
-//! A run from its flags to its verdict.
+//! A run, from its settings to its verdict.
 //!
-//! ```text
-//!   execute   lab chosen, inside it, run directory, plan        what fails here is set-up: 13
-//!     └ perform   nodes, clients, faults, heal, recover, final reads, stop
-//!     └ conclude  history judged, summary, verdict.json, report.html        always, whatever perform met
-//! ```
-//!
-//! * [`schedule`]: the faults; `roles`: whom they concern; `anchors`: what they wait for; [`changes`]: those that the cluster itself carries out; `hunt`: who drives a move is killed; `trouble`: what the ones have to know
-//!   of the others. [`stage`]: the cluster as they see it.
-//! * `meanwhile`: the judge of a run that is going, who stops it at the first violation; `gather`: what is kept of nodes then.
-//! * `crashes`: nodes that ended uninvited, as they are told. `ledger`: what nodes say of themselves, held against each other.
-//! * `played`: the schedule that it leaves behind; [`again`]: plays it once more.
-//! * `finish`: judges what was recorded, and writes down what came of it.
-//! * `means`: which faults this machine allows. `memory`: whether it can judge what will be recorded. [`screen`], [`interrupt`]: the user.
+//! `session` is the lifecycle that plans and scenarios share, and [`perform`] drives it from a plan. Beside the
+//! workload, [`nemesis`] injects faults and `monitor` checks what the nodes report. `setup` resolves the system
+//! under test, `record` stores the schedule, and [`replay`] runs a stored schedule again.
 
 mod capabilities;
-pub(crate) mod crashes;
-pub(crate) mod finish;
 pub mod interrupt;
 mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
 pub mod perform;
-mod played;
 pub mod progress;
+mod record;
 pub mod replay;
+pub(crate) mod session;
+pub(crate) mod setup;
 
 // Paths of the first release.
 #[doc(hidden)]
@@ -41,19 +31,17 @@ pub use progress as screen;
 pub use replay as again;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
-use ordeal_history::{Budget, Header, Recorder};
+use ordeal_history::Budget;
 
-use crate::artifacts::{Event, EventLog, Requirement, RunDir, Store, Summary};
-use crate::exit::Cause;
+use crate::artifacts::{Requirement, Summary};
 use crate::lab::{Choice, LabKind, NetChoice};
 use crate::latch::Latch;
-use crate::plan::{FaultKind, LeftOut, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
-use crate::rng::{Stream, derive};
-use crate::system::{OrdealOptions, OrdealSystem, System};
+use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
+use crate::system::System;
+use crate::verdict::Known;
 
 pub use capabilities::means;
 
@@ -61,6 +49,7 @@ use interrupt::Interrupt;
 use monitor::invariants::Ledger;
 use progress::Screen;
 use replay::Entry;
+use session::Session;
 
 /// What the user asks for.
 #[derive(Debug, Clone)]
@@ -112,21 +101,12 @@ pub enum Ended {
     Here(Box<Summary>),
 }
 
-/// A run in progress.
-pub(crate) struct Run<'a> {
-    pub(crate) order: &'a Order,
-    pub(crate) choice: Choice,
-    pub(crate) plan: Plan,
-    pub(crate) dir: RunDir,
-    pub(crate) origin: Instant,
-    pub(crate) recorder: Arc<Recorder>,
-    pub(crate) events: EventLog,
-    pub(crate) system: Arc<dyn System>,
-    pub(crate) screen: Screen,
-    /// Set when clients and faults are to end.
-    pub(crate) stop: Arc<Latch>,
-    pub(crate) interrupt: Interrupt,
-    causes: Mutex<Vec<(Cause, String)>>,
+/// The driver of a session that follows a plan.
+struct Run<'a> {
+    session: Session<'a>,
+    order: &'a Order,
+    options: &'a Options,
+    choice: Choice,
     ledger: Mutex<Ledger>,
 }
 
@@ -135,9 +115,20 @@ pub(crate) struct Run<'a> {
 /// # Errors
 /// When it could not even begin: no lab, no store. Everything later is part of the summary.
 pub fn execute(order: &Order) -> anyhow::Result<Ended> {
+    execute_with(order, &Options::default())
+}
+
+/// Like [`execute`], with non-default [`Options`].
+///
+/// # Errors
+/// As [`execute`].
+pub fn execute_with(order: &Order, options: &Options) -> anyhow::Result<Ended> {
     match replay::enter(order.net)? {
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
-        Entry::Here(choice) => Ok(Ended::Here(Box::new(execute_in(order, choice, system(order))?))),
+        Entry::Here(choice) => {
+            let system = setup::system(order, options)?;
+            Ok(Ended::Here(Box::new(carry_out(order, options, choice, system, &Screen::new())?)))
+        }
     }
 }
 
@@ -146,55 +137,38 @@ pub fn execute(order: &Order) -> anyhow::Result<Ended> {
 /// # Errors
 /// As [`execute`].
 pub fn execute_in(order: &Order, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    carry_out(order, choice, system, Screen::new())
+    carry_out(order, &Options::default(), choice, system, &Screen::new())
 }
 
 fn carry_out(
     order: &Order,
+    options: &Options,
     choice: Choice,
     system: Arc<dyn System>,
-    screen: Screen,
+    screen: &Screen,
 ) -> anyhow::Result<Summary> {
     check_changes(order, system.as_ref())?;
     screen.say(&first_line(&choice, order));
     let shortage = memory::free_bytes().and_then(|free| memory::shortage(&order.settings, free));
     shortage.iter().for_each(|shortage| screen.say(shortage));
-    let store = Store::prepare(&order.store)?;
-    let dir = store.create_run(jiff::Zoned::now().datetime(), order.settings.seed)?;
-    let plan = order.plan();
-    dir.write_plan(&plan)?;
-    dir.write_requirements(&order.require)?;
-    screen.say(&format!(
-        "seed {} (--seed {0} repeats the plan), run {}",
-        order.settings.seed,
-        dir.path().display()
-    ));
-    let origin = Instant::now();
-    let mut header = Header::default();
-    header.notes.insert("run".to_owned(), dir.name());
-    header.notes.insert("seed".to_owned(), order.settings.seed.to_string());
     let stop = Arc::new(Latch::new());
-    let run = Run {
-        choice,
-        plan,
-        origin,
-        recorder: Arc::new(Recorder::create_at(&dir.history(), &header, origin)?),
-        events: EventLog::create(&dir.events())?,
-        system,
-        dir,
-        screen,
-        interrupt: Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?,
-        stop,
-        causes: Mutex::new(Vec::new()),
-        ledger: Mutex::default(),
-        order,
-    };
+    let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
+    let session = Session::create(&order.store, order.plan(), system, screen, &interrupt, &stop)?;
+    session.dir.write_requirements(&order.require)?;
+    let (seed, path) = (order.settings.seed, session.dir.path().display());
+    screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
+    let run = Run { session, order, options, choice, ledger: Mutex::default() };
     run.write_planned()?;
-    let course = run.perform();
-    // What was recorded is judged, also where nothing more can be written.
-    run.admit(run.write_played().map_err(Into::into).and_then(|()| run.phase("check")));
-    let summary = run.conclude(course)?;
-    run.screen.clear();
+    let mut known = Known {
+        lab: Some(run.choice.kind),
+        lab_reason: run.choice.why.clone(),
+        require_ops: order.require_ops,
+        ..Known::default()
+    };
+    run.session.report_error(run.perform(&mut known.course));
+    run.session.report_error(run.write_executed().map_err(Into::into));
+    let summary = run.session.conclude(known, &order.budget)?;
+    screen.clear();
     Ok(summary)
 }
 
@@ -209,18 +183,6 @@ fn check_changes(order: &Order, system: &dyn System) -> anyhow::Result<()> {
         ),
         (Some(_), Some(_)) | (None, _) => Ok(()),
     }
-}
-
-fn system(order: &Order) -> Arc<dyn System> {
-    let settings = &order.settings;
-    Arc::new(OrdealSystem::new(OrdealOptions {
-        exe: order.node_bin.clone(),
-        cluster: ordeal_client::wire::ClusterId(derive(settings.seed, Stream::Cluster)),
-        node_args: order.node_args.clone(),
-        groups: settings.groups,
-        replicas: settings.replicas,
-        shards: settings.shards,
-    }))
 }
 
 /// Which lab and why, which faults, and which of `all` are left out.
@@ -238,38 +200,4 @@ fn first_line(choice: &Choice, order: &Order) -> String {
         false => format!("; left out: {}", left_out.join(", ")),
     };
     format!("network lab: {kind} ({}); faults: {faults}{left_out}", choice.why)
-}
-
-impl Run<'_> {
-    pub(crate) fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("584 years fit")
-    }
-
-    pub(crate) fn time(&self) -> Duration {
-        Duration::from_millis(self.order.settings.time_ms)
-    }
-
-    pub(crate) fn phase(&self, phase: &str) -> anyhow::Result<()> {
-        Ok(self.events.write(&Event::Phase { at_ns: self.now_ns(), phase: phase.to_owned() })?)
-    }
-
-    /// Notes why this run is no success, and says it at once.
-    pub(crate) fn blame(&self, cause: Cause, what: impl Into<String>) {
-        let what = what.into();
-        self.screen.say(&what);
-        self.causes.lock().unwrap_or_else(PoisonError::into_inner).push((cause, what));
-    }
-
-    /// Notes what the harness itself could not do, beside whatever was found. A disk that is full says so again and again: once is enough.
-    pub(crate) fn admit(&self, done: anyhow::Result<()>) {
-        let Err(error) = done else { return };
-        let what = format!("set-up failed: {}", progress::explain(&error));
-        if !self.causes().iter().any(|(_, known)| *known == what) {
-            self.blame(Cause::SetUp, what);
-        }
-    }
-
-    pub(crate) fn causes(&self) -> Vec<(Cause, String)> {
-        self.causes.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
 }

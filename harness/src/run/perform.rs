@@ -1,4 +1,4 @@
-//! The part of a run in which there is a cluster.
+//! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -9,12 +9,11 @@ use ordeal_client::wire::NodeId;
 use ordeal_history::{Call, Outcome, Value};
 
 use super::Run;
-use super::crashes::untold;
 use super::monitor::invariants::are_level;
-use super::nemesis::schedule::heal_all;
+use super::nemesis::schedule::heal;
 use super::progress::explain;
 use crate::artifacts::Event;
-use crate::cluster::{Cluster, ClusterConfig};
+use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::{self, Keep};
 use crate::latch::Latch;
@@ -24,16 +23,12 @@ use crate::system::{ClientSetup, NodeView, SystemClient, leaders};
 use crate::verdict::Course;
 use crate::workload::{KeyPool, Lanes, LanesConfig, final_reads};
 
-/// From the start of a process to its ready line, recovery of its log included.
-const READY_TIME_MAX: Duration = Duration::from_secs(20);
 /// From the last healing until the cluster serves again.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// For reading all keys at the end.
 const FINAL_READS_TIME_MAX: Duration = Duration::from_secs(60);
 /// For replicas to apply what the others have, with clients at rest: 40 heartbeats, each of which tells what is committed.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
-/// Who ends all processes may end the nodes before this one hears of it.
-const SIGNAL_LATE_MAX: Duration = Duration::from_secs(1);
 /// Between two looks at the nodes.
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two questions who leads.
@@ -46,60 +41,33 @@ const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const PROBES_PER_GROUP: u32 = 8;
 
 impl Run<'_> {
-    /// Starts the cluster, lets clients and faults loose, heals, reads, stops. What goes wrong is noted as a cause.
-    pub(super) fn perform(&self) -> Course {
-        let mut course = Course::default();
-        self.admit(self.phases(&mut course));
-        if self.interrupt.asked() {
-            self.blame(Cause::Interrupted, "interrupted");
+    /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
+    pub(super) fn perform(&self, course: &mut Course) -> anyhow::Result<()> {
+        let settings = &self.order.settings;
+        let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
+        let lab = lab::open(self.choice.kind, &nodes).context("set up the network")?;
+        let pcap = self.order.pcap || self.session.plan.counts_messages();
+        if pcap || settings.faults.contains(&FaultKind::Packets) {
+            lab.keep(&Keep { dir: self.session.dir.path().to_owned(), origin: self.session.origin, pcap })?;
         }
-        course
+        self.session.with_cluster(lab, |cluster| {
+            let result = self.drive(cluster, course);
+            let broken = self.ledger.lock().unwrap_or_else(PoisonError::into_inner).broken.clone();
+            broken.into_iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
+            result
+        })
     }
 
-    fn phases(&self, course: &mut Course) -> anyhow::Result<()> {
-        self.phase("start")?;
-        let nodes = self.order.settings.node_ids();
-        let spares = Vec::from_iter(self.order.settings.spare());
-        let seats = [&nodes[..], &spares].concat();
-        let lab = lab::open(self.choice.kind, &seats).context("open the network lab")?;
-        let origin = self.origin;
-        let pcap = self.order.pcap || self.plan.counts_messages();
-        if pcap || self.order.settings.faults.contains(&FaultKind::Packets) {
-            lab.keep(&Keep { dir: self.dir.path().to_owned(), origin, pcap })?;
-        }
-        let config = ClusterConfig {
-            nodes,
-            spares,
-            dir: self.dir.nodes(),
-            ready_timeout: READY_TIME_MAX,
-            disks: self.plan.disks(),
-            clocks: self.order.settings.faults.contains(&FaultKind::Clocks),
-        };
-        let clock = Arc::new(move || u64::try_from(origin.elapsed().as_nanos()).expect("584 years fit"));
-        let cluster = Cluster::start(config, lab, Arc::clone(&self.system), clock)?;
-        self.admit(self.play(&cluster, course));
-        let broken = self.ledger.lock().unwrap_or_else(PoisonError::into_inner).broken.clone();
-        broken.into_iter().for_each(|what| self.blame(Cause::NotLinearizable, what));
-        self.end(&cluster);
-        Ok(())
+    fn time(&self) -> Duration {
+        Duration::from_millis(self.order.settings.time_ms)
     }
 
-    fn play(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
-        match self.wait_until_served(cluster, || self.interrupt.asked())? {
+    fn drive(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
+        match self.wait_until_served(cluster, || self.session.interrupt.asked())? {
             Some(_) => self.clients_and_faults(cluster, course),
-            None if self.interrupt.asked() => Ok(()),
+            None if self.session.interrupt.asked() => Ok(()),
             None => bail!("the cluster does not serve within {} s", RECOVERY_TIME_MAX.as_secs()),
         }
-    }
-
-    /// Whatever was met: who has crashed is told.
-    fn end(&self, cluster: &Cluster) {
-        self.admit(self.phase("stop"));
-        self.note_crashes(cluster);
-        cluster.stop();
-        // A node that was asked to end and panicked instead has crashed, too.
-        self.note_crashes(cluster);
-        self.admit(cluster.close_disks());
     }
 
     fn clients_and_faults(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
@@ -110,37 +78,38 @@ impl Run<'_> {
             settings: self.order.settings.clone(),
             members: cluster.members(),
             read_level: self.order.settings.read_level.into(),
-            system: Arc::clone(&self.system),
-            recorder: Arc::clone(&self.recorder),
+            system: Arc::clone(&self.session.system),
+            recorder: Arc::clone(&self.session.recorder),
             keys: Arc::new(KeyPool::new(clients, keys, workload)),
         })?;
-        self.phase("clients")?;
+        self.session.phase("clients")?;
         let watched = self.judged(cluster, judge, || self.faults_until_over(cluster, &lanes));
         // Whatever was met: clients end, and the cluster is made whole.
         let lanes = lanes.stop();
-        self.phase("heal")?;
+        self.session.phase("heal")?;
         cluster.mend_disks();
-        for failed in heal_all(cluster, &self.events, &|| self.now_ns())? {
-            self.blame(cause_of(&failed.action), format!("could not be undone: {failed}"));
+        for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
+            self.session.report(cause, format!("could not be undone: {failed}"));
         }
         let (lanes, pending) = (lanes?, watched??);
         // Whoever ends the harness may have ended its nodes, too: they do not come back.
-        let is_over = || self.interrupt.asked() && !cluster.crashed().is_empty();
+        let is_over = || self.session.interrupt.asked() && !cluster.crashed().is_empty();
         match self.wait_until_served(cluster, is_over)? {
             Some(took) => {
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
                 course.recovery_ms = Some(took_ms);
-                self.events.write(&Event::Recovered { at_ns: self.now_ns(), took_ms })?;
+                self.session.events.write(&Event::Recovered { at_ns: self.session.now_ns(), took_ms })?;
             }
             None if is_over() => return Ok(()),
             None => {
                 let limit = RECOVERY_TIME_MAX.as_secs();
-                self.blame(Cause::Cluster, format!("the cluster did not serve again within {limit} s"));
+                self.session
+                    .report(Cause::Cluster, format!("the cluster did not serve again within {limit} s"));
                 return Ok(());
             }
         }
         self.restore_members(cluster, pending)?;
-        self.phase("final reads")?;
+        self.session.phase("final reads")?;
         let until = Instant::now() + FINAL_READS_TIME_MAX;
         course.keys_unread = final_reads(lanes, &|| Instant::now() >= until || is_over())?;
         if is_over() {
@@ -148,7 +117,7 @@ impl Run<'_> {
         }
         if course.keys_unread > 0 {
             let unread = course.keys_unread;
-            self.blame(Cause::Cluster, format!("{unread} keys could not be read at the end"));
+            self.session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
         Ok(())
@@ -186,49 +155,39 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         let mut known_leaders = BTreeMap::new();
         for tick in 0u32.. {
-            let stopped = self.stop.wait(TICK);
-            if stopped && self.interrupt.asked() {
-                self.events.write(&Event::Interrupted { at_ns: self.now_ns() })?;
+            let stopped = self.session.stop.wait(TICK);
+            if stopped && self.session.interrupt.asked() {
+                self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
             // A schedule that is late is carried out to its end, with clients at work.
             let over = start.elapsed() >= self.time() && faults_over.is_set();
             if stopped || over {
                 return Ok(());
             }
-            if self.note_crashes(cluster) || lanes.failed() {
+            if self.session.report_crashes(cluster) || lanes.failed() {
                 return Ok(());
             }
             if let Err(error) = cluster.start_late() {
-                self.blame(Cause::Cluster, explain(&error));
+                self.session.report(Cause::Cluster, explain(&error));
                 return Ok(());
             }
             if tick % TICKS_PER_VIEW == 0 {
                 let now_leading = leaders(&self.look(cluster));
                 for (&group, &(term, node)) in &now_leading {
                     if known_leaders.get(&group) != Some(&(term, node)) {
-                        self.events.write(&Event::Leader { at_ns: self.now_ns(), group, term, node })?;
+                        self.session.events.write(&Event::Leader {
+                            at_ns: self.session.now_ns(),
+                            group,
+                            term,
+                            node,
+                        })?;
                     }
                 }
                 known_leaders.extend(now_leading);
             }
-            self.screen.progress(|| progress_line(start.elapsed(), self.time(), lanes));
+            self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), lanes));
         }
         Ok(())
-    }
-
-    /// Notes crashes that are not known yet; whether there were any. All are told, also where they cannot be written down.
-    fn note_crashes(&self, cluster: &Cluster) -> bool {
-        let (causes, at_ns) = (self.causes(), self.now_ns());
-        let untold = || untold(cluster, &self.interrupt, &causes, at_ns);
-        let mut crashes = untold();
-        if !crashes.is_empty() && !self.interrupt.asked() && self.stop.wait(SIGNAL_LATE_MAX) {
-            crashes = untold();
-        }
-        for (what, event) in &crashes {
-            self.blame(Cause::Cluster, what);
-            self.admit(self.events.write(event).map_err(Into::into));
-        }
-        !crashes.is_empty()
     }
 
     /// How long until every node is up and every probe is answered; `None`: not in time, or given up.
@@ -238,7 +197,7 @@ impl Run<'_> {
         give_up: impl Fn() -> bool,
     ) -> anyhow::Result<Option<Duration>> {
         let Settings { seed, groups, .. } = self.order.settings;
-        let mut client = self.system.client(ClientSetup {
+        let mut client = self.session.system.client(ClientSetup {
             members: cluster.members(),
             dial: cluster.lab().members(),
             read_level: ordeal_client::wire::ReadLevel::Linearizable,
@@ -263,11 +222,6 @@ impl Run<'_> {
 fn is_served(client: &mut dyn SystemClient, number: u32) -> bool {
     let call = Call::Write(Value::from("probe"));
     matches!(client.call(&format!("probe-{number}"), &call), (Outcome::Ok(..), _))
-}
-
-/// A node that does not come back is the cluster's fault; everything else that cannot be proven is the harness's.
-pub(super) fn cause_of(action: &str) -> Cause {
-    if action.starts_with("start ") { Cause::Cluster } else { Cause::SetUp }
 }
 
 fn progress_line(elapsed: Duration, time: Duration, lanes: &Lanes) -> String {

@@ -6,11 +6,11 @@ use anyhow::{Context, bail};
 use ordeal_history::Budget;
 
 use super::progress::Screen;
-use super::{Order, carry_out, system};
+use super::{Order, carry_out, setup};
 use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{Script, WorkloadKind, check_written, kinds};
+use crate::plan::{Options, Script, WorkloadKind, check_written, kinds};
 
 /// Where a command goes on that plays runs.
 pub enum Entry {
@@ -42,6 +42,7 @@ pub struct Again {
     /// Faults that it missed itself.
     missed: usize,
     choice: Choice,
+    pub(crate) options: Options,
     require_ops: Option<usize>,
     require: Vec<Requirement>,
 }
@@ -76,9 +77,9 @@ impl Again {
         }
         let path = dir.schedule();
         let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        let script: Script = text.parse().with_context(|| path.display().to_string())?;
+        let (script, options) = Script::with_options(&text).with_context(|| path.display().to_string())?;
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
-        Ok(Again { code, script, missed, choice, require_ops, require: dir.read_requirements()? })
+        Ok(Again { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
     }
 
     /// Plays a schedule as a run that says nothing, and is kept in this store.
@@ -110,7 +111,8 @@ impl Again {
             settings,
         };
         lab::apart(self.choice.kind, || {
-            carry_out(&order, self.choice.clone(), system(&order), Screen::silent())
+            let system = setup::system(&order, &self.options)?;
+            carry_out(&order, &self.options, self.choice.clone(), system, &Screen::silent())
         })
     }
 

@@ -1,35 +1,31 @@
-//! A scenario from its start to its verdict, in a proxy lab that reads frames along.
+//! Drives a session from a scenario script, on a proxy network that decodes frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Context;
-use ordeal_history::{Budget, Header, Recorder};
+use ordeal_history::Budget;
 
 use super::context::client::{Kit, Shared};
 use super::context::monitor::Watch;
 use super::context::{Asked, Faults, Stage};
 use super::{Halt, Scenario, Step};
-use crate::artifacts::{Event, EventLog, Measure, RunDir, Store, Summary, WireCounts};
-use crate::cluster::{Cluster, ClusterConfig};
+use crate::artifacts::{Summary, WireCounts};
+use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::disk::Disks;
 use crate::lab::{Lab, LabKind, ProxyLab, Traffic, Weather};
 use crate::latch::Latch;
 use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
 use crate::rng::{Stream, generator};
-use crate::run::crashes::untold;
-use crate::run::finish::{broke_off, settle};
 use crate::run::interrupt::Interrupt;
-use crate::run::progress::{Screen, explain};
+use crate::run::progress::Screen;
+use crate::run::session::Session;
 use crate::system::System;
-use crate::verdict::{Course, Known};
+use crate::verdict::Known;
 
-/// From the start of a process to its ready line.
-const READY_TIME_MAX: Duration = Duration::from_secs(20);
 /// Clients that read all keys at the end, each with the patience of an agreement.
 const READERS: usize = 4;
 /// How often the last read of a key is tried.
@@ -53,61 +49,30 @@ pub struct Commission<'a> {
     pub screen: &'a Screen,
 }
 
-/// What a script left behind.
-#[derive(Default)]
-struct Left {
-    causes: Vec<(Cause, String)>,
-    measures: Vec<Measure>,
-    wire: Option<WireCounts>,
-    keys_unread: usize,
-}
-
-impl Left {
-    /// Notes why something ended early, if that is for the summary to say, beside whatever was found. A disk that is full says so again and
-    /// again: once is enough.
-    fn admit(&mut self, done: Step) {
-        if let Some(cause) = done.err().and_then(cause_of)
-            && !self.causes.contains(&cause)
-        {
-            self.causes.push(cause);
-        }
-    }
-}
-
-struct Performance<'a> {
+/// The driver of a session that follows a script.
+struct Driver<'a> {
     scenario: &'a Scenario,
-    of: &'a Commission<'a>,
-    origin: Instant,
-    recorder: Arc<Recorder>,
-    events: EventLog,
-    dir: RunDir,
+    session: Session<'a>,
 }
 
-/// Carries out a scenario.
+/// Runs a scenario.
 ///
 /// # Errors
-/// When it could not even begin: no store, no sockets. Everything later is part of the summary.
+/// If the run directory cannot be created. Later failures are part of the summary.
 pub fn perform(scenario: &Scenario, of: &Commission<'_>) -> anyhow::Result<Summary> {
-    let store = Store::prepare(of.store)?;
-    let dir = store.create_run(jiff::Zoned::now().datetime(), of.seed)?;
-    let settings = settings(scenario, of.seed);
-    let name = Some(scenario.name.to_owned());
-    dir.write_plan(&Plan { version: PLAN_VERSION, scenario: name, settings, faults: Vec::new() })?;
-    let origin = Instant::now();
-    let mut header = Header::default();
-    header.notes.insert("run".to_owned(), dir.name());
-    header.notes.insert("scenario".to_owned(), scenario.name.to_owned());
-    header.notes.insert("seed".to_owned(), of.seed.to_string());
-    let performance = Performance {
-        recorder: Arc::new(Recorder::create_at(&dir.history(), &header, origin)?),
-        events: EventLog::create(&dir.events())?,
-        scenario,
-        of,
-        origin,
-        dir,
+    let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, of.seed));
+    let plan = Plan { version: PLAN_VERSION, scenario: name, settings, faults: Vec::new() };
+    let session = Session::create(of.store, plan, Arc::clone(&of.system), of.screen, of.interrupt, of.stop)?;
+    let driver = Driver { scenario, session };
+    let mut known = Known {
+        lab: Some(LabKind::Proxy),
+        lab_reason: "scenarios count frames".to_owned(),
+        ..Known::default()
     };
-    let left = performance.with_cluster();
-    performance.conclude(left)
+    driver.session.report_error(driver.drive(&mut known));
+    let missed = known.measures.iter().filter(|measure| !measure.holds());
+    known.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
+    driver.session.conclude(known, &of.budget)
 }
 
 /// What stands in `plan.json`. A script says for itself what clients do, and for how long.
@@ -129,63 +94,49 @@ fn settings(scenario: &Scenario, seed: u64) -> Settings {
     }
 }
 
-impl Performance<'_> {
-    fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("584 years fit")
-    }
-
+impl Driver<'_> {
     fn phase(&self, phase: &str) -> Step {
-        Ok(self.events.write(&Event::Phase { at_ns: self.now_ns(), phase: phase.to_owned() })?)
+        Ok(self.session.phase(phase)?)
     }
 
-    fn with_cluster(&self) -> Left {
-        let mut left = Left::default();
-        let played = self.start_and_play(&mut left);
-        left.admit(played);
-        if self.of.interrupt.asked() {
-            left.causes.push((Cause::Interrupted, "interrupted".to_owned()));
-        }
-        left
+    fn drive(&self, known: &mut Known) -> anyhow::Result<()> {
+        let settings = &self.session.plan.settings;
+        let lab =
+            Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
+        self.session.with_cluster(Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
+            let (watch, over) = (Watch::new(cluster, Arc::clone(&lab)), Latch::new());
+            let result = std::thread::scope(|scope| {
+                scope.spawn(|| watch.run(&over));
+                let result = self.run_script(cluster, &lab, &watch, known);
+                over.set();
+                result
+            });
+            match result {
+                Err(Halt::Fails(cause, what)) => self.session.report(cause, what),
+                Err(Halt::World(error)) => return Err(error),
+                // The session reports interrupts and crashes.
+                Ok(()) | Err(Halt::Stopped) => {}
+            }
+            Ok(())
+        })
     }
 
-    fn start_and_play(&self, left: &mut Left) -> Step {
-        self.phase("start")?;
-        let nodes = settings(self.scenario, self.of.seed).node_ids();
-        let lab = Arc::new(ProxyLab::framed(&nodes, self.of.seed).context("open the network lab")?);
-        let config = ClusterConfig {
-            nodes,
-            spares: vec![],
-            dir: self.dir.nodes(),
-            ready_timeout: READY_TIME_MAX,
-            disks: Disks::Plain,
-            clocks: false,
-        };
-        let origin = self.origin;
-        let clock = Arc::new(move || u64::try_from(origin.elapsed().as_nanos()).expect("584 years fit"));
-        let cluster =
-            Cluster::start(config, Arc::clone(&lab) as Arc<dyn Lab>, Arc::clone(&self.of.system), clock)?;
-        let watch = Watch::new(&cluster, Arc::clone(&lab));
-        let over = Latch::new();
-        let played = std::thread::scope(|scope| {
-            scope.spawn(|| watch.run(&over));
-            let played = self.play(&cluster, &lab, &watch, left);
-            over.set();
-            played
-        });
-        self.end(&cluster, left);
-        played
-    }
-
-    fn play(&self, cluster: &Cluster, lab: &Arc<ProxyLab>, watch: &Watch<'_>, left: &mut Left) -> Step {
+    fn run_script(
+        &self,
+        cluster: &Cluster,
+        lab: &Arc<ProxyLab>,
+        watch: &Watch<'_>,
+        known: &mut Known,
+    ) -> Step {
         let kit = Kit {
-            system: Arc::clone(&self.of.system),
-            recorder: Arc::clone(&self.recorder),
+            system: Arc::clone(&self.session.system),
+            recorder: Arc::clone(&self.session.recorder),
             members: lab.members(),
             nowhere: lab.nowhere().to_string(),
-            seed: self.of.seed,
+            seed: self.session.plan.settings.seed,
             shared: Arc::new(Shared::default()),
         };
-        let now_ns = || self.now_ns();
+        let now_ns = || self.session.now_ns();
         let mut stage = Stage {
             name: self.scenario.name,
             layout: self.scenario.layout,
@@ -195,12 +146,12 @@ impl Performance<'_> {
             clerk: kit.hand(super::context::expect::AGREE_TIME_MAX)?,
             kit,
             watch,
-            events: &self.events,
-            screen: self.of.screen,
-            stop: self.of.stop,
+            events: &self.session.events,
+            screen: self.session.screen,
+            stop: self.session.stop,
             now_ns: &now_ns,
             began: Instant::now(),
-            rng: generator(self.of.seed, Stream::Script),
+            rng: generator(self.session.plan.settings.seed, Stream::Script),
             words: 0,
             peeks: BTreeMap::new(),
             away: BTreeSet::new(),
@@ -211,9 +162,9 @@ impl Performance<'_> {
             measures: Vec::new(),
             findings: Vec::new(),
         };
-        let played = self.phase("clients").and_then(|()| (self.scenario.script)(&mut stage));
-        let ended = match played {
-            Ok(()) => self.last_act(&mut stage, left),
+        let result = self.phase("clients").and_then(|()| (self.scenario.script)(&mut stage));
+        let ended = match result {
+            Ok(()) => self.final_checks(&mut stage, known),
             Err(halt) => {
                 if let Halt::Fails(..) = halt {
                     // What was acknowledged is read all the same, so that the judge can say what became of it.
@@ -222,23 +173,23 @@ impl Performance<'_> {
                 Err(halt)
             }
         };
-        left.measures = std::mem::take(&mut stage.measures);
-        left.causes.append(&mut stage.findings);
-        left.causes.extend(watch.ledger().broken.iter().map(|what| (Cause::NotLinearizable, what.clone())));
+        known.measures = std::mem::take(&mut stage.measures);
+        known.causes.append(&mut stage.findings);
+        watch.ledger().broken.iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
         match lab.traffic() {
             Ok(traffic) => {
-                left.wire = Some(WireCounts::of(&traffic));
+                known.wire = Some(WireCounts::of(&traffic));
                 if ended.is_ok() {
-                    left.causes.extend(without_effect(stage.asked, &traffic));
+                    known.causes.extend(without_effect(stage.asked, &traffic));
                 }
             }
-            Err(error) => left.admit(Err(error.into())),
+            Err(error) => self.session.report_error(Err(error)),
         }
         ended
     }
 
     /// After every script: the cluster is whole, serves, holds the same everywhere, and every key is read.
-    fn last_act(&self, stage: &mut Stage<'_>, left: &mut Left) -> Step {
+    fn final_checks(&self, stage: &mut Stage<'_>, known: &mut Known) -> Step {
         self.phase("heal")?;
         stage.heal()?;
         let all = stage.nodes().len();
@@ -253,62 +204,18 @@ impl Performance<'_> {
         // Not the cluster's doing: a limit of time that is missed beside it means little.
         stage.note("longest that a look was late", super::context::ms(stall), "ms");
         self.phase("final reads")?;
-        left.keys_unread = read_all(&stage.kit)?;
-        if left.keys_unread > 0 {
-            stage.find(Cause::Cluster, format!("{} keys could not be read at the end", left.keys_unread));
+        known.course.keys_unread = read_all(&stage.kit)?;
+        if known.course.keys_unread > 0 {
+            stage.find(
+                Cause::Cluster,
+                format!("{} keys could not be read at the end", known.course.keys_unread),
+            );
         }
         if all > 1 {
             let compared = stage.watch.ledger().compared as f64;
             stage.at_least("replicas compared and equal", compared, 1.0, "times");
         }
         stage.check()
-    }
-
-    /// Whatever a script came to: who has crashed is told.
-    fn end(&self, cluster: &Cluster, left: &mut Left) {
-        left.admit(self.phase("stop"));
-        self.note_crashes(cluster, left);
-        cluster.stop();
-        // A node that was asked to end and panicked instead has crashed, too.
-        self.note_crashes(cluster, left);
-    }
-
-    /// All are told, also where they cannot be written down.
-    fn note_crashes(&self, cluster: &Cluster, left: &mut Left) {
-        for (what, event) in untold(cluster, self.of.interrupt, &left.causes, self.now_ns()) {
-            left.causes.push((Cause::Cluster, what));
-            left.admit(self.events.write(&event).map_err(Into::into));
-        }
-    }
-
-    fn conclude(&self, mut left: Left) -> anyhow::Result<Summary> {
-        // What was recorded is judged, also where nothing more can be written.
-        left.admit(self.phase("check"));
-        let broke_off = broke_off(&self.recorder, &mut left.causes);
-        let missed = left.measures.iter().filter(|measure| !measure.holds());
-        left.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
-        let known = Known {
-            causes: left.causes,
-            system: self.of.system.name(),
-            lab: Some(LabKind::Proxy),
-            lab_reason: "scenarios count frames".to_owned(),
-            broke_off,
-            require_ops: None,
-            course: Course { recovery_ms: None, keys_unread: left.keys_unread },
-            measures: left.measures,
-            wire: left.wire,
-        };
-        settle(&self.dir, known, &self.of.budget, self.of.screen)
-    }
-}
-
-/// Why a script ended early, if that is for the summary to say.
-fn cause_of(halt: Halt) -> Option<(Cause, String)> {
-    match halt {
-        Halt::Fails(cause, what) => Some((cause, what)),
-        Halt::World(error) => Some((Cause::SetUp, format!("set-up failed: {}", explain(&error)))),
-        // The user's wish, or a crash: both are noted elsewhere.
-        Halt::Stopped => None,
     }
 }
 

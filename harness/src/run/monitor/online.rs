@@ -96,7 +96,7 @@ impl Run<'_> {
     /// each written once, by writes alone.
     pub(crate) fn meanwhile(&self) -> Option<Meanwhile> {
         let can = self.order.settings.workload == WorkloadKind::Register;
-        (can && self.order.stop_at_violation).then(|| Meanwhile::of(self.recorder.tap(WAITING_MAX)))
+        (can && self.order.stop_at_violation).then(|| Meanwhile::of(self.session.recorder.tap(WAITING_MAX)))
     }
 
     /// Works while the judge looks on.
@@ -128,7 +128,7 @@ impl Run<'_> {
         let lost = loop {
             // What came before the end is looked at after it.
             let is_over = over.wait(TURN);
-            match judge.look(|| self.now_ns()) {
+            match judge.look(|| self.session.now_ns()) {
                 Look::Fine if is_over => break None,
                 Look::Fine => {}
                 Look::Violation(finding) => {
@@ -136,20 +136,20 @@ impl Run<'_> {
                     break None;
                 }
                 Look::Lost(why) => {
-                    self.screen.say(&format!("the run is judged at its end only: {why}"));
+                    self.session.screen.say(&format!("the run is judged at its end only: {why}"));
                     break Some(why);
                 }
             }
         };
         judge.tap.close();
-        self.events.write(&judge.event(self.now_ns(), lost))
+        self.session.events.write(&judge.event(self.session.now_ns(), lost))
     }
 
     /// Has all nodes stand still, gathers what they leave to be seen, and ends the run.
     fn halt(&self, cluster: &Cluster, finding: &Finding) -> Result<(), StoreError> {
-        let found_ns = self.now_ns();
+        let found_ns = self.session.now_ns();
         let frozen = cluster.freeze();
-        let frozen_ns = self.now_ns();
+        let frozen_ns = self.session.now_ns();
         let stop = Stop {
             op: finding.op.0,
             other: finding.other.map(|op| op.0),
@@ -159,13 +159,13 @@ impl Run<'_> {
             found_ns,
             frozen_ns,
         };
-        self.screen.say(&format!("a violation: {stop}"));
+        self.session.screen.say(&format!("a violation: {stop}"));
         let states = frozen.told.clone();
-        diagnostics::logs(&self.dir, cluster);
+        diagnostics::logs(&self.session.dir, cluster);
         drop(frozen);
-        diagnostics::status(&self.dir, &states, &cluster.views());
-        let noted = self.events.write(&Event::Stopped { stop });
-        self.stop.set();
+        diagnostics::status(&self.session.dir, &states, &cluster.views());
+        let noted = self.session.events.write(&Event::Stopped { stop });
+        self.session.stop.set();
         noted
     }
 }

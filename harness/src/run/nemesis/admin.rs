@@ -22,8 +22,10 @@ use super::target::Stage;
 use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
 use crate::artifacts::{Event, EventLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
+use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
+use crate::run::session::cause_of;
 use crate::system::leaders;
 
 /// For a change that nothing hinders: 100 × what it takes, so that a busy machine is no reason.
@@ -131,7 +133,7 @@ impl Changes<'_> {
         match missed.pop() {
             Some(reason) if made == 0 && missed.len() + 1 >= SURE && !self.stop.is_set() => {
                 let name = format!("none of {}", kind.counted(missed.len() + 1));
-                Err(self.refuse(None, name, reason)?)
+                Err(self.refuse(Cause::SetUp, None, name, reason)?)
             }
             _ => Ok(None),
         }
@@ -224,7 +226,9 @@ impl Changes<'_> {
         match self.stage.act(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Nothing else that is in force concerns it.
-            Err(reason) => return Err(self.refuse(Some(change.fault), change.name.clone(), reason)?),
+            Err(reason) => {
+                return Err(self.refuse(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
+            }
         }
         self.insist(change, until, |_| self.stage.act(&Action::Add { node }))
     }
@@ -292,7 +296,7 @@ impl Changes<'_> {
                 return Ok(Ended::Missed(reason));
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.refuse(Some(change.fault), change.name.clone(), reason)?);
+                return Err(self.refuse(Cause::SetUp, Some(change.fault), change.name.clone(), reason)?);
             }
         }
     }
@@ -339,7 +343,12 @@ impl Changes<'_> {
                 return Ok(None);
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.refuse(Some(change.fault), format!("undo {}", change.name), reason)?);
+                return Err(self.refuse(
+                    cause_of(action),
+                    Some(change.fault),
+                    format!("undo {}", change.name),
+                    reason,
+                )?);
             }
             // A set latch does not wait.
             std::thread::sleep(PAUSE);
@@ -348,12 +357,13 @@ impl Changes<'_> {
 
     fn refuse(
         &self,
+        cause: Cause,
         fault: Option<usize>,
         name: String,
         reason: NotVerified,
     ) -> Result<ScheduleError, ScheduleError> {
         note_not_verified(self.events, (self.now_ns)(), fault, &reason)?;
-        Ok(ScheduleError::NotVerified { name, reason })
+        Ok(ScheduleError::new(cause, name, reason))
     }
 }
 

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::Run;
-use super::perform::cause_of;
 use crate::artifacts::Event;
 use crate::cluster::{Cluster, Evidence};
 use crate::exit::Cause;
@@ -48,7 +47,7 @@ impl Run<'_> {
                 ended
             });
             let watched = self.watch(cluster, lanes, start, &over);
-            self.stop.set();
+            self.session.stop.set();
             let ended = faults.join().unwrap_or_else(|_| vec![None]);
             watched?;
             let mut pending = None;
@@ -57,7 +56,10 @@ impl Run<'_> {
                     Ok(left) => pending = pending.or(left),
                     Err(ScheduleError::Store(error)) => return Err(error.into()),
                     Err(ScheduleError::NotVerified { name, reason }) => {
-                        self.blame(cause_of(&reason.action), format!("fault not verified: {name}: {reason}"));
+                        self.session.report(Cause::SetUp, format!("fault not verified: {name}: {reason}"));
+                    }
+                    Err(error @ ScheduleError::NotStarted { .. }) => {
+                        self.session.report(Cause::Cluster, format!("a node did not restart: {error}"))
                     }
                 }
             }
@@ -67,20 +69,20 @@ impl Run<'_> {
 
     /// How each of them ended, `None` by a panic. The first that fails ends the others.
     fn all_faults(&self, stage: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
-        let (trouble, now_ns) = (Trouble::default(), || self.now_ns());
+        let (trouble, now_ns) = (Trouble::default(), || self.session.now_ns());
         let changes = Changes {
-            plan: &self.plan,
+            plan: &self.session.plan,
             stage,
-            events: &self.events,
+            events: &self.session.events,
             now_ns: &now_ns,
             trouble: &trouble,
             start,
             calm: CALM_TIME_MAX,
-            stop: &self.stop,
+            stop: self.session.stop,
         };
         let ended = |outcome: Outcome| {
             if outcome.is_err() {
-                self.stop.set();
+                self.session.stop.set();
             }
             outcome
         };
@@ -89,8 +91,9 @@ impl Run<'_> {
             let mut threads: Vec<_> =
                 kinds.map(|kind| scope.spawn(move || ended(changes.run(kind)))).collect();
             threads.push(scope.spawn(|| {
-                let schedule = Schedule::new(&self.plan, stage, &self.events, &now_ns, &trouble);
-                ended(schedule.run(start, &self.stop).map(|()| None))
+                let schedule =
+                    Schedule::new(&self.session.plan, stage, &self.session.events, &now_ns, &trouble);
+                ended(schedule.run(start, self.session.stop).map(|()| None))
             }));
             threads.into_iter().map(|thread| thread.join().ok()).collect()
         })
@@ -98,19 +101,19 @@ impl Run<'_> {
 
     /// The cluster ends with the members that it began with.
     pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
-        if self.plan.count(FaultKind::Members) == 0 {
+        if self.session.plan.count(FaultKind::Members) == 0 {
             return Ok(());
         }
-        let asked_ns = self.now_ns();
-        if let Some(failed) = restore(cluster, &self.plan, RESTORE_TIME_MAX) {
+        let asked_ns = self.session.now_ns();
+        if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
             let limit = RESTORE_TIME_MAX.as_secs();
             let what = format!("the cluster did not have its first members again within {limit} s: {failed}");
-            self.blame(Cause::Cluster, what);
+            self.session.report(Cause::Cluster, what);
         } else if let Some(Pending { fault, began: true }) = pending {
-            let now_ns = self.now_ns();
+            let now_ns = self.session.now_ns();
             let proof = "the first members are the members again".to_owned();
             let evidence = vec![Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }];
-            self.events.write(&Event::FaultUndone { fault, evidence })?;
+            self.session.events.write(&Event::FaultUndone { fault, evidence })?;
         }
         Ok(())
     }

@@ -12,10 +12,12 @@ use super::target::Stage;
 use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
 use crate::artifacts::{Event, EventLog, StoreError};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
+use crate::exit::Cause;
 use crate::lab::limits::Strain;
 use crate::lab::{Link, Treatment, all_links};
 use crate::latch::Latch;
 use crate::plan::{Anchor, Fault, FaultKind, Injection, Plan, PlannedFault, Victims};
+use crate::run::session::cause_of;
 
 /// Why a fault is missed that would do nothing, or nothing of its own.
 const NOBODY: &str = "there is nobody whom it befalls";
@@ -33,9 +35,26 @@ pub enum ScheduleError {
         /// What was seen.
         reason: NotVerified,
     },
-    /// It could not be noted.
+    /// A node did not start.
+    #[error("{name}: {reason}")]
+    NotStarted {
+        /// The fault that needed the start.
+        name: String,
+        /// The failure.
+        reason: NotVerified,
+    },
+    /// The event log could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl ScheduleError {
+    pub(super) fn new(cause: Cause, name: String, reason: NotVerified) -> Self {
+        match cause {
+            Cause::Cluster => ScheduleError::NotStarted { name, reason },
+            _ => ScheduleError::NotVerified { name, reason },
+        }
+    }
 }
 
 /// A schedule in progress.
@@ -165,7 +184,7 @@ impl<'a> Schedule<'a> {
                     unmet = reason;
                     continue;
                 }
-                Err(reason) => return self.refuse(Some(number), name, reason),
+                Err(reason) => return self.refuse(&action, Some(number), name, reason),
             }
             if let Action::Cut { links: cut } = action {
                 links = cut;
@@ -247,13 +266,13 @@ impl<'a> Schedule<'a> {
         let mut evidence: Vec<Evidence> = Vec::new();
         for action in active.undo {
             let over_ns = self.ended_by_start(number, &action, active.began_ns);
-            match self.stage.act(&self.beside_others(action)) {
+            match self.stage.act(&self.beside_others(action.clone())) {
                 Ok(proof) => evidence.push(match over_ns {
                     Some(ns) => Evidence { asked_ns: ns, applied_ns: ns, ..proof },
                     None => proof,
                 }),
                 Err(reason) => {
-                    let refused = self.refuse(Some(number), format!("undo {}", active.name), reason);
+                    let refused = self.refuse(&action, Some(number), format!("undo {}", active.name), reason);
                     return refused.map(|()| false);
                 }
             }
@@ -277,9 +296,15 @@ impl<'a> Schedule<'a> {
         self.stage.born_since(*node, began_ns)
     }
 
-    fn refuse(&self, fault: Option<usize>, name: String, reason: NotVerified) -> Result<(), ScheduleError> {
+    fn refuse(
+        &self,
+        action: &Action,
+        fault: Option<usize>,
+        name: String,
+        reason: NotVerified,
+    ) -> Result<(), ScheduleError> {
         note_not_verified(self.events, (self.now_ns)(), fault, &reason)?;
-        Err(ScheduleError::NotVerified { name, reason })
+        Err(ScheduleError::new(cause_of(action), name, reason))
     }
 
     /// The fault with its victims in place: nodes that have the role that is asked for, or stand in.
@@ -350,12 +375,21 @@ pub fn heal_all(
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
 ) -> Result<Vec<NotVerified>, StoreError> {
+    Ok(heal(stage, events, now_ns)?.into_iter().map(|(_, failed)| failed).collect())
+}
+
+/// Like [`heal_all`], with the cause of each failure.
+pub(crate) fn heal(
+    stage: &dyn Stage,
+    events: &EventLog,
+    now_ns: &dyn Fn() -> u64,
+) -> Result<Vec<(Cause, NotVerified)>, StoreError> {
     let mut failed = Vec::new();
     let mut act = |action: Action| match stage.act(&action) {
         Ok(_) => Ok(()),
         Err(reason) => {
             let noted = note_not_verified(events, now_ns(), None, &reason);
-            failed.push(reason);
+            failed.push((cause_of(&action), reason));
             noted
         }
     };

@@ -7,9 +7,9 @@ use ordeal_client::wire::NodeId;
 use super::Stage;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
-use crate::exit::Cause;
 use crate::lab::{Lab, Link, Manner, Weather, all_links};
 use crate::plan::FaultKind;
+use crate::run::session::cause_of;
 use crate::scenario::{Halt, Step};
 
 impl Stage<'_> {
@@ -265,34 +265,6 @@ impl Stage<'_> {
 
 fn act(cluster: &Cluster, action: &Action) -> Step<Evidence> {
     cluster.act(action).map_err(|refused| Halt::Fails(cause_of(action), refused.to_string()))
-}
-
-/// A node that does not come back is the cluster's fault; everything else that cannot be proven is the harness's.
-fn cause_of(action: &Action) -> Cause {
-    match action {
-        Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
-        Action::Kill { .. }
-        | Action::Pause { .. }
-        | Action::Resume { .. }
-        | Action::LosePower { .. }
-        | Action::SpoilDisk { .. }
-        | Action::MendDisk { .. }
-        | Action::Damage { .. }
-        | Action::SetClocks { .. }
-        | Action::RightClocks { .. }
-        | Action::Strain { .. }
-        | Action::Relieve { .. }
-        | Action::Cut { .. }
-        | Action::Heal
-        | Action::Treat { .. }
-        | Action::Add { .. }
-        | Action::Remove { .. }
-        | Action::Transfer { .. }
-        | Action::MoveShard { .. }
-        | Action::Settle { .. }
-        | Action::Leave { .. }
-        | Action::Join { .. } => Cause::SetUp,
-    }
 }
 
 /// Every link from or to one of these.

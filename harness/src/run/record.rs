@@ -16,22 +16,22 @@ impl Order {
 impl Run<'_> {
     /// Writes down what is to come.
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
-        let script = Script { asked: self.order.asked(), faults: self.plan.faults.clone() };
-        self.dir.write_schedule(&script, "as it was planned")
+        let script = Script { asked: self.order.asked(), faults: self.session.plan.faults.clone() };
+        self.session.dir.write_schedule_with(&script, self.options, "as it was planned")
     }
 
     /// Writes down what came.
-    pub(super) fn write_played(&self) -> Result<(), StoreError> {
-        let faults = played(&self.plan, &self.dir.read_events()?);
+    pub(super) fn write_executed(&self) -> Result<(), StoreError> {
+        let faults = executed(&self.session.plan, &self.session.dir.read_events()?);
         let script = Script { asked: self.order.asked(), faults };
         let remark = "as it came, with the nodes that were found; `ordeal run --schedule` plays it again";
-        self.dir.write_schedule(&script, remark)
+        self.session.dir.write_schedule_with(&script, self.options, remark)
     }
 }
 
 /// Faults that came, as they did; those that the cluster did not carry out, as they were asked for. Those whose time never came
 /// are left out.
-fn played(plan: &Plan, events: &[Event]) -> Vec<PlannedFault> {
+fn executed(plan: &Plan, events: &[Event]) -> Vec<PlannedFault> {
     let fault = |event: &Event| match event {
         Event::FaultBegan { done, .. } => done.clone(),
         Event::FaultMissed { fault, .. } => plan.faults.get(*fault).cloned(),

@@ -1,0 +1,81 @@
+//! Run options beyond [`Asked`](super::Asked). Each is both a flag of `ordeal run` and a `set` line of a schedule,
+//! which is how it reaches `replay` and `shrink`.
+
+use std::fmt;
+
+use clap::{Args, Parser, ValueEnum};
+
+use super::FaultSet;
+use super::overrides::parse_flag;
+
+/// How faults and clients are chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum Strategy {
+    /// Short episodes that attack transitions, observed by clients pinned to each node
+    Aimed,
+    /// Every fault kind once per 5 s at random times, with closed-loop clients
+    Uniform,
+}
+
+/// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+#[non_exhaustive]
+pub struct Options {
+    /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults swarm,
+    /// or a schedule without episodes]
+    #[arg(long, value_enum)]
+    pub strategy: Option<Strategy>,
+    /// The fault kinds that the episodes of a schedule may use (`set faults`).
+    #[arg(skip)]
+    pub episode_faults: Option<FaultSet>,
+}
+
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+struct Line {
+    #[command(flatten)]
+    options: Options,
+}
+
+impl Options {
+    /// Fills absent values from `other`.
+    #[must_use]
+    pub fn or(self, other: Options) -> Options {
+        Options {
+            strategy: self.strategy.or(other.strategy),
+            episode_faults: self.episode_faults.or(other.episode_faults),
+        }
+    }
+
+    pub(crate) fn is_aimed(&self) -> bool {
+        self.strategy == Some(Strategy::Aimed)
+    }
+
+    /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
+    pub(super) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
+        if name == "faults" {
+            let faults = value.parse::<FaultSet>().map_err(|error| error.to_string());
+            return Some(faults.map(|faults| Options { episode_faults: Some(faults), ..Options::default() }));
+        }
+        let is_known =
+            <Line as clap::CommandFactory>::command().get_arguments().any(|arg| arg.get_long() == Some(name));
+        is_known.then(|| parse_flag::<Line>(name, value).map(|line| line.options))
+    }
+}
+
+/// The `set` lines.
+impl fmt::Display for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_aimed() {
+            writeln!(f, "set strategy aimed")?;
+        }
+        if let Some(FaultSet::Named(kinds)) = &self.episode_faults
+            && !kinds.is_empty()
+        {
+            let names: Vec<String> = kinds.iter().map(ToString::to_string).collect();
+            writeln!(f, "set faults {}", names.join(","))?;
+        }
+        Ok(())
+    }
+}
