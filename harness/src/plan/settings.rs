@@ -73,6 +73,8 @@ pub enum WorkloadKind {
     Cas,
     /// Transfers between accounts of banks, and looks at all accounts of one, by transactions: the total stays as it is.
     Bank,
+    /// Append, register and compare-and-set keys side by side, which exposes lost and duplicated writes.
+    Mixed,
 }
 
 /// How fresh reads must be.
@@ -262,12 +264,7 @@ pub(super) fn wrong<T>(what: impl Into<String>, hint: impl Into<String>) -> Resu
 
 impl fmt::Display for WorkloadKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            WorkloadKind::Register => "register",
-            WorkloadKind::Append => "append",
-            WorkloadKind::Cas => "cas",
-            WorkloadKind::Bank => "bank",
-        })
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
     }
 }
 

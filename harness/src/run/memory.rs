@@ -8,6 +8,8 @@ use crate::plan::{Settings, WorkloadKind};
 const OPERATION_BYTES: u64 = size_of::<Operation>() as u64 + 128;
 /// A transfer between accounts compares two, writes two and is told all five, whichever way it ends: some 18 parts of 128 bytes.
 const TRANSFER_BYTES: u64 = 18 * 128;
+/// The lists that reads return, averaged over all operations.
+const LIST_BYTES: u64 = 300;
 /// Of the memory that is free the history may take so much; the other half is the search's and the report's.
 const PART_OF_MEMORY: u64 = 2;
 
@@ -24,7 +26,12 @@ pub(super) fn free_bytes() -> Option<u64> {
 /// What is to be said of a run that records more than this machine can judge at its end, if it does.
 pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
     let operations = u64::from(settings.rate).saturating_mul(settings.time_ms) / 1_000;
-    let each = OPERATION_BYTES + if settings.workload == WorkloadKind::Bank { TRANSFER_BYTES } else { 0 };
+    let each = OPERATION_BYTES
+        + match settings.workload {
+            WorkloadKind::Register | WorkloadKind::Cas => 0,
+            WorkloadKind::Bank => TRANSFER_BYTES,
+            _ => LIST_BYTES,
+        };
     let (bytes, room) = (operations.saturating_mul(each), free_bytes / PART_OF_MEMORY);
     if bytes <= room {
         return None;

@@ -74,13 +74,17 @@ impl Run<'_> {
         let Settings { clients, keys, workload, .. } = self.order.settings;
         // Before the first call: it has to know of every write.
         let judge = self.meanwhile();
-        let lanes = Lanes::start(&LanesConfig {
+        let aimed = self.options.is_aimed();
+        let keys =
+            if aimed { KeyPool::shared(keys, workload) } else { KeyPool::new(clients, keys, workload) };
+        let start = if aimed { Lanes::start_aimed } else { Lanes::start };
+        let lanes = start(&LanesConfig {
             settings: self.order.settings.clone(),
             members: cluster.members(),
             read_level: self.order.settings.read_level.into(),
             system: Arc::clone(&self.session.system),
             recorder: Arc::clone(&self.session.recorder),
-            keys: Arc::new(KeyPool::new(clients, keys, workload)),
+            keys: Arc::new(keys),
         })?;
         self.session.phase("clients")?;
         let watched = self.judged(cluster, judge, || self.faults_until_over(cluster, &lanes));

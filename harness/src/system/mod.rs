@@ -28,6 +28,27 @@ pub trait System: Send + Sync {
     /// A client for one thread.
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>>;
 
+    /// A client that sends every operation to `setup.prefer` and follows no redirects.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    fn pinned_client(&self, mut setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
+        setup.members.retain(|node, _| *node == setup.prefer);
+        self.client(setup)
+    }
+
+    /// Whether clients resend a write whose reply was lost, relying on the system to apply it once. If so, some
+    /// clients connect through a relay (`ClientSetup::dial`) that loses replies.
+    fn retries_writes(&self) -> bool {
+        false
+    }
+
+    /// Whether the system's guarantees assume that monotonic clocks run at about the same rate, as leases do.
+    /// Episodes then change only the wall clock.
+    fn assumes_bounded_drift(&self) -> bool {
+        false
+    }
+
     /// What a node says of itself, for choosing victims by role and for reports. `None` when it does not answer in time.
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView>;
 

@@ -18,6 +18,9 @@ use ordeal_history::{Answer, Call, KeyTxn, Value, Version};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
+use super::keys::Known;
+use super::{Draw, Workload};
+
 /// Accounts of a bank: enough that two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;
 
@@ -56,6 +59,26 @@ pub fn accounts_after(call: &Call, answer: &Answer) -> Option<Accounts> {
     let accounts: Option<Accounts> =
         after(txn, ret).into_iter().map(|(account, seen)| Some((account, seen?))).collect();
     accounts.filter(|accounts| accounts.len() == ACCOUNTS as usize)
+}
+
+pub(super) struct Bank;
+
+impl Workload for Bank {
+    fn next(&self, inputs: &mut Draw<'_>) -> Call {
+        draw(inputs.rng, inputs.known.accounts.as_ref())
+    }
+
+    fn read(&self) -> Call {
+        look()
+    }
+
+    fn observe(&self, known: &mut Known, call: &Call, answer: &Answer) {
+        known.accounts = accounts_after(call, answer).or(known.accounts.take());
+    }
+
+    fn key_name(&self, number: u64) -> String {
+        format!("{{b{number}}}")
+    }
 }
 
 fn txn(txn: KeyTxn) -> Call {

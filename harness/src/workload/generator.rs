@@ -1,31 +1,75 @@
-//! What is asked on a key.
+//! The single-key workloads. Written values are unique, so a wrong read cannot be right by accident.
 
 use std::collections::VecDeque;
 
-use ordeal_history::{Call, ClientId, Value};
+use ordeal_history::{Answer, Call, ClientId, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::bank;
-use super::keys::Known;
+use super::keys::{Known, Lifetime};
+use super::{Draw, Workload};
 use crate::plan::WorkloadKind;
 
-/// Draws what to ask on a key of which this is known. `number` makes a value unique that is
-/// written: no client numbers two operations alike.
+/// Draws one operation of a workload. `client` and `number` make a written value unique.
 pub fn draw(kind: WorkloadKind, rng: &mut Pcg64Mcg, known: &Known, client: ClientId, number: u64) -> Call {
-    let percent = rng.random_range(0..100u32);
-    let value = || Value::from(format!("{client}-{number}"));
-    match kind {
-        WorkloadKind::Register if percent < 50 => Call::Read,
-        WorkloadKind::Register => Call::Write(value()),
-        WorkloadKind::Append if percent < 40 => Call::Read,
-        // The end mark keeps `c3-1` and `c3-17` apart within one value. It is the one by which the judge tells words apart:
-        // with another it could still decide, but name nothing.
-        WorkloadKind::Append => Call::Append(Value::from(format!("{client}-{number},"))),
-        WorkloadKind::Cas if percent < 30 => Call::Read,
-        WorkloadKind::Cas if percent < 45 => Call::Write(value()),
-        WorkloadKind::Cas => Call::Cas { expected: expected(rng, &known.seen), new: value() },
-        WorkloadKind::Bank => bank::draw(rng, known.accounts.as_ref()),
+    kind.in_slot(0).next(&mut Draw { rng, known, client, number })
+}
+
+pub(super) struct Register;
+
+impl Workload for Register {
+    fn next(&self, draw: &mut Draw<'_>) -> Call {
+        if draw.percent() < 50 { Call::Read } else { Call::Write(draw.value("")) }
+    }
+
+    /// Unique writes are checked without a search, so the limit only bounds the size of one key's history.
+    fn lifetime(&self) -> Lifetime {
+        Lifetime { operations: 100_000, unknown: u32::MAX }
+    }
+}
+
+pub(super) struct Append;
+
+impl Workload for Append {
+    fn next(&self, draw: &mut Draw<'_>) -> Call {
+        // The checker splits a value at commas to name the appends in it.
+        if draw.percent() < 40 { Call::Read } else { Call::Append(draw.value(",")) }
+    }
+
+    /// Every read records all earlier appends, so the history grows quadratically.
+    fn lifetime(&self) -> Lifetime {
+        Lifetime { operations: 300, unknown: u32::MAX }
+    }
+}
+
+pub(super) struct Cas;
+
+impl Workload for Cas {
+    fn next(&self, draw: &mut Draw<'_>) -> Call {
+        match draw.percent() {
+            ..30 => Call::Read,
+            30..45 => Call::Write(draw.value("")),
+            _ => Call::Cas { expected: expected(draw.rng, &draw.known.seen), new: draw.value("") },
+        }
+    }
+
+    fn observe(&self, known: &mut Known, call: &Call, answer: &Answer) {
+        if let (Call::Write(value), Answer::Done)
+        | (Call::Cas { new: value, .. }, Answer::CasDone)
+        | (_, Answer::Value(Some(value)) | Answer::CasFailed(Some(value))) = (call, answer)
+        {
+            known.remember(value.clone());
+        }
+    }
+}
+
+impl Draw<'_> {
+    fn percent(&mut self) -> u32 {
+        self.rng.random_range(0..100)
+    }
+
+    fn value(&self, suffix: &str) -> Value {
+        Value::from(format!("{}-{}{suffix}", self.client, self.number))
     }
 }
 

@@ -1,42 +1,74 @@
-//! Which key a client works on.
+//! Chooses the key of each operation.
 //!
-//! ```text
-//!   place 0: k7    lanes 0 1 2 3        a place holds one live key; when that is used up, the next number moves in
-//!   place 1: k3    lanes 4 5 6 7        each place belongs to at most four lanes
-//!   place 2: k9    lanes 8 9 0 1        with more places than lanes / 4, lanes work on several keys
-//! ```
+//! The pool has a fixed number of slots. Each holds one live key, replaced when its [`Lifetime`] ends. In a
+//! shared pool every worker uses every slot, and low slots are hot. In a partitioned pool (the uniform strategy)
+//! a slot belongs to at most four workers and every key is short-lived.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ordeal_history::Value;
+use ordeal_history::{Call, Outcome, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
+use super::Workload;
 use super::bank::Accounts;
 use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
 
-/// A key is retired after this many operations, its last read at the end included: the search for an order decides such
-/// a history in milliseconds, whatever it holds.
+/// Operations on a short-lived key, including its final read. A search decides such a history in milliseconds.
 pub const OPS_PER_KEY_MAX: u32 = 128;
-/// Or after this many unknown outcomes: each stays open to the end, and doubles what a search may have to remember.
+/// Unknown outcomes on a short-lived key. Each may double the states that a search visits.
 pub const UNKNOWN_PER_KEY_MAX: u32 = 8;
-/// Values of a key that are remembered for compare-and-sets.
+/// Values remembered per key for compare-and-set.
 const SEEN_MAX: usize = 4;
+
+/// A key is replaced when it reaches either limit.
+#[derive(Debug, Clone, Copy)]
+pub struct Lifetime {
+    /// Operations, including the final read.
+    pub operations: u32,
+    /// Operations with an unknown outcome.
+    pub unknown: u32,
+}
+
+impl Lifetime {
+    /// For keys that may need a search to be checked.
+    pub const SHORT: Lifetime = Lifetime { operations: OPS_PER_KEY_MAX, unknown: UNKNOWN_PER_KEY_MAX };
+}
 
 /// The keys of a run.
 #[derive(Debug)]
 pub struct KeyPool {
-    lanes: u32,
-    places: Mutex<Places>,
+    kind: WorkloadKind,
+    /// The number of workers, if the pool is partitioned among them.
+    workers: Option<u32>,
+    slots: Mutex<Slots>,
 }
 
-#[derive(Debug)]
-struct Places {
+/// Recent observations of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Known {
+    /// Recently seen values, newest last.
+    pub seen: VecDeque<Value>,
+    /// The balances, if the key is a bank.
+    pub accounts: Option<Accounts>,
+}
+
+/// The key chosen for one operation.
+#[derive(Debug, Clone)]
+pub struct Drawn {
+    /// The key.
+    pub key: Arc<str>,
+    /// Recent observations of it.
+    pub known: Known,
+    slot: usize,
+}
+
+#[derive(Debug, Default)]
+struct Slots {
     live: Vec<Live>,
-    /// Number of the next key, and how many there were.
-    next: u64,
-    workload: WorkloadKind,
+    /// Every key so far, with its slot.
+    all: Vec<(Arc<str>, usize)>,
 }
 
 #[derive(Debug)]
@@ -47,129 +79,121 @@ struct Live {
     known: Known,
 }
 
-/// What is known of a key.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
-    /// Values seen there lately, newest last.
-    pub seen: VecDeque<Value>,
-    /// Of a bank: what is on its accounts.
-    pub accounts: Option<Accounts>,
-}
-
-/// A key to work on.
-#[derive(Debug, Clone)]
-pub struct Drawn {
-    /// The key.
-    pub key: Arc<str>,
-    /// What is known of it.
-    pub known: Known,
-    place: usize,
-}
-
 impl KeyPool {
-    /// Keys for so many lanes, so many of them live at once: at least a fourth of the lanes, rounded up.
+    /// A pool partitioned among `workers`, which needs at least one key per four workers.
     #[must_use]
-    pub fn new(lanes: u32, keys: u32, workload: WorkloadKind) -> Self {
-        assert!(keys >= lanes.div_ceil(CLIENTS_PER_KEY_MAX), "{keys} keys are too few for {lanes} lanes");
-        let mut places = Places { live: Vec::new(), next: 0, workload };
-        for _ in 0..keys {
-            let live = places.new_key();
-            places.live.push(live);
-        }
-        KeyPool { lanes, places: Mutex::new(places) }
+    pub fn new(workers: u32, keys: u32, workload: WorkloadKind) -> Self {
+        assert!(
+            keys >= workers.div_ceil(CLIENTS_PER_KEY_MAX),
+            "{keys} keys are too few for {workers} workers"
+        );
+        KeyPool { workers: Some(workers), ..KeyPool::shared(keys, workload) }
     }
 
-    /// Draws one of the lane's keys and counts the operation.
-    pub fn draw(&self, lane: u32, rng: &mut Pcg64Mcg) -> Drawn {
-        let mut places = self.lock();
-        let count = u32::try_from(places.live.len()).expect("bounded by the settings");
-        // Begin anywhere and take the first that is ours: at most a round, mostly a step or two.
+    /// A pool in which every worker uses every key.
+    pub(crate) fn shared(keys: u32, kind: WorkloadKind) -> Self {
+        let mut slots = Slots::default();
+        slots.live = (0..keys as usize).map(|slot| slots.new_key(kind, slot)).collect();
+        KeyPool { kind, workers: None, slots: Mutex::new(slots) }
+    }
+
+    /// Draws a key for a worker and counts the operation.
+    pub fn draw(&self, worker: u32, rng: &mut Pcg64Mcg) -> Drawn {
+        let mut slots = self.lock();
+        let count = u32::try_from(slots.live.len()).expect("bounded by the settings");
         let start = rng.random_range(0..count);
-        let place = (start..start + count)
-            .map(|place| place % count)
-            .find(|&place| self.owns(lane, place))
-            .expect("every lane owns a place") as usize;
-        let live = &mut places.live[place];
+        let slot = match self.workers {
+            None => rng.random_range(0..=start),
+            Some(workers) => {
+                // Slot `s` belongs to workers `4s..4s+4`, modulo their number.
+                let owns = |slot: &u32| {
+                    (worker + workers - slot * CLIENTS_PER_KEY_MAX % workers) % workers < CLIENTS_PER_KEY_MAX
+                };
+                (start..count).chain(0..start).find(owns).expect("every worker owns a slot")
+            }
+        } as usize;
+        let live = &mut slots.live[slot];
         live.operations += 1;
-        let drawn = Drawn { key: Arc::clone(&live.name), known: live.known.clone(), place };
-        places.retire_if_used_up(place);
+        let drawn = Drawn { key: Arc::clone(&live.name), known: live.known.clone(), slot };
+        self.replace_if_expired(&mut slots, slot);
         drawn
     }
 
-    /// A value is known to have been there.
+    /// Records a value that the key had.
     pub fn saw(&self, drawn: &Drawn, value: Value) {
-        let mut places = self.lock();
-        if let Some(live) = places.of(drawn) {
-            live.known.seen.push_back(value);
-            if live.known.seen.len() > SEEN_MAX {
-                live.known.seen.pop_front();
-            }
-        }
+        self.update(drawn, |live| live.known.remember(value));
     }
 
-    /// This is known to have been on the accounts of a bank.
+    /// Records the balances that a bank had.
     pub fn saw_accounts(&self, drawn: &Drawn, accounts: Accounts) {
-        let mut places = self.lock();
-        if let Some(live) = places.of(drawn) {
-            live.known.accounts = Some(accounts);
-        }
+        self.update(drawn, |live| live.known.accounts = Some(accounts));
     }
 
-    /// An operation on it ended without a known outcome.
+    /// Records an operation with an unknown outcome.
     pub fn unknown(&self, drawn: &Drawn) {
-        let mut places = self.lock();
-        if let Some(live) = places.of(drawn) {
-            live.unknown += 1;
-            places.retire_if_used_up(drawn.place);
-        }
+        self.update(drawn, |live| live.unknown += 1);
     }
 
-    /// Every key that was ever live, in the order of their numbers.
+    /// Every key that was ever live, oldest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<str>> {
-        let places = self.lock();
-        (0..places.next).map(|number| places.key_name(number)).collect()
+        self.final_reads().into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Place `p` belongs to lanes `4p … 4p+3`, modulo the number of lanes.
-    fn owns(&self, lane: u32, place: u32) -> bool {
-        let first = place.wrapping_mul(CLIENTS_PER_KEY_MAX) % self.lanes;
-        (lane + self.lanes - first) % self.lanes < CLIENTS_PER_KEY_MAX
+    pub(super) fn workload(&self, drawn: &Drawn) -> &'static dyn Workload {
+        self.kind.in_slot(drawn.slot)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().expect("nobody panics while holding the keys")
+    pub(super) fn record(&self, drawn: &Drawn, call: &Call, outcome: &Outcome) {
+        self.update(drawn, |live| match outcome {
+            Outcome::Ok(answer, _) => self.workload(drawn).observe(&mut live.known, call, answer),
+            Outcome::Unknown(_) => live.unknown += 1,
+            // Failed operations cost the checker nothing, and an outage must not use up the keys.
+            Outcome::Failed(_) => live.operations -= u32::from(self.workers.is_none()),
+        });
+    }
+
+    pub(super) fn final_reads(&self) -> VecDeque<(Arc<str>, Call)> {
+        self.lock().all.iter().map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read())).collect()
+    }
+
+    /// Does nothing if the key has been replaced since it was drawn.
+    fn update(&self, drawn: &Drawn, change: impl FnOnce(&mut Live)) {
+        let mut slots = self.lock();
+        if let Some(live) = slots.live.get_mut(drawn.slot).filter(|live| live.name == drawn.key) {
+            change(live);
+            self.replace_if_expired(&mut slots, drawn.slot);
+        }
+    }
+
+    fn replace_if_expired(&self, slots: &mut Slots, slot: usize) {
+        let limit = if self.workers.is_some() { Lifetime::SHORT } else { self.kind.in_slot(slot).lifetime() };
+        let live = &slots.live[slot];
+        // One operation is reserved for the final read.
+        if live.operations + 1 >= limit.operations || live.unknown >= limit.unknown {
+            slots.live[slot] = slots.new_key(self.kind, slot);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Places {
-    fn new_key(&mut self) -> Live {
-        let name = self.key_name(self.next);
-        self.next += 1;
+impl Known {
+    pub(super) fn remember(&mut self, value: Value) {
+        self.seen.push_back(value);
+        if self.seen.len() > SEEN_MAX {
+            self.seen.pop_front();
+        }
+    }
+}
+
+impl Slots {
+    fn new_key(&mut self, kind: WorkloadKind, slot: usize) -> Live {
+        let name = Arc::from(kind.in_slot(slot).key_name(self.all.len() as u64));
+        self.all.push((Arc::clone(&name), slot));
         Live { name, operations: 0, unknown: 0, known: Known::default() }
-    }
-
-    /// Of a bank the tag of its accounts.
-    fn key_name(&self, number: u64) -> Arc<str> {
-        match self.workload {
-            WorkloadKind::Register | WorkloadKind::Append | WorkloadKind::Cas => {
-                Arc::from(format!("k{number}"))
-            }
-            WorkloadKind::Bank => Arc::from(format!("{{b{number}}}")),
-        }
-    }
-
-    /// The live key, unless it was retired meanwhile.
-    fn of(&mut self, drawn: &Drawn) -> Option<&mut Live> {
-        self.live.get_mut(drawn.place).filter(|live| live.name == drawn.key)
-    }
-
-    fn retire_if_used_up(&mut self, place: usize) {
-        let live = &self.live[place];
-        // One operation is kept for the read at the end.
-        if live.operations + 1 >= OPS_PER_KEY_MAX || live.unknown >= UNKNOWN_PER_KEY_MAX {
-            self.live[place] = self.new_key();
-        }
     }
 }
 
@@ -179,6 +203,16 @@ mod tests {
 
     use super::*;
     use crate::rng::{Stream, generator};
+
+    #[test]
+    fn a_shared_pool_has_hot_long_lived_keys() {
+        let pool = KeyPool::shared(9, WorkloadKind::Register);
+        let mut rng = generator(1, Stream::Lane(0));
+        let keys: Vec<_> = (0..9_000).map(|turn| pool.draw(turn % 36, &mut rng).key).collect();
+        let uses = |name: &str| keys.iter().filter(|key| &***key == name).count();
+        assert_eq!(pool.all().len(), 9);
+        assert!(uses("k0") > 10 * uses("k8") && uses("k8") > 0);
+    }
 
     #[test]
     fn a_key_has_few_clients_and_few_operations_and_every_client_has_a_key() {

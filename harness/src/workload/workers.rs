@@ -1,29 +1,28 @@
-//! The client threads. A lane is one thread with one client of the system. Each call is recorded by the thread that makes
-//! it, right before and right after, so that nobody's waiting blurs the times.
+//! The client threads. Each worker owns one client and records its own invocations and completions.
 //!
-//! After an unknown outcome the lane goes on under a new client number (its own plus the number of lanes, as in
-//! Jepsen): the old number has an operation open for ever. Folding numbers modulo lanes gives back the lane.
+//! Under the aimed strategy a third of the workers follow the leader, some of them over links that can lose
+//! replies. The rest are pinned to one node each, and half of those only read.
+//!
+//! After an unknown outcome a worker continues under a new client id (the old one plus the number of workers, as
+//! in Jepsen), because the old id has an operation open for ever.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_history::{Answer, Call, ClientId, Outcome, RecordError, Recorder, Value};
-use rand::RngExt;
+use ordeal_history::{Call, ClientId, Outcome, RecordError, Recorder};
 use rand_pcg::Pcg64Mcg;
 
-use super::keys::{Drawn, KeyPool};
-use super::{bank, generator};
-use crate::latch::Latch;
-use crate::plan::{Settings, WorkloadKind};
-use crate::rng::{Stream, derive, generator};
-use crate::system::{ClientSetup, System, SystemClient};
+use super::observers::{Observers, Role};
+use super::pacer::Pacer;
+use super::{Draw, KeyPool};
+use crate::plan::Settings;
+use crate::rng::{Stream, generator};
+use crate::system::{System, SystemClient};
 
-/// How far behind its pace a lane may catch up. Beyond, an outage would be followed by a burst that nobody asked for.
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// After a last read that was not answered: an election takes a few of them.
 const FINAL_READ_PAUSE: Duration = Duration::from_millis(50);
 
@@ -47,7 +46,7 @@ pub struct LanesConfig {
 /// Running client threads.
 pub struct Lanes {
     threads: Vec<JoinHandle<Result<Lane, RecordError>>>,
-    stop: Arc<Latch>,
+    observers: Arc<Observers>,
     tally: Arc<Tally>,
 }
 
@@ -62,6 +61,8 @@ pub struct Tally {
 /// A lane that rests: its client number and connection go on in the final reads.
 pub struct Lane {
     number: u32,
+    role: Role,
+    observers: Arc<Observers>,
     client_id: ClientId,
     client: Box<dyn SystemClient>,
     config: LanesConfig,
@@ -89,20 +90,55 @@ impl Tally {
 }
 
 impl Lanes {
-    /// Starts a thread for every client of the settings.
+    /// Starts one closed-loop worker per client of the settings.
     ///
     /// # Errors
-    /// When a client cannot be made.
+    /// If a client or a thread cannot be created.
     pub fn start(config: &LanesConfig) -> anyhow::Result<Lanes> {
-        let (stop, tally) = (Arc::new(Latch::new()), Arc::new(Tally::default()));
-        let lanes: Vec<Lane> = (0..config.settings.clients)
-            .map(|number| Lane::new(number, config, &tally))
-            .collect::<anyhow::Result<_>>()?;
-        let threads = lanes.into_iter().map(|lane| {
-            let stop = Arc::clone(&stop);
-            std::thread::Builder::new().name(format!("client-{}", lane.number)).spawn(move || lane.run(&stop))
+        Lanes::start_roles(config, &Vec::from_iter((0..config.settings.clients).map(Role::Alone)))
+    }
+
+    /// Starts the workers of the aimed strategy.
+    pub(crate) fn start_aimed(config: &LanesConfig) -> anyhow::Result<Lanes> {
+        let nodes: Vec<NodeId> = config.members.keys().copied().collect();
+        let role = |number: usize| {
+            let pinned = number - number.div_ceil(3);
+            match number % 9 {
+                6 if config.system.retries_writes() => Role::Lossy,
+                0 | 3 | 6 => Role::Roaming,
+                _ if (pinned / nodes.len()).is_multiple_of(2) => Role::Pinned(nodes[pinned % nodes.len()]),
+                _ => Role::Reader(nodes[pinned % nodes.len()]),
+            }
+        };
+        Lanes::start_roles(config, &Vec::from_iter((0..config.settings.clients as usize).map(role)))
+    }
+
+    fn start_roles(config: &LanesConfig, roles: &[Role]) -> anyhow::Result<Lanes> {
+        let (observers, tally) = (Arc::new(Observers::new(config, roles)?), Arc::new(Tally::default()));
+        let mut workers = Vec::new();
+        for (number, &role) in (0..).zip(roles) {
+            workers.push(Lane {
+                number,
+                role,
+                client_id: ClientId(number),
+                client: observers.connect(config, number, role)?,
+                config: config.clone(),
+                tally: Arc::clone(&tally),
+                observers: Arc::clone(&observers),
+                rng: generator(config.settings.seed, Stream::Lane(number)),
+                operations: 0,
+            });
+        }
+        let threads = workers.into_iter().map(|worker| {
+            let (observers, role) = (Arc::clone(&observers), worker.role);
+            let thread = std::thread::Builder::new().name(format!("client-{}", worker.number));
+            thread.spawn(move || worker.run(&observers.pacers[&role]))
         });
-        Ok(Lanes { threads: threads.collect::<Result<_, _>>()?, stop, tally })
+        Ok(Lanes { threads: threads.collect::<Result<_, _>>()?, observers, tally })
+    }
+
+    pub(crate) fn observers(&self) -> &Observers {
+        &self.observers
     }
 
     /// What came of operations so far.
@@ -122,7 +158,7 @@ impl Lanes {
     /// # Errors
     /// When something could not be recorded.
     pub fn stop(self) -> anyhow::Result<Vec<Lane>> {
-        self.stop.set();
+        self.observers.pacers.values().for_each(Pacer::stop);
         let ended = self.threads.into_iter().map(|thread| match thread.join() {
             Ok(lane) => Ok(lane?),
             Err(_) => Err(anyhow::anyhow!("a client thread panicked, its message stands above")),
@@ -138,18 +174,19 @@ impl Lanes {
 /// When something could not be recorded.
 pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
     let Some(first) = lanes.first() else { return Ok(0) };
-    let unread = Mutex::new(VecDeque::from(first.config.keys.all()));
+    let unread = Mutex::new(first.config.keys.final_reads());
     let lock = || unread.lock().unwrap_or_else(PoisonError::into_inner);
     std::thread::scope(|scope| {
         let threads: Vec<_> = lanes
             .into_iter()
+            .filter(|lane| lane.role.node().is_none())
             .map(|mut lane| {
                 scope.spawn(move || -> Result<(), RecordError> {
                     while !gives_up() {
-                        let Some(key) = lock().pop_front() else { break };
-                        if !lane.read_at_last(&key)? {
+                        let Some((key, read)) = lock().pop_front() else { break };
+                        if !matches!(lane.ask(&key, &read)?, (Outcome::Ok(..), _)) {
                             // Behind the others, which need not wait for one that nobody can read.
-                            lock().push_back(key);
+                            lock().push_back((key, read));
                             std::thread::sleep(FINAL_READ_PAUSE);
                         }
                     }
@@ -166,98 +203,45 @@ pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> an
 }
 
 impl Lane {
-    fn new(number: u32, config: &LanesConfig, tally: &Arc<Tally>) -> anyhow::Result<Lane> {
-        let seed = config.settings.seed;
-        // Lanes are spread over the nodes, so that stale reads ask all of them.
-        let nodes: Vec<NodeId> = config.members.keys().copied().collect();
-        let setup = ClientSetup {
-            members: config.members.clone(),
-            dial: config.members.clone(),
-            read_level: config.read_level,
-            prefer: nodes[number as usize % nodes.len()],
-            seed: derive(seed, Stream::Retries(number)),
-            deadline: Duration::from_millis(config.settings.op_timeout_ms),
-        };
-        Ok(Lane {
-            number,
-            client_id: ClientId(number),
-            client: config.system.client(setup)?,
-            config: config.clone(),
-            tally: Arc::clone(tally),
-            rng: generator(seed, Stream::Lane(number)),
-            operations: 0,
-        })
-    }
-
-    fn run(mut self, stop: &Latch) -> Result<Lane, RecordError> {
-        let Settings { clients, rate, .. } = self.config.settings;
-        let interval = Duration::from_secs(1) * clients / rate;
-        // Not all at once.
-        let mut due = Instant::now() + interval.mul_f64(self.rng.random_range(0.0..1.0));
-        while !stop.wait_until(due) {
-            self.step()?;
-            due += interval.mul_f64(self.rng.random_range(0.0..2.0));
-            due = due.max(Instant::now().checked_sub(CATCH_UP_MAX).unwrap_or(due));
+    fn run(mut self, pacer: &Pacer) -> Result<Lane, RecordError> {
+        while pacer.acquire(&mut self.rng) {
+            let drawn = self.config.keys.draw(self.number, &mut self.rng);
+            let workload = self.config.keys.workload(&drawn);
+            let mut draw = Draw {
+                rng: &mut self.rng,
+                known: &drawn.known,
+                client: self.client_id,
+                number: self.operations,
+            };
+            let call =
+                if let Role::Reader(_) = self.role { workload.read() } else { workload.next(&mut draw) };
+            let is_read = call == workload.read();
+            if is_read && let Some(node) = self.role.node() {
+                self.observers.nodes[&node].reads_sent.fetch_add(1, Ordering::Relaxed);
+            }
+            let (outcome, node) = self.ask(&drawn.key, &call)?;
+            if let (Outcome::Ok(..), false) = (&outcome, is_read)
+                && let Some(counts) = node.and_then(|node| self.observers.nodes.get(&node))
+            {
+                counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
+            }
+            self.config.keys.record(&drawn, &call, &outcome);
+            pacer.release(matches!(outcome, Outcome::Failed(_)));
         }
         Ok(self)
     }
 
-    fn step(&mut self) -> Result<(), RecordError> {
-        let drawn = self.config.keys.draw(self.number, &mut self.rng);
-        let kind = self.config.settings.workload;
-        let call = generator::draw(kind, &mut self.rng, &drawn.known, self.client_id, self.operations);
-        let outcome = self.ask(&drawn.key, &call)?;
-        self.learn(&drawn, &call, &outcome);
-        Ok(())
-    }
-
     /// One operation, recorded; the outcome.
-    fn ask(&mut self, key: &str, call: &Call) -> Result<Outcome, RecordError> {
+    fn ask(&mut self, key: &str, call: &Call) -> Result<(Outcome, Option<NodeId>), RecordError> {
         self.operations += 1;
         let op = self.config.recorder.invoke(self.client_id, key, call.clone())?;
         let (outcome, node) = self.client.call(key, call);
-        let node = node.map(|node| node.to_string());
-        self.config.recorder.returned(op, outcome.clone(), node.as_deref())?;
+        let name = node.map(|node| node.to_string());
+        self.config.recorder.returned(op, outcome.clone(), name.as_deref())?;
         self.tally.note(&outcome);
         if let Outcome::Unknown(_) = outcome {
             self.client_id.0 = self.client_id.0.wrapping_add(self.config.settings.clients);
         }
-        Ok(outcome)
-    }
-
-    fn learn(&self, drawn: &Drawn, call: &Call, outcome: &Outcome) {
-        let keys = &self.config.keys;
-        match (outcome, call) {
-            (Outcome::Unknown(_), _) => keys.unknown(drawn),
-            (Outcome::Failed(_), _) => {}
-            (Outcome::Ok(answer, _), call) => {
-                if let Some(value) = value_after(call, answer) {
-                    keys.saw(drawn, value);
-                }
-                if let Some(accounts) = bank::accounts_after(call, answer) {
-                    keys.saw_accounts(drawn, accounts);
-                }
-            }
-        }
-    }
-
-    /// Asks once; whether it was answered.
-    fn read_at_last(&mut self, key: &str) -> Result<bool, RecordError> {
-        let look = match self.config.settings.workload {
-            WorkloadKind::Register | WorkloadKind::Append | WorkloadKind::Cas => Call::Read,
-            WorkloadKind::Bank => bank::look(),
-        };
-        Ok(matches!(self.ask(key, &look)?, Outcome::Ok(..)))
-    }
-}
-
-/// The value of the key after this, as far as the client can tell.
-fn value_after(call: &Call, answer: &Answer) -> Option<Value> {
-    match (call, answer) {
-        (Call::Write(value), Answer::Done) | (Call::Cas { new: value, .. }, Answer::CasDone) => {
-            Some(value.clone())
-        }
-        (_, Answer::Value(value) | Answer::CasFailed(value)) => value.clone(),
-        (_, Answer::Done | Answer::CasDone | Answer::CasFailedAbsent | Answer::Txn(_)) => None,
+        Ok((outcome, node))
     }
 }

@@ -110,6 +110,14 @@ impl System for OrdealSystem {
         Ok(Box::new(OrdealClient { client, read_level: setup.read_level }))
     }
 
+    fn retries_writes(&self) -> bool {
+        true
+    }
+
+    fn assumes_bounded_drift(&self) -> bool {
+        self.options.node_args.join("=").contains("--reads=lease")
+    }
+
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
         let status = ordeal_client::status(&address.to_string(), timeout).ok()?;
         let groups = status.groups.iter().map(|group| GroupView {

@@ -1,0 +1,132 @@
+//! Client roles, and the handle through which the nemesis steers clients and reads their results.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ordeal_client::wire::NodeId;
+
+use super::LanesConfig;
+use super::pacer::Pacer;
+use super::relay::{Relay, ReplyLoss};
+use crate::rng::{Stream, derive};
+use crate::system::{ClientSetup, SystemClient};
+
+/// How far clients may fall behind their rate and still catch up. More would turn every outage into a flood.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// Clients on lossy links wait this many timeouts, so that their retries outlast an episode.
+const LOSSY_PATIENCE: u32 = 6;
+
+/// Workers with the same role share a [`Pacer`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// The closed-loop worker with this number.
+    Alone(u32),
+    /// May contact any node.
+    Roaming,
+    /// May contact any node, through a [`Relay`].
+    Lossy,
+    /// Reads and writes at one node.
+    Pinned(NodeId),
+    /// Only reads, at one node.
+    Reader(NodeId),
+}
+
+/// The state shared by all workers of a run.
+pub(crate) struct Observers {
+    pub(super) pacers: BTreeMap<Role, Pacer>,
+    pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
+    relays: BTreeMap<NodeId, Relay>,
+    loss: Arc<ReplyLoss>,
+}
+
+#[derive(Default)]
+pub(super) struct NodeCounts {
+    pub(super) reads_sent: AtomicU64,
+    pub(super) writes_acknowledged: AtomicU64,
+}
+
+impl Observers {
+    /// Makes the idle clients pinned to `node` send at once.
+    pub(crate) fn burst(&self, node: NodeId) {
+        [Role::Pinned(node), Role::Reader(node)]
+            .iter()
+            .filter_map(|role| self.pacers.get(role))
+            .for_each(Pacer::burst);
+    }
+
+    /// Reads that pinned clients have sent to `node`.
+    pub(crate) fn reads_sent(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).map_or(0, |counts| counts.reads_sent.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn writes_acknowledged(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).map_or(0, |counts| counts.writes_acknowledged.load(Ordering::Relaxed))
+    }
+
+    /// Starts or stops losing the replies on lossy client links.
+    pub(crate) fn lose_replies(&self, enabled: bool) {
+        self.loss.enabled.store(enabled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn replies_lost(&self) -> u64 {
+        self.loss.lost.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn new(config: &LanesConfig, roles: &[Role]) -> std::io::Result<Observers> {
+        let settings = &config.settings;
+        let mut sizes: BTreeMap<Role, u32> = BTreeMap::new();
+        roles.iter().for_each(|&role| *sizes.entry(role).or_default() += 1);
+        let pacer = |(role, size): (Role, u32)| {
+            let interval = Duration::from_secs(1) * settings.clients / settings.rate / size;
+            let ration = role.node().map(|_| (size, Duration::from_millis(settings.op_timeout_ms)));
+            let catch_up = if ration.is_some() { interval * size } else { CATCH_UP_MAX };
+            (role, Pacer::new(interval, catch_up, ration))
+        };
+        let (loss, mut relays) = (Arc::default(), BTreeMap::new());
+        if roles.contains(&Role::Lossy) {
+            for (&node, address) in &config.members {
+                relays.insert(node, Relay::start(address.clone(), Arc::clone(&loss))?);
+            }
+        }
+        let nodes = config.members.keys().map(|&node| (node, NodeCounts::default())).collect();
+        Ok(Observers { pacers: sizes.into_iter().map(pacer).collect(), nodes, relays, loss })
+    }
+
+    /// Creates the client of one worker.
+    pub(super) fn connect(
+        &self,
+        config: &LanesConfig,
+        number: u32,
+        role: Role,
+    ) -> anyhow::Result<Box<dyn SystemClient>> {
+        let mut members = config.members.clone();
+        let mut deadline = Duration::from_millis(config.settings.op_timeout_ms);
+        if role == Role::Lossy {
+            members = self.relays.iter().map(|(&node, relay)| (node, relay.address.to_string())).collect();
+            deadline *= LOSSY_PATIENCE;
+        }
+        // Unpinned workers are spread over the nodes, so that stale reads reach all of them.
+        let turn = if let Role::Alone(_) = role { number } else { number / 3 };
+        let spread = members.keys().copied().cycle().nth(turn as usize);
+        let setup = ClientSetup {
+            prefer: role.node().or(spread).expect("a cluster has nodes"),
+            dial: members.clone(),
+            members,
+            read_level: config.read_level,
+            seed: derive(config.settings.seed, Stream::Retries(number)),
+            deadline,
+        };
+        if role.node().is_some() { config.system.pinned_client(setup) } else { config.system.client(setup) }
+    }
+}
+
+impl Role {
+    pub(super) fn node(self) -> Option<NodeId> {
+        match self {
+            Role::Pinned(node) | Role::Reader(node) => Some(node),
+            Role::Alone(_) | Role::Roaming | Role::Lossy => None,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Open-loop pacing for a pool of workers: when one worker hangs, the next request goes to an idle one.
+//!
+//! A pool that is pinned to a node rations its workers. The more of them hang, the longer it waits before using
+//! another, so requests keep arriving throughout an outage and a worker is left for a burst.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
+
+/// Minimum gap after a refusal, so that refusals do not fill the history.
+const REFUSAL_BACKOFF: Duration = Duration::from_millis(25);
+/// Requests per burst.
+const BURST: u32 = 2;
+
+pub(super) struct Pacer {
+    /// Mean gap between requests.
+    interval: Duration,
+    /// How far the pool may fall behind its rate and still catch up.
+    catch_up: Duration,
+    /// The pool's size and its request timeout, if it rations its workers.
+    ration: Option<(u32, Duration)>,
+    /// Held by the next worker in line, so that one thread wakes per request.
+    line: Mutex<()>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    due: Instant,
+    last_sent: Instant,
+    in_flight: u32,
+    burst: u32,
+    stopped: bool,
+}
+
+impl Pacer {
+    pub(super) fn new(interval: Duration, catch_up: Duration, ration: Option<(u32, Duration)>) -> Pacer {
+        let now = Instant::now();
+        let state = Mutex::new(State { due: now, last_sent: now, in_flight: 0, burst: 0, stopped: false });
+        Pacer { interval, catch_up, ration, line: Mutex::new(()), state, changed: Condvar::new() }
+    }
+
+    /// Waits until the caller should send a request. Returns `false` once the pacer is stopped.
+    pub(super) fn acquire(&self, rng: &mut Pcg64Mcg) -> bool {
+        let _line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
+        while !state.stopped {
+            let now = Instant::now();
+            let due = state.due.max(state.last_sent + self.spacing(state.in_flight));
+            if state.burst > 0 {
+                state.burst -= 1;
+            } else if now >= due {
+                let next = state.due + self.interval.mul_f64(rng.random_range(0.0..2.0));
+                state.due = next.max(now.checked_sub(self.catch_up).unwrap_or(next));
+            } else {
+                state = self.changed.wait_timeout(state, due - now).unwrap_or_else(PoisonError::into_inner).0;
+                continue;
+            }
+            state.last_sent = now;
+            state.in_flight += 1;
+            return true;
+        }
+        false
+    }
+
+    /// Ends a request.
+    pub(super) fn release(&self, refused: bool) {
+        let mut state = self.state();
+        if state.last_sent + self.spacing(state.in_flight) > state.due {
+            self.changed.notify_one();
+        }
+        state.in_flight -= 1;
+        if refused && self.ration.is_some() {
+            state.due = state.due.max(state.last_sent + REFUSAL_BACKOFF);
+        }
+    }
+
+    /// Lets idle workers send at once.
+    pub(super) fn burst(&self) {
+        self.state().burst = BURST;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn stop(&self) {
+        self.state().stopped = true;
+        self.changed.notify_one();
+    }
+
+    /// The gaps grow steeply and add up to about one timeout, when the first worker is free again.
+    fn spacing(&self, in_flight: u32) -> Duration {
+        let Some((size, timeout)) = self.ration else { return Duration::ZERO };
+        let total: f64 = (1..size).map(|count| f64::from(count).powi(3)).sum();
+        timeout.mul_f64(f64::from(in_flight).powi(3) / total.max(1.0))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::{Stream, generator};
+
+    #[test]
+    fn hanging_workers_are_spread_over_one_timeout_and_a_burst_skips_the_wait() {
+        let hour = Duration::from_secs(3_600);
+        let pacer = Pacer::new(hour, Duration::ZERO, Some((4, hour)));
+        let gaps = [0, 1, 2, 3].map(|hanging| pacer.spacing(hanging).as_secs_f64().round());
+        assert_eq!(gaps, [0.0, 100.0, 800.0, 2_700.0]);
+        let mut rng = generator(1, Stream::Lane(0));
+        assert!(pacer.acquire(&mut rng));
+        pacer.burst();
+        assert!((0..BURST).all(|_| pacer.acquire(&mut rng)));
+        pacer.stop();
+        assert!(!pacer.acquire(&mut rng));
+    }
+}
