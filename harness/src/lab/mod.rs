@@ -59,6 +59,9 @@ pub const SILENCE: Duration = Duration::from_millis(100);
 /// How long a link that must answer is asked again: a lost packet or a busy machine is no cut link.
 pub const PATIENCE: Duration = Duration::from_secs(2);
 
+/// The impairment of each impaired link, with the seed of its random decisions.
+pub type Impairments = BTreeMap<Link, (Treatment, u64)>;
+
 /// A network of nodes.
 pub trait Lab: Send + Sync {
     /// Which one it is.
@@ -118,6 +121,28 @@ pub trait Lab: Send + Sync {
     /// When the probes show something else.
     fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Treatment) -> anyhow::Result<String> {
         Ok("this lab treats no packets".to_owned())
+    }
+
+    /// Impairs exactly these links, each in its own way. Packets on a link whose impairment is unchanged keep
+    /// waiting, and delayed packets on a link that is now held are held too.
+    ///
+    /// # Errors
+    /// If the backend does not support an impairment.
+    fn impair(&self, links: &Impairments) -> anyhow::Result<()> {
+        let (treatment, seed) = links.values().next().copied().unwrap_or_default();
+        anyhow::ensure!(
+            links.values().all(|(other, _)| *other == treatment),
+            "this network supports one impairment at a time"
+        );
+        self.treat(&links.keys().copied().collect(), &treatment, seed)
+    }
+
+    /// Verifies that links are `held`, or have been released, as quickly as the backend can.
+    ///
+    /// # Errors
+    /// If a probe shows otherwise.
+    fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
+        self.prove_treated(links, &Treatment { hold: held, ..Treatment::default() })
     }
 
     /// Keeps records of packets from now on.
@@ -238,4 +263,8 @@ impl fmt::Display for LabKind {
             LabKind::Proxy => "proxy",
         })
     }
+}
+
+fn same_impairment(links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> Impairments {
+    links.iter().filter(|_| !treatment.is_none()).map(|&link| (link, (*treatment, seed))).collect()
 }

@@ -5,6 +5,7 @@ pub(super) mod corruption;
 pub(super) mod disk;
 pub(super) mod limits;
 pub(super) mod membership;
+mod packets;
 pub(super) mod power;
 
 use std::collections::BTreeSet;

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::NodeId;
 
 use super::active::Trouble;
+use super::injector::{ScheduleError, note_not_verified};
 use super::migration::Hunt;
 use super::roles;
-use super::schedule::{ScheduleError, note_not_verified};
 use super::target::Stage;
 use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
 use crate::artifacts::{Event, EventLog};

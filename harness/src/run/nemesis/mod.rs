@@ -2,6 +2,7 @@
 
 pub mod active;
 pub mod admin;
+mod injector;
 pub(super) mod migration;
 pub(super) mod roles;
 pub mod schedule;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ordeal_client::wire::NodeId;
 
 use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
-use crate::lab::Link;
+use crate::lab::{Impairments, Link};
 use crate::system::{Moving, NodeView, leaders};
 use crate::workload::Tally;
 
@@ -18,7 +18,20 @@ pub trait Stage: Send + Sync {
     /// [`NotVerified`] when it could not be done or proven.
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified>;
 
-    /// How every node's process is.
+    /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to `after`.
+    ///
+    /// # Errors
+    /// As [`Stage::act`].
+    fn impair(
+        &self,
+        action: &Action,
+        _before: &Impairments,
+        _after: &Impairments,
+    ) -> Result<Evidence, NotVerified> {
+        self.act(action)
+    }
+
+    /// The state of every node's process.
     fn states(&self) -> BTreeMap<NodeId, NodeState>;
 
     /// What the nodes that run say of themselves.
@@ -65,6 +78,15 @@ pub trait Stage: Send + Sync {
 }
 
 impl Stage for Cluster {
+    fn impair(
+        &self,
+        action: &Action,
+        before: &Impairments,
+        after: &Impairments,
+    ) -> Result<Evidence, NotVerified> {
+        Cluster::impair(self, action, before, after)
+    }
+
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         Cluster::act(self, action)
     }
@@ -110,6 +132,15 @@ pub(crate) struct Observed<'a> {
 }
 
 impl Stage for Observed<'_> {
+    fn impair(
+        &self,
+        action: &Action,
+        before: &Impairments,
+        after: &Impairments,
+    ) -> Result<Evidence, NotVerified> {
+        self.cluster.impair(action, before, after)
+    }
+
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         self.cluster.act(action)
     }

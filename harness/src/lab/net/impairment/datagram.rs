@@ -43,6 +43,15 @@ pub(crate) fn payload(packet: &[u8]) -> &[u8] {
     layout(packet).and_then(|layout| packet.get(layout.payload..layout.end)).unwrap_or_default()
 }
 
+/// Whether it is a TCP segment with no data and no flag but ACK.
+pub(crate) fn is_bare_ack(packet: &[u8]) -> bool {
+    const FLAGS_AT: usize = 13;
+    const ACK: u8 = 0x10;
+    layout(packet).is_some_and(|at| {
+        at.is_tcp && at.payload == at.end && packet.get(at.transport + FLAGS_AT) == Some(&ACK)
+    })
+}
+
 /// The port that it is for, if it is UDP.
 pub(crate) fn udp_port(packet: &[u8]) -> Option<u16> {
     let transport = usize::from(packet.first()? & 0x0f) * 4;

@@ -74,6 +74,35 @@ impl Meter {
         }
     }
 
+    /// Sends probes until `is_done` accepts the set of links over which one has arrived.
+    pub(crate) fn ping(
+        &self,
+        links: &BTreeSet<Link>,
+        is_done: impl Fn(&BTreeSet<Link>) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<()> {
+        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        *round += 1;
+        let mut courses: BTreeMap<Link, Course> =
+            links.iter().map(|&link| (link, Course::default())).collect();
+        let (start, mut sent) = (Instant::now(), 0);
+        loop {
+            let elapsed = start.elapsed();
+            if elapsed >= GRACE * sent {
+                courses
+                    .iter_mut()
+                    .try_for_each(|(&link, course)| self.send(link, *round, course, PROBE_BYTES))?;
+                sent += 1;
+            }
+            std::thread::sleep(PACE_PER_LINK);
+            self.receive(*round, &mut courses)?;
+            let arrived = courses.iter().filter(|(_, course)| course.reading.arrived > 0);
+            if is_done(&arrived.map(|(&link, _)| link).collect())? {
+                return Ok(());
+            }
+            anyhow::ensure!(elapsed < PATIENCE, "no sign of a probe within {PATIENCE:?}");
+        }
+    }
+
     /// One round: ends when all links show it, when one of a link that is left alone never will, or at `deadline`.
     fn measure(
         &self,

@@ -42,7 +42,7 @@ use self::shaper::{Port, Shaper};
 use super::impairment::Treatment;
 use super::impairment::journal::Journal;
 use crate::lab::sandbox::enter;
-use crate::lab::{Keep, Lab, LabKind, Link, PATIENCE, all_links, check_links};
+use crate::lab::{Impairments, Keep, Lab, LabKind, Link, PATIENCE, all_links, check_links, same_impairment};
 
 /// The port of every node: each has a network of its own, so none can clash.
 const PORT: u16 = 7000;
@@ -293,23 +293,46 @@ impl Lab for KernelLab {
     }
 
     fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
-        check_links(links, |node| self.seats.contains_key(&node))?;
+        self.impair(&same_impairment(links, treatment, seed))
+    }
+
+    fn impair(&self, impairments: &Impairments) -> anyhow::Result<()> {
+        let links: BTreeSet<Link> = impairments.keys().copied().collect();
+        check_links(&links, |node| self.seats.contains_key(&node))?;
         anyhow::ensure!(
-            treatment.broken.is_none(),
-            "the kernel lab treats packets, and knows of no connections\n\
-             hint: --net proxy; half-open ones there are also where a node is killed that is cut off"
+            impairments.values().all(|(treatment, _)| treatment.broken.is_none()),
+            "the kernel network impairs packets and cannot break connections\nhint: use --net proxy"
         );
         let mut state = self.state();
-        let links = if treatment.is_none() { BTreeSet::new() } else { links.clone() };
         if state.shaper.is_none() && !links.is_empty() {
             state.shaper = Some(self.open_shaper(state.journal.clone())?);
         }
-        // First what becomes of packets, then whether they are asked about: so none overtakes another at the end.
+        // The shaper changes before the rules, so that no packet overtakes one that is still queued.
         if let Some(shaper) = &state.shaper {
-            shaper.treat(links.iter().map(|&link| (link, *treatment)).collect(), seed)?;
+            shaper.treat(impairments.clone())?;
         }
-        state.treated = links;
+        // Replacing rules is slow and may drop queued packets. So a hold queues every link, and links stay
+        // queued until the last impairment ends.
+        if links.is_empty() {
+            state.treated.clear();
+        } else if impairments.values().any(|(treatment, _)| treatment.hold) {
+            state.treated = all_links(&Vec::from_iter(self.seats.keys().copied()));
+        } else {
+            state.treated.extend(links);
+        }
         self.apply(&mut state)
+    }
+
+    fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
+        if !held {
+            self.meter.ping(links, |arrived| Ok(arrived == links)).context("a released link is silent")?;
+            return Ok(format!("probes arrive over {} released links", links.len()));
+        }
+        self.meter.ping(links, |arrived| {
+            anyhow::ensure!(arrived.is_empty(), "probes arrive over held links: {arrived:?}");
+            Ok(self.state().shaper.as_ref().context("no link is held")?.holding()?.is_superset(links))
+        })?;
+        Ok(format!("packets wait in the queue on all {} held links", links.len()))
     }
 
     fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {

@@ -9,7 +9,7 @@
 //!
 //! A verdict can not copy a packet; a raw socket in the sender's namespace can. The double is known by its hops, and passes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -30,11 +30,10 @@ use ordeal_client::wire::NodeId;
 
 use super::METER_PORT;
 use super::queue::{Queue, Stopped};
-use crate::lab::Link;
-use crate::lab::net::impairment::Treatment;
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::{Befell, Journal, Sighting, carries};
 use crate::lab::net::impairment::road::{Arrival, Fate, Road};
+use crate::lab::{Impairments, Link};
 use crate::rng::{Stream, derive};
 
 /// Packets of one queue before the others get their turn.
@@ -65,7 +64,9 @@ pub(crate) struct Port {
 #[derive(Debug)]
 enum Command {
     /// Treat exactly these links so; say when it is done.
-    Treat(BTreeMap<Link, Treatment>, u64, Sender<()>),
+    Treat(Impairments, Sender<()>),
+    /// Report the links with held packets.
+    Holding(Sender<BTreeSet<Link>>),
     /// End.
     Stop,
 }
@@ -76,6 +77,7 @@ struct Waiting {
     /// Whose queue it waits in.
     port: usize,
     id: u32,
+    link: Link,
     /// Its new bytes, where a bit was changed.
     changed: Option<Vec<u8>>,
     /// The double, and who seems to send it.
@@ -87,6 +89,7 @@ struct Work {
     ports: Vec<Port>,
     commands: Receiver<Command>,
     woken: UnixStream,
+    impairments: Impairments,
     roads: BTreeMap<Link, (Road, u64)>,
     /// By the time at which they go on.
     waiting: BTreeMap<(Instant, u64), Waiting>,
@@ -116,6 +119,7 @@ impl Shaper {
             commands: received,
             woken,
             roads: BTreeMap::new(),
+            impairments: Impairments::new(),
             waiting: BTreeMap::new(),
             held: Vec::new(),
             next: 0,
@@ -125,11 +129,18 @@ impl Shaper {
         Ok(Shaper { commands, wake, thread: Some(thread.context("start the thread for packets")?) })
     }
 
-    /// Treats exactly these links so, each with dice of its own. What waits for an earlier treatment goes on at once.
-    pub(crate) fn treat(&self, links: BTreeMap<Link, Treatment>, seed: u64) -> anyhow::Result<()> {
+    /// Impairs exactly these links.
+    pub(crate) fn treat(&self, links: Impairments) -> anyhow::Result<()> {
         let (done, obeyed) = channel();
-        self.tell(Command::Treat(links, seed, done))?;
-        obeyed.recv_timeout(OBEY_TIME_MAX).context("the thread for packets has ended")
+        self.tell(Command::Treat(links, done))?;
+        obeyed.recv_timeout(OBEY_TIME_MAX).context("the packet thread has ended")
+    }
+
+    /// The links on which packets are being held.
+    pub(crate) fn holding(&self) -> anyhow::Result<BTreeSet<Link>> {
+        let (answer, answered) = channel();
+        self.tell(Command::Holding(answer))?;
+        answered.recv_timeout(OBEY_TIME_MAX).context("the packet thread has ended")
     }
 
     fn tell(&self, command: Command) -> anyhow::Result<()> {
@@ -192,20 +203,20 @@ impl Work {
     fn obey(&mut self) -> bool {
         let mut drained = [0; 64];
         while self.woken.read(&mut drained).is_ok_and(|count| count == drained.len()) {}
+        // A failed send means that the caller gave up.
         while let Ok(command) = self.commands.try_recv() {
-            self.release_all();
             match command {
-                Command::Treat(links, seed, done) => {
-                    let now = Instant::now();
-                    let road = |(link, treatment): (Link, Treatment)| {
-                        let seed = derive(seed, Stream::Link(link.from.0, link.to.0));
-                        (link, (Road::new(treatment, seed, now), 0))
-                    };
-                    self.roads = links.into_iter().map(road).collect();
-                    // Whoever asked may have given up.
+                Command::Treat(links, done) => {
+                    self.change(links);
                     let _ = done.send(());
                 }
-                Command::Stop => return true,
+                Command::Holding(answer) => {
+                    let _ = answer.send(self.held.iter().map(|packet| packet.link).collect());
+                }
+                Command::Stop => {
+                    self.change(Impairments::new());
+                    return true;
+                }
             }
         }
         false
@@ -234,13 +245,15 @@ impl Work {
         *number += 1;
         let number = *number;
         let fate = road.admit(now, bytes.len());
-        let mut waiting = Waiting { port, id, changed: None, double: None };
+        let mut waiting = Waiting { port, id, link, changed: None, double: None };
         let (mut befell, mut wait) = (Befell::Passed, Duration::ZERO);
         match fate {
             Fate::Lost | Fate::Full => {
                 befell = if fate == Fate::Lost { Befell::Lost } else { Befell::Full };
                 self.ports[port].queue.lose(id);
             }
+            // Holding acknowledgements would stall the opposite direction too.
+            Fate::Held if datagram::is_bare_ack(&bytes) => return self.go_on(&waiting),
             Fate::Held => {
                 befell = Befell::Held;
                 self.held.push(waiting);
@@ -293,12 +306,28 @@ impl Work {
         }
     }
 
-    /// All packets go on, in their order.
-    fn release_all(&mut self) {
-        let waiting = std::mem::take(&mut self.waiting).into_values();
-        for waiting in waiting.chain(std::mem::take(&mut self.held)) {
-            self.go_on(&waiting);
+    /// Packets that wait on a changed link are held if it is now held, and otherwise released in order.
+    fn change(&mut self, links: Impairments) {
+        let before = std::mem::take(&mut self.impairments);
+        let is_changed = |link: &Link| before.get(link) != links.get(link);
+        let mut affected: Vec<Waiting> =
+            self.held.extract_if(.., |packet| is_changed(&packet.link)).collect();
+        affected.extend(
+            self.waiting.extract_if(.., |_, packet| is_changed(&packet.link)).map(|(_, packet)| packet),
+        );
+        for packet in affected {
+            if links.get(&packet.link).is_some_and(|(treatment, _)| treatment.hold) {
+                self.held.push(packet);
+            } else {
+                self.go_on(&packet);
+            }
         }
+        self.roads.retain(|link, _| !is_changed(link));
+        for (&link, &(treatment, seed)) in links.iter().filter(|(link, _)| is_changed(link)) {
+            let seed = derive(seed, Stream::Link(link.from.0, link.to.0));
+            self.roads.insert(link, (Road::new(treatment, seed, Instant::now()), 0));
+        }
+        self.impairments = links;
         self.ports.iter_mut().for_each(|port| port.queue.flush());
         if let Some(journal) = &self.journal {
             journal.lock().unwrap_or_else(PoisonError::into_inner).flush();

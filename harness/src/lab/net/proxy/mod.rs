@@ -46,7 +46,9 @@ use self::switch::{Command, Remote, Route, Switch};
 pub use self::traffic::{Count, Frames, Tally, Traffic, Way};
 pub use self::weather::{Manner, Weather};
 use super::impairment::reading::Reading;
-use crate::lab::{Lab, LabKind, Link, SILENCE, Treatment, all_links, check_links};
+use crate::lab::{
+    Impairments, Lab, LabKind, Link, SILENCE, Treatment, all_links, check_links, same_impairment,
+};
 use crate::rng::{Stream, derive};
 
 /// How long the proxy's thread may take to obey: it never blocks, so this is only reached when it has ended.
@@ -240,25 +242,23 @@ impl Lab for ProxyLab {
     }
 
     fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
-        check_links(links, |node| self.knows(node))?;
-        let streams_can = Treatment {
-            delay_us: treatment.delay_us,
-            jitter_us: treatment.jitter_us,
-            rate_kbit: treatment.rate_kbit,
-            hold: treatment.hold,
-            broken: treatment.broken,
-            ..Treatment::default()
-        };
+        self.impair(&same_impairment(links, treatment, seed))
+    }
+
+    fn impair(&self, impairments: &Impairments) -> anyhow::Result<()> {
+        let links: BTreeSet<Link> = impairments.keys().copied().collect();
+        check_links(&links, |node| self.knows(node))?;
         anyhow::ensure!(
-            streams_can == *treatment,
-            "the proxy lab carries streams, of which TCP sends again what is lost\n\
-             hint: delay, jitter, rate, hold, reset and half-open can be had here, the others in the kernel lab"
+            impairments.values().all(|(treatment, _)| treatment.shares() == [0; 4]),
+            "the proxy network carries TCP streams and cannot impair single packets\n\
+             hint: it supports delay, jitter, rate, hold, reset and half-open; the others need the kernel lab"
         );
-        self.treats.fetch_or(!treatment.is_none(), Ordering::Relaxed);
-        let treated = links.iter().filter(|_| !treatment.is_none());
-        let of = |&link: &Link| (link, (*treatment, derive(seed, Stream::Link(link.from.0, link.to.0))));
+        self.treats.fetch_or(!links.is_empty(), Ordering::Relaxed);
+        let seeded = impairments.iter().map(|(&link, &(treatment, seed))| {
+            (link, (treatment, derive(seed, Stream::Link(link.from.0, link.to.0))))
+        });
         let (done, obeyed) = mpsc::channel();
-        self.tell(Command::Treat(treated.map(of).collect(), done))?;
+        self.tell(Command::Treat(seeded.collect(), done))?;
         obeyed.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
     }
 

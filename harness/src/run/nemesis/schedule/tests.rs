@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use super::*;
-use crate::artifacts::{read_events, spans};
+use crate::artifacts::{Event, read_events, spans};
+use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::lab::disk::Trouble as DiskTrouble;
 use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
+use crate::run::nemesis::injector::{ANOTHER, NO_LINK};
 use crate::system::{Moving, NodeView};
 
 /// When nodes are started again here, if they are.
@@ -282,8 +284,8 @@ fn a_fault_that_would_end_another_is_missed() {
                 1 packets from n1 delay=5ms for 5\n2 packets from n2 delay=5ms for 1\n\
                 1 partition isolate n1 for 5\n2 partition isolate n2 for 1\n";
     let (events, missed) = play_written(text, &FakeStage::new(5, None, None));
-    assert_eq!(missed, [ANOTHER, ANOTHER], "partitions are merged, and clocks of two nodes are two");
-    assert_eq!(spans(&events).len(), 5);
+    assert_eq!(missed, [ANOTHER], "network faults are merged, and each node has its own clock");
+    assert_eq!(spans(&events).len(), 6);
 }
 
 #[test]

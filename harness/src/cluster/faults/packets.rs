@@ -1,0 +1,49 @@
+//! Changes the set of network impairments and verifies the links that changed.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::PoisonError;
+
+use super::Proven;
+use crate::cluster::{Action, Cluster, Evidence, NotVerified};
+use crate::lab::{Impairments, Link, Treatment};
+
+impl Cluster {
+    /// Carries out `action`, an [`Action::Treat`] that changes the impairments from `before` to `after`.
+    pub(crate) fn impair(
+        &self,
+        action: &Action,
+        before: &Impairments,
+        after: &Impairments,
+    ) -> Result<Evidence, NotVerified> {
+        let asked_ns = (self.clock)();
+        let (applied_ns, proof) =
+            self.change_impairments(before, after).map_err(|error| NotVerified::because(action, &error))?;
+        Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
+    }
+
+    fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Proven {
+        let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        self.lab.impair(after)?;
+        let applied_ns = (self.clock)();
+        let mut changes: HashMap<(bool, Treatment), BTreeSet<Link>> = HashMap::new();
+        for link in before.keys().chain(after.keys()) {
+            let [old, new] = [before, after].map(|links| links.get(link).copied().unwrap_or_default().0);
+            if old != new {
+                changes.entry((old.hold, new)).or_default().insert(*link);
+            }
+        }
+        let mut proofs = Vec::new();
+        for ((was_held, new), links) in changes {
+            proofs.push(match was_held {
+                true if new.is_none() => self.lab.prove_hold(&links, false)?,
+                true => format!("{} links are back to {new}", links.len()),
+                false if new.hold => self.lab.prove_hold(&links, true)?,
+                false => self.lab.prove_treated(&links, &new)?,
+            });
+        }
+        if proofs.is_empty() {
+            proofs.push("another packet fault covers the same links".to_owned());
+        }
+        Ok((applied_ns, proofs.join("; ")))
+    }
+}

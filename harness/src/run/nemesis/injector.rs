@@ -1,0 +1,276 @@
+//! Injects and undoes faults, logs the evidence, and merges network faults that overlap.
+//!
+//! A link is cut while any partition cuts it. Among packet faults on one link a hold wins, then the latest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ordeal_client::wire::NodeId;
+
+use super::roles::{self, Found};
+use super::target::{Stage, running};
+use crate::artifacts::{Event, EventLog, StoreError};
+use crate::cluster::{Action, Evidence, NodeState, NotVerified};
+use crate::exit::Cause;
+use crate::lab::limits::Strain;
+use crate::lab::{Impairments, Link};
+use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Settings, Victims};
+use crate::run::session::cause_of;
+
+// Reasons why a fault is missed.
+const NO_VICTIM: &str = "no node matches";
+pub(super) const NO_LINK: &str = "there is no such link";
+pub(super) const ANOTHER: &str = "another fault of its kind is active";
+
+/// A schedule that could not be carried out.
+#[derive(Debug, thiserror::Error)]
+pub enum ScheduleError {
+    /// A fault had no effect, or could not be undone.
+    #[error("{name}: {reason}")]
+    NotVerified {
+        /// The fault, in words.
+        name: String,
+        /// What was seen.
+        reason: NotVerified,
+    },
+    /// A node did not start.
+    #[error("{name}: {reason}")]
+    NotStarted {
+        /// The fault that needed the start.
+        name: String,
+        /// The failure.
+        reason: NotVerified,
+    },
+    /// The event log could not be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ScheduleError {
+    pub(super) fn new(cause: Cause, name: String, reason: NotVerified) -> Self {
+        match cause {
+            Cause::Cluster => ScheduleError::NotStarted { name, reason },
+            _ => ScheduleError::NotVerified { name, reason },
+        }
+    }
+}
+
+pub(super) struct Injector<'a> {
+    settings: &'a Settings,
+    stage: &'a dyn Stage,
+    events: &'a EventLog,
+    now_ns: &'a (dyn Fn() -> u64 + Sync),
+    /// By fault number, each with the time at which it began.
+    active: BTreeMap<usize, (Injection, u64)>,
+    impairments: Impairments,
+}
+
+impl<'a> Injector<'a> {
+    pub(super) fn new(
+        settings: &'a Settings,
+        stage: &'a dyn Stage,
+        events: &'a EventLog,
+        now_ns: &'a (dyn Fn() -> u64 + Sync),
+    ) -> Self {
+        Injector { settings, stage, events, now_ns, active: BTreeMap::new(), impairments: Impairments::new() }
+    }
+
+    /// The numbers of the active faults, ascending.
+    pub(super) fn active(&self) -> Vec<usize> {
+        self.active.keys().copied().collect()
+    }
+
+    /// Injects a fault whose victims are resolved. `done` is its line in the stored schedule.
+    pub(super) fn inject(
+        &mut self,
+        number: usize,
+        fault: &Fault,
+        done: Option<PlannedFault>,
+    ) -> Result<(), ScheduleError> {
+        let injection = fault.injection(self.settings, &running(self.stage));
+        self.apply(
+            number,
+            fault.kind(),
+            injection.expect("admin faults and episodes have their own drivers"),
+            done,
+        )
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        fault: usize,
+        kind: FaultKind,
+        Injection { name, steps }: Injection,
+        done: Option<PlannedFault>,
+    ) -> Result<(), ScheduleError> {
+        if let Some(reason) = self.conflict(&steps) {
+            return self.miss(fault, kind, name, reason.to_owned());
+        }
+        let (mut evidence, mut applied, mut unmet) = (Vec::new(), Vec::new(), NO_VICTIM.to_owned());
+        for (action, undo) in steps {
+            match self.act(&action) {
+                Ok(proof) => {
+                    evidence.push(proof);
+                    applied.push((action, undo));
+                }
+                // It left nothing to undo.
+                Err(NotVerified { unmet: true, reason, .. }) => unmet = reason,
+                Err(reason) => return Err(self.fail(&action, fault, name, reason)?),
+            }
+        }
+        if evidence.is_empty() {
+            return self.miss(fault, kind, name, unmet);
+        }
+        let links = cut_links(applied.iter().map(|(action, _)| action));
+        self.active.insert(fault, (Injection { name: name.clone(), steps: applied }, (self.now_ns)()));
+        Ok(self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done })?)
+    }
+
+    /// Undoes a fault, and returns whether it was active.
+    pub(super) fn undo(&mut self, fault: usize) -> Result<bool, ScheduleError> {
+        let Some((Injection { name, steps }, began_ns)) = self.active.remove(&fault) else {
+            return Ok(false);
+        };
+        let mut evidence = Vec::new();
+        for (action, undo) in steps {
+            let ended_ns = self.ended_by_restart(&action, began_ns);
+            match (self.act(&undo), ended_ns) {
+                (Ok(proof), Some(ns)) => evidence.push(Evidence { asked_ns: ns, applied_ns: ns, ..proof }),
+                (Ok(proof), None) => evidence.push(proof),
+                (Err(reason), _) => return Err(self.fail(&undo, fault, format!("undo {name}"), reason)?),
+            }
+        }
+        self.events.write(&Event::FaultUndone { fault, evidence })?;
+        Ok(true)
+    }
+
+    /// The fault with its victims in place: nodes that have the role that is asked for, or stand in.
+    pub(super) fn resolve(&self, planned: &Fault) -> Result<Fault, String> {
+        let mut fault = planned.clone();
+        let cluster = self.settings.node_ids();
+        let Some(victims) = fault.victims_mut() else { return Ok(fault) };
+        let Found { mut nodes, by_role } = roles::find(victims, self.stage, &cluster);
+        if let Fault::Partition { .. } = planned {
+            // Who stands first, and the others behind: all have a place in the shape.
+            nodes.extend(
+                victims.named().iter().filter(|node| !nodes.contains(node)).copied().collect::<Vec<_>>(),
+            );
+        } else if let Fault::Power { .. } = planned {
+            nodes = self.machines(&nodes);
+        } else if !matches!(planned, Fault::Cut { .. } | Fault::Packets { .. }) {
+            nodes = self.running(&nodes, planned)?;
+        }
+        *victims = if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) };
+        Ok(fault)
+    }
+
+    /// Whose power fails: those that were killed lose it, too, but a paused one has to be there when it is resumed.
+    fn machines(&self, wanted: &[NodeId]) -> Vec<NodeId> {
+        let mut states = self.stage.states();
+        states.retain(|_, state| !matches!(state, NodeState::Paused { .. }));
+        let found: Vec<NodeId> = wanted.iter().copied().filter(|node| states.contains_key(node)).collect();
+        if found.is_empty() { states.into_keys().take(1).collect() } else { found }
+    }
+
+    /// Nodes that are up, as many as wanted: these, and in the place of one that is down already the next one. Where nobody is stopped
+    /// there may be fewer, but not none.
+    fn running(&self, wanted: &[NodeId], fault: &Fault) -> Result<Vec<NodeId>, String> {
+        let states = self.stage.states();
+        let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
+        let mut chosen: Vec<NodeId> = wanted.iter().copied().filter(is_up).collect();
+        for &missing in wanted.iter().filter(|node| !is_up(node)) {
+            let after = states.keys().filter(|&&node| node > missing);
+            let round = after.chain(states.keys().filter(|&&node| node <= missing));
+            chosen.extend(round.copied().find(|node| is_up(node) && !chosen.contains(node)));
+        }
+        let least = if fault.stops_nodes() { wanted.len() } else { 1 };
+        if chosen.len() < least {
+            return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
+        }
+        Ok(chosen)
+    }
+
+    fn steps(&self) -> impl Iterator<Item = &(Action, Action)> {
+        self.active.values().flat_map(|(injection, _)| &injection.steps)
+    }
+
+    /// Carries out an action on top of the active faults.
+    fn act(&mut self, action: &Action) -> Result<Evidence, NotVerified> {
+        let all: Vec<&Action> = self.steps().map(|(action, _)| action).chain([action]).collect();
+        match action {
+            Action::Cut { .. } | Action::Heal => {
+                let links = cut_links(all);
+                self.stage.act(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
+            }
+            Action::Treat { .. } => {
+                let after = impairments(all);
+                let before = std::mem::replace(&mut self.impairments, after);
+                self.stage.impair(action, &before, &self.impairments)
+            }
+            _ => self.stage.act(action),
+        }
+    }
+
+    /// The reason if these steps would do nothing, or if undoing them would end another fault.
+    fn conflict(&self, steps: &[(Action, Action)]) -> Option<&'static str> {
+        steps.iter().find_map(|(action, undo)| match action {
+            Action::Cut { links } | Action::Treat { links, .. } => links.is_empty().then_some(NO_LINK),
+            _ => self.steps().any(|(_, other)| other == undo).then_some(ANOTHER),
+        })
+    }
+
+    /// The time of a restart that has already cleared this action's effect. Only CPU throttling survives one.
+    fn ended_by_restart(&self, action: &Action, began_ns: u64) -> Option<u64> {
+        match action {
+            Action::Strain { strain: Strain::Cpu { .. }, .. } => None,
+            Action::SpoilDisk { node, .. } | Action::SetClocks { node, .. } | Action::Strain { node, .. } => {
+                self.stage.born_since(*node, began_ns)
+            }
+            _ => None,
+        }
+    }
+
+    fn miss(&self, fault: usize, kind: FaultKind, name: String, reason: String) -> Result<(), ScheduleError> {
+        Ok(self.events.write(&Event::FaultMissed { at_ns: (self.now_ns)(), fault, kind, name, reason })?)
+    }
+
+    fn fail(
+        &self,
+        action: &Action,
+        fault: usize,
+        name: String,
+        reason: NotVerified,
+    ) -> Result<ScheduleError, StoreError> {
+        note_not_verified(self.events, (self.now_ns)(), Some(fault), &reason)?;
+        Ok(ScheduleError::new(cause_of(action), name, reason))
+    }
+}
+
+pub(crate) fn note_not_verified(
+    events: &EventLog,
+    at_ns: u64,
+    fault: Option<usize>,
+    failed: &NotVerified,
+) -> Result<(), StoreError> {
+    let NotVerified { action, reason, .. } = failed.clone();
+    events.write(&Event::NotVerified { at_ns, fault, action, reason })
+}
+
+fn cut_links<'a>(actions: impl IntoIterator<Item = &'a Action>) -> BTreeSet<Link> {
+    let links = actions
+        .into_iter()
+        .filter_map(|action| if let Action::Cut { links } = action { Some(links) } else { None });
+    links.flatten().copied().collect()
+}
+
+fn impairments(actions: Vec<&Action>) -> Impairments {
+    let mut all = Impairments::new();
+    for action in actions {
+        let Action::Treat { links, treatment, seed } = action else { continue };
+        for &link in links.iter().filter(|_| !treatment.is_none()) {
+            if !all.get(&link).is_some_and(|(other, _)| other.hold) {
+                all.insert(link, (*treatment, *seed));
+            }
+        }
+    }
+    all
+}
