@@ -35,6 +35,10 @@ pub enum Stream {
     Swarm,
     /// Jitter in the retries of the client with this number.
     Retries(u32),
+    /// The cluster size and node settings of an aimed run.
+    Settings,
+    /// The order of episodes, and the choices within one.
+    Episodes,
 }
 
 /// A generator for one use.
@@ -58,6 +62,8 @@ pub fn derive(seed: u64, stream: Stream) -> u64 {
         Stream::Clocks => 6,
         Stream::Resources => 9,
         Stream::Damage => 10,
+        Stream::Settings => 11,
+        Stream::Episodes => 12,
         Stream::Way(way) => (3 << 32) | u64::from(way),
         Stream::Lane(lane) => (1 << 32) | u64::from(lane),
         Stream::Retries(client) => (2 << 32) | u64::from(client),

@@ -19,6 +19,7 @@
 //! ```
 
 mod availability;
+mod coverage;
 mod events;
 mod measure;
 mod require;
@@ -31,6 +32,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use availability::{Absence, Availability, FaultAbsence, Figure, KindAbsence, Wait, percent};
+pub use coverage::{Coverage, EpisodeSpan};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
 pub use require::{REQUIREMENTS_TELL, Requirement, RequirementError};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Event, Requirement, StoreError, Summary, read_events};
+use super::{Coverage, Event, Requirement, StoreError, Summary, read_events};
 use crate::plan::{Options, Plan, Script};
 
 pub(super) const PLAN: &str = "plan.json";
@@ -17,6 +17,7 @@ const REQUIRE: &str = "require.json";
 const HISTORY: &str = "history.jsonl";
 pub(super) const EVENTS: &str = "events.jsonl";
 const VERDICT: &str = "verdict.json";
+const COVERAGE: &str = "coverage.json";
 const REPORT: &str = "report.html";
 const NODES: &str = "nodes";
 const STOPPED: &str = "stopped";
@@ -201,7 +202,17 @@ impl RunDir {
     /// # Errors
     /// When the disk says no.
     pub fn write_summary(&self, summary: &Summary) -> Result<(), StoreError> {
-        write_json(&self.path.join(VERDICT), summary)
+        write_json(&self.path.join(VERDICT), &self.covered(summary))
+    }
+
+    /// Reads the coverage. Scenarios and runs of the first release have none.
+    #[must_use]
+    pub fn read_coverage(&self) -> Option<Coverage> {
+        read_json(&self.path.join(COVERAGE)).ok()
+    }
+
+    pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
+        write_json(&self.path.join(COVERAGE), coverage)
     }
 
     /// Writes the report.

@@ -14,16 +14,19 @@ use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{
-    Asked, FaultKind, FaultSet, Means, PlannedFault, Script, ScriptError, Settings, WorkloadKind,
-    check_written, kinds, swarm,
+    Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written,
+    has_episodes, kinds, swarm,
 };
 use crate::report::text;
 use crate::rng::fresh_seed;
+use crate::run::nemesis::episodes;
 use crate::run::progress::say;
-use crate::run::{Ended, Order, execute as execute_run, means};
+use crate::run::{Ended, Order, execute_with, setup};
 
 /// What a scenario says for itself.
-const NOT_OF_SCENARIOS: [&str; 17] = [
+const NOT_OF_SCENARIOS: &[&str] = &[
+    "strategy",
+    "failover",
     "nodes",
     "clients",
     "time",
@@ -47,71 +50,73 @@ const NOT_OF_SCENARIOS: [&str; 17] = [
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal run --seed 42\n      \
-        five nodes, ten clients, thirty seconds of kills, pauses, partitions, changes of members and of leaders;\n      \
-        the same plan every time\n  \
+        thirty seconds of fault episodes against the built-in store\n  \
     ordeal run --workload cas --faults partition --time 1m --dry-run\n      \
-        print what would happen, and start nothing\n  \
+        print the schedule and start nothing\n  \
     ordeal run --schedule faults.txt\n      \
-        play the faults of a file, as `--dry-run` prints them\n  \
+        run the faults in a file\n  \
     ordeal run --faults kill,partition --require \"recover<5s,kill.lost<30%\"\n      \
-        fail with exit code 15 where a fault kept clients waiting for longer\n  \
+        exit with code 15 if a fault keeps clients waiting for longer\n  \
     ordeal run --read-level stale --faults partition --stop-at-violation\n      \
-        hold all nodes still at the first violation, and keep what they say\n  \
+        freeze all nodes at the first violation and keep their state\n  \
     ordeal run --scenario figure8-unreliable --scenario backup\n      \
-        play scenarios of `ordeal catalog`, one after the other; `--scenario all` plays all of them\n\n\
-    Exit codes: 0 valid, 10 not linearizable, 11 unknown, 12 a node exited unexpectedly or the cluster did not recover,\n\
-    13 set-up or a fault failed, 14 a requirement was missed, 15 a fault kept clients waiting for longer than --require\n\
-    allows, 16 a violation that the run was stopped for is none (a bug of Ordeal), 130 interrupted. Of several the first of 10,\n\
-    16, 12, 130, 13, 14, 15, 11.")]
+        run scenarios from `ordeal catalog`; `--scenario all` runs every one\n\n\
+    Exit codes: 0 valid, 10 consistency violation, 11 unknown, 12 a node exited unexpectedly or the cluster did not\n\
+    recover, 13 set-up or a fault failed, 14 a requirement was missed, 15 an availability limit was exceeded,\n\
+    16 internal error: the final check did not confirm the violation that stopped the run, 130 interrupted.\n\
+    If several apply, the first of 10, 16, 12, 130, 13, 14, 15, 11 is used.")]
 pub struct RunArgs {
-    /// Play a scenario of `ordeal catalog`, or all, in place of a plan; can be repeated
-    #[arg(long, value_name = "NAME", conflicts_with_all = NOT_OF_SCENARIOS)]
-    scenario: Vec<String>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Cluster and workload")]
     asked: Asked,
-    /// Faults: some of kill,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover with
-    /// commas, or all, or none, or swarm (some of them, as the seed has it); the last three need several groups, packets the kernel
-    /// lab, power and disk /dev/fuse besides
+    #[command(flatten, next_help_heading = "Faults")]
+    options: Options,
+    /// Fault kinds: all, none, swarm (a subset chosen by the seed), or a comma-separated list of kill, pause,
+    /// partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave and
+    /// kill-mover. The last three need --groups 2 or more; `ordeal doctor` shows what this machine supports
     #[arg(long, value_name = "FAULTS", default_value = "all")]
     faults: FaultSet,
-    /// Play the faults of this file, with its settings where no flag says otherwise; `--dry-run` prints such a file, and each run
-    /// keeps its own as `schedule` in its directory (docs/testing.md, "Schedules")
+    /// Run the faults in this file; flags override its settings. --dry-run prints a schedule, and every run stores one
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     schedule: Option<PathBuf>,
-    /// Network lab
+    /// Run a scenario from `ordeal catalog`, or all; can be repeated
+    #[arg(long, value_name = "NAME", conflicts_with_all = NOT_OF_SCENARIOS)]
+    scenario: Vec<String>,
+    /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
-    /// How long judging may take
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
+    /// Time limit of the checker
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse, help_heading = "Checking")]
     check_time: Duration,
-    /// How much memory judging may take, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 2_048)]
+    /// Memory limit of the checker, in MiB
+    #[arg(long, value_name = "MIB", default_value_t = 2_048, help_heading = "Checking")]
     check_memory: usize,
-    /// Fail with exit code 14 unless so many operations were completed
-    #[arg(long, value_name = "N")]
+    /// Exit with code 14 if fewer than N operations complete
+    #[arg(long, value_name = "N", help_heading = "Checking")]
     require_ops: Option<usize>,
-    /// Fail with exit code 15 unless every fault keeps this: FIGURE<LIMIT, of one kind of fault KIND.FIGURE<LIMIT; can be
-    /// repeated. Figures (docs/testing.md, "Availability"): first (from its beginning to a success), gap (the longest without a
-    /// success of a shard), lost (of the throughput, in %), recover (from its end to a success of every shard), normal (from its
-    /// end to normal throughput). E.g. 'recover<5s', 'gap<800ms', 'kill.lost<30%'
-    #[arg(long, value_name = "ASSERTION", value_delimiter = ',')]
+    /// Exit with code 15 unless every fault meets METRIC<LIMIT or KIND.METRIC<LIMIT, e.g. 'recover<5s' or
+    /// 'kill.lost<30%'; can be repeated. Metrics: first (from the fault's start to a success), gap (longest time
+    /// without a success on a shard), lost (share of throughput), recover (from its end to a success on every
+    /// shard), normal (from its end to normal throughput)
+    #[arg(long, value_name = "ASSERTION", value_delimiter = ',', help_heading = "Checking")]
     require: Vec<Requirement>,
-    /// Judge while the run goes, and stop all nodes within 100 ms of the first violation; what they leave to be seen is kept in the
-    /// directory `stopped` of the run, and the run ends. For the workload register
-    #[arg(long)]
+    /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's `stopped`
+    /// directory and end the run. Uses the register workload
+    #[arg(long, help_heading = "Checking")]
     stop_at_violation: bool,
-    /// Record all packets between nodes and with clients: packets.pcap and packets.log in the directory of the run, the last 32 MiB of
-    /// each at least, what is older in old.packets.*. In the kernel lab
+    #[command(flatten, next_help_heading = "Output")]
+    store: StoreArgs,
+    /// Capture at least the last 32 MiB of packets in packets.pcap and packets.log. Needs the kernel network
     #[arg(long)]
     pcap: bool,
-    /// Print the plan, and start nothing
+    /// Print the schedule and start nothing
     #[arg(long)]
     dry_run: bool,
-    /// The result as one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
-    #[command(flatten)]
-    store: StoreArgs,
+    /// Print the full summary, with availability per fault kind
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 pub(super) fn execute(args: &RunArgs) -> Done {
@@ -119,39 +124,46 @@ pub(super) fn execute(args: &RunArgs) -> Done {
         let bill = args.bill()?;
         return if args.dry_run { scenarios::rehearse(&bill) } else { scenarios::play(&bill) };
     }
-    let order = args.order()?;
+    let (order, options) = args.order()?;
     if args.dry_run {
         let plan = order.plan();
-        return if args.json { print_json(&plan, 0) } else { print(&format!("{plan}\n"), 0) };
+        let Asked { node_bin, node_args, .. } = order.asked();
+        let node = Asked { node_bin, node_args, ..Asked::default() };
+        return if args.json { print_json(&plan, 0) } else { print(&format!("{options}{node}{plan}\n"), 0) };
     }
-    match execute_run(&order).map_err(Failure::of(Cause::SetUp))? {
+    match execute_with(&order, &options).map_err(Failure::of(Cause::SetUp))? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
-        Ended::Here(summary) if args.json => print_json(&summary, summary.exit),
-        Ended::Here(summary) => print(&text::result(&summary), summary.exit),
+        Ended::Here(summary) if args.json => print_json(&summary.run_dir().covered(&summary), summary.exit),
+        Ended::Here(summary) if args.verbose => print(&text::result(&summary), summary.exit),
+        Ended::Here(summary) => print(&text::brief(&summary), summary.exit),
     }
 }
 
 impl RunArgs {
-    pub(super) fn order(&self) -> Result<Order, Failure> {
-        let script = self.schedule.as_deref().map(read_schedule).transpose()?;
-        let (written, set) = script.map(|script| (script.faults, script.asked)).unzip();
-        let written = written.map(|faults| self.in_time(faults));
-        let asked = self.asked.clone().or(set.unwrap_or_default());
-        say_when_longer(written.as_deref().unwrap_or_default(), &asked);
-        let named = asked.settings(fresh_seed(), Vec::new());
-        let of_kinds = match &written {
+    pub(super) fn order(&self) -> Result<(Order, Options), Failure> {
+        let (asked, mut options, mut written) = self.merged()?;
+        let mut settings = asked.settings(0, Vec::new());
+        settings.check().map_err(Failure::of(Cause::Usage))?;
+        let wanted = match &written {
+            Some(faults) if has_episodes(faults) => options.episode_faults.clone().unwrap_or(FaultSet::All),
             Some(faults) => FaultSet::Named(kinds(faults)),
             None => self.faults.clone(),
         };
-        let means = Means { replicas: named.replicas, ..means(named.nodes, named.groups, self.net) };
-        let (faults, left_out): (Vec<FaultKind>, _) =
-            of_kinds.resolve(&means).map_err(Failure::of(Cause::Usage))?;
-        let mut settings = Settings { faults, ..named };
-        let written = if of_kinds == FaultSet::Swarm { Some(swarm(&settings)) } else { written };
-        if let Some(faults) = &written {
-            settings.faults = kinds(faults);
+        let is_uniform = written.is_none() && !options.is_aimed();
+        let resolved = wanted.resolve_for(&setup::capabilities(&settings, self.net), is_uniform);
+        let left_out;
+        (settings.faults, left_out) = resolved.map_err(Failure::of(Cause::Usage))?;
+        if written.is_none() && wanted == FaultSet::Swarm {
+            let faults = swarm(&settings);
+            settings.faults = kinds(&faults);
+            written = is_uniform.then_some(faults);
         }
-        settings.check().map_err(Failure::of(Cause::Usage))?;
+        if written.is_none() && options.is_aimed() {
+            written = Some(episodes::draw(&settings));
+        }
+        let faults = written.as_deref().unwrap_or_default();
+        options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));
+        episodes::validate(faults, &settings).map_err(Failure::of(Cause::Usage))?;
         are_measured(&self.require, &settings.faults)?;
         if self.pcap && self.net == NetChoice::Proxy {
             let error = anyhow::anyhow!(
@@ -168,7 +180,7 @@ impl RunArgs {
         }
         check_written(written.as_deref().unwrap_or_default(), &settings)
             .map_err(Failure::of(Cause::Usage))?;
-        Ok(Order {
+        let order = Order {
             settings,
             written,
             left_out,
@@ -181,7 +193,33 @@ impl RunArgs {
             require: self.require.clone(),
             stop_at_violation: self.stop_at_violation,
             pcap: self.pcap,
-        })
+        };
+        Ok((order, options))
+    }
+
+    /// Merges the flags, the schedule file and the strategy's defaults, in that order of precedence.
+    fn merged(&self) -> Result<(Asked, Options, Option<Vec<PlannedFault>>), Failure> {
+        let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
+        let (written, set) = script.map(|script| (self.in_time(script.faults), script.asked)).unzip();
+        let mut asked = self.asked.clone().or(set.unwrap_or_default());
+        let mut options = self.options.clone().or(stored.unwrap_or_default());
+        let seed = *asked.seed.get_or_insert_with(fresh_seed);
+        let is_uniform = match &written {
+            Some(faults) => !has_episodes(faults),
+            // Availability and throughput limits assume quiet time between faults.
+            None => self.faults == FaultSet::Swarm || !self.require.is_empty() || self.require_ops.is_some(),
+        };
+        options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
+        if is_uniform {
+            say_when_longer(written.as_deref().unwrap_or_default(), &asked);
+        }
+        if self.stop_at_violation {
+            asked.workload.get_or_insert(WorkloadKind::Register);
+        }
+        if options.is_aimed() {
+            asked = setup::aimed_defaults(asked, seed);
+        }
+        Ok((asked, options, written))
     }
 
     /// The faults of a schedule that begin in the time of a flag, none of them longer than it.
@@ -240,7 +278,7 @@ fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {
     }
 }
 
-fn read_schedule(path: &Path) -> Result<Script, Failure> {
+fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
     let wrong = |what: String| Failure {
         cause: Cause::BadInput,
         error: anyhow::anyhow!("schedule {}: {what}", path.display()),
@@ -253,7 +291,12 @@ fn read_schedule(path: &Path) -> Result<Script, Failure> {
         return Err(wrong(format!("it is no regular file, and is read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(unread)?;
-    text.parse().map_err(|error: ScriptError| wrong(error.to_string()))
+    let (script, options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;
+    // Inside the namespaces this is the second reading.
+    if script.faults.is_empty() && !crate::lab::is_inside() {
+        say(&format!("warning: schedule {} has no faults, so none will be injected", path.display()));
+    }
+    Ok((script, options))
 }
 
 /// That each requirement is about a fault that the run has: what nothing is measured by holds always.

@@ -205,7 +205,7 @@ fn a_schedule_ends_with_the_time_that_is_asked_for() {
         let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(words).unwrap() else {
             panic!("a run")
         };
-        let written = args.order().ok().and_then(|order| order.written).expect("a schedule");
+        let written = args.order().ok().and_then(|(order, _)| order.written).expect("a schedule");
         Vec::from_iter(written.iter().map(|planned| (planned.at_ms, planned.for_ms)))
     };
     assert_eq!(faults(&["--time", "3s"]), [(1_000, 2_000)]);
@@ -291,7 +291,7 @@ fn what_is_required_is_understood_before_anything_starts() {
     let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(words) else {
         panic!("it parses")
     };
-    let order = args.order().expect("it makes sense");
+    let (order, _) = args.order().expect("it makes sense");
     let told: Vec<String> = order.require.iter().map(ToString::to_string).collect();
     assert_eq!(told, ["gap<1s", "kill.lost<5%", "first<2s"]);
 }
@@ -300,11 +300,12 @@ fn what_is_required_is_understood_before_anything_starts() {
 #[test]
 fn members_stay_where_each_group_has_nodes_of_its_own() {
     let order = |replicas: &str, faults: &str| {
-        let words = ["ordeal", "run", "--groups=2", "--replicas", replicas, "--faults", faults];
+        let words =
+            ["ordeal", "run", "--strategy=uniform", "--groups=2", "--replicas", replicas, "--faults", faults];
         let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(words) else {
             panic!("it parses")
         };
-        args.order().map(|order| order.plan().count(FaultKind::Members))
+        args.order().map(|(order, _)| order.plan().count(FaultKind::Members))
     };
     assert_eq!(order("3", "all").expect("the others are left"), 0);
     assert!(order("5", "all").expect("each node is in both groups") > 0);

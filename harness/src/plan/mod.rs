@@ -27,6 +27,7 @@ use crate::lab::{Shape, Treatment};
 
 pub use faults::FaultKind;
 pub(crate) use faults::Injection;
+pub(crate) use faults::episode::has_episodes;
 pub use faults::packets::{Reach, Treated};
 pub use faults::partition::{Cut, Ways};
 pub use generate::draw;
@@ -190,6 +191,13 @@ pub enum Fault {
         /// When.
         moment: Moment,
     },
+    /// A short sequence of faults that reacts to the cluster. Episodes run one after another.
+    Episode {
+        /// Its name in the catalogue.
+        name: String,
+        /// The seed of its random choices.
+        seed: u64,
+    },
 }
 
 /// Which leader has a part in a move.
@@ -272,6 +280,7 @@ impl Fault {
             Fault::MoveShards { .. } => FaultKind::MoveShards,
             Fault::JoinLeave { .. } => FaultKind::JoinLeave,
             Fault::KillMover { .. } => FaultKind::KillMover,
+            Fault::Episode { .. } => FaultKind::Episode,
         }
     }
 
@@ -309,7 +318,8 @@ impl Fault {
             | Fault::Transfer { .. }
             | Fault::MoveShards { .. }
             | Fault::JoinLeave { .. }
-            | Fault::KillMover { .. } => None,
+            | Fault::KillMover { .. }
+            | Fault::Episode { .. } => None,
         }
     }
 

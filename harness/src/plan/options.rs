@@ -2,6 +2,7 @@
 //! which is how it reaches `replay` and `shrink`.
 
 use std::fmt;
+use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
 
@@ -29,6 +30,9 @@ pub struct Options {
     /// The fault kinds that the episodes of a schedule may use (`set faults`).
     #[arg(skip)]
     pub episode_faults: Option<FaultSet>,
+    /// Failover time that paces episodes until they have measured it
+    #[arg(long, value_name = "TIME", value_parser = super::span)]
+    pub failover: Option<Duration>,
 }
 
 #[derive(Parser)]
@@ -45,6 +49,7 @@ impl Options {
         Options {
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
+            failover: self.failover.or(other.failover),
         }
     }
 
@@ -76,6 +81,6 @@ impl fmt::Display for Options {
             let names: Vec<String> = kinds.iter().map(ToString::to_string).collect();
             writeln!(f, "set faults {}", names.join(","))?;
         }
-        Ok(())
+        self.failover.map_or(Ok(()), |time| writeln!(f, "set failover {}ms", time.as_millis()))
     }
 }

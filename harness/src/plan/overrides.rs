@@ -12,28 +12,28 @@ use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
 /// Each is what it is by default where nothing is said.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct Asked {
-    /// Nodes of the cluster [default: 5]
+    /// Nodes of the cluster [default: 3 or 5, by seed; uniform: 5]
     #[arg(long, value_name = "N")]
     pub nodes: Option<u32>,
-    /// Clients, one thread each [default: 10]
+    /// Clients, one thread each [default: 12 per node; uniform: 10]
     #[arg(long, value_name = "N")]
     pub clients: Option<u32>,
-    /// How long clients and faults go on [default: 30s]
+    /// Duration of the workload and the faults [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = span)]
     pub time: Option<Duration>,
-    /// Where all chance comes from; drawn and printed when it is not given
+    /// Seed of every random choice [default: random, and printed]
     #[arg(long, value_name = "S")]
     pub seed: Option<u64>,
-    /// What clients ask [default: register]
+    /// Operations that clients send [default: mixed; uniform: register]
     #[arg(long, value_enum)]
     pub workload: Option<WorkloadKind>,
-    /// Operations a second, all clients together [default: 1000]
+    /// Requests per second over all clients [default: 1000]
     #[arg(long, value_name = "N")]
     pub rate: Option<u32>,
-    /// Keys live at once [default: half the clients]
+    /// Keys live at once [default: a quarter of the clients; uniform: half]
     #[arg(long, value_name = "N")]
     pub keys: Option<u32>,
-    /// How fresh reads must be; stale ones are a negative control that the judge must refuse [default: linearizable]
+    /// Read consistency; stale reads are a control that must fail the check [default: linearizable]
     #[arg(long, value_enum)]
     pub read_level: Option<ReadLevel>,
     /// Data groups of the cluster [default: 1]
@@ -45,13 +45,13 @@ pub struct Asked {
     /// Shards of the cluster [default: 8 a group]
     #[arg(long, value_name = "N")]
     pub shards: Option<u32>,
-    /// How long one operation may take before its outcome counts as unknown [default: 2s]
+    /// How long one operation may take before its outcome counts as unknown [default: 500ms; uniform: 2s]
     #[arg(long, value_name = "TIME", value_parser = span)]
     pub op_timeout: Option<Duration>,
     /// Executable of the nodes [default: this one]
     #[arg(long, value_name = "PATH")]
     pub node_bin: Option<PathBuf>,
-    /// An argument handed through to every node; can be repeated
+    /// An argument for every node; can be repeated
     #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true)]
     pub node_args: Vec<String>,
 }
@@ -88,7 +88,14 @@ impl Asked {
 
     /// What this says, and where it is silent what the other says. Arguments of nodes are added to the other's.
     #[must_use]
-    pub fn or(self, other: Asked) -> Asked {
+    pub fn or(self, mut other: Asked) -> Asked {
+        // A node refuses a repeated flag. Only `--member` and `--dial`, whose values contain `=`, may repeat.
+        let name = |arg: &str| arg.split('=').next().map(str::to_owned);
+        other.node_args.retain(|old| {
+            !old.starts_with("--")
+                || old.matches('=').count() != 1
+                || self.node_args.iter().all(|new| name(new) != name(old))
+        });
         Asked {
             nodes: self.nodes.or(other.nodes),
             clients: self.clients.or(other.clients),

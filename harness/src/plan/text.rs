@@ -10,6 +10,10 @@ impl PlannedFault {
     /// # Errors
     /// [`Unread`], which names the word.
     pub fn read(words: &mut Words<'_>) -> Result<PlannedFault, Unread> {
+        if words.peek() == Some("episode") {
+            let fault = Fault::read(words)?;
+            return words.end().map(|()| PlannedFault::untimed(fault));
+        }
         let (at_ms, anchor, fault) = (words.seconds()?, Anchor::read(words)?, Fault::read(words)?);
         words.must("for")?;
         let for_ms = words.seconds()?;
@@ -19,6 +23,9 @@ impl PlannedFault {
 
 impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_untimed_episode() {
+            return self.fault.fmt(f);
+        }
         write!(f, "{} ", digits(self.at_ms))?;
         if let Some(anchor) = &self.anchor {
             write!(f, "{anchor} ")?;
@@ -45,7 +52,9 @@ impl fmt::Display for Plan {
         }
         let script = Script { asked: Asked::of(settings), faults: self.faults.clone() };
         write!(f, "{script}")?;
-        // Of one group nobody expects that shards move.
+        if super::has_episodes(&self.faults) {
+            return write!(f, "# episodes run in order until the time is over");
+        }
         let kinds = FaultKind::ALL.into_iter().filter(|&kind| !kind.is_of_groups() || self.count(kind) > 0);
         let counts: Vec<String> = kinds.map(|kind| kind.counted(self.count(kind))).collect();
         let last_ms = self.faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0);

@@ -104,7 +104,7 @@ pub(super) fn bands(svg: &mut String, axis: &Axis, spans: &[FaultSpan], bottom: 
             FaultKind::Transfer => (4.0, "transfer"),
             FaultKind::MoveShards => (5.0, "members"),
             FaultKind::JoinLeave => (6.0, "members"),
-            FaultKind::KillMover => (7.0, "kill"),
+            FaultKind::KillMover | FaultKind::Episode => (7.0, "kill"),
             FaultKind::Packets => (8.0, "cut"),
             FaultKind::Power => (9.0, "kill"),
             FaultKind::Disk => (10.0, "pause"),

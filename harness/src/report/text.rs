@@ -2,12 +2,96 @@
 
 use std::fmt::Write;
 
-use crate::artifacts::{Availability, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary};
+use crate::artifacts::{
+    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary,
+};
 use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::verdict::full_stop;
 
-/// The table and the sentence.
+/// The size of the default summary.
+const LINES_MAX: usize = 12;
+const COLUMNS_MAX: usize = 100;
+
+/// The default summary: at most 12 lines of 100 columns, ending with the verdict. Only the path of the run is
+/// never shortened.
+#[must_use]
+pub fn brief(summary: &Summary) -> String {
+    let Operations { completed, failed, unknown } = summary.operations;
+    if completed + failed + unknown == 0 && summary.exit == Cause::SetUp.code() {
+        return result(summary);
+    }
+    let row = |label: &str, value: &str| wrap(&format!("  {label:<12} {value}"), 1).concat();
+    let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
+    let kinds: Vec<String> = summary
+        .faults
+        .iter()
+        .filter(|count| count.verified > 0)
+        .map(|count| count.kind.to_string())
+        .collect();
+    let mut kinds_text = format!("{verified} verified: {}", kinds.join(", "));
+    if kinds.is_empty() || kinds.len() > 6 {
+        kinds_text = format!("{verified} verified, of {} kinds", kinds.len());
+    }
+    let (p50, p99) = (summary.latency_ms.p50, summary.latency_ms.p99);
+    let mut lines = vec![
+        row(
+            "operations",
+            &format!(
+                "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
+            ),
+        ),
+        row("faults", &kinds_text),
+    ];
+    lines.extend(
+        summary
+            .run_dir()
+            .read_coverage()
+            .iter()
+            .flat_map(Coverage::rows)
+            .map(|(label, value)| row(label, &value)),
+    );
+    lines.push(format!("  {:<12} {}", "run", summary.dir));
+
+    let verdict = wrap(&verdict_line(summary), 4);
+    let others = summary.findings.iter().filter(|finding| {
+        !summary.sentence.contains(&finding.what) && summary.sentence != full_stop(&finding.what)
+    });
+    let mut notes: Vec<String> =
+        others.map(|finding| row(&format!("exit code {}", finding.code), &finding.what)).collect();
+    notes.extend(
+        summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
+    );
+    notes.extend(summary.warnings.iter().map(|warning| row("warning", warning)));
+    let space = LINES_MAX - lines.len() - verdict.len();
+    if notes.len() > space {
+        let hidden = notes.split_off(space - 1).len();
+        notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
+    }
+    [lines, notes, verdict].concat().join("\n") + "\n"
+}
+
+/// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis.
+fn wrap(text: &str, lines_max: usize) -> Vec<String> {
+    let mut rest: Vec<char> =
+        text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
+    let mut lines = Vec::new();
+    while rest.len() > COLUMNS_MAX {
+        let space = rest[..COLUMNS_MAX - 3].iter().rposition(|letter| *letter == ' ');
+        let line: String =
+            rest.drain(..space.filter(|at| *at > COLUMNS_MAX / 2).unwrap_or(COLUMNS_MAX - 4)).collect();
+        if lines.len() + 1 == lines_max {
+            lines.push(line + " ...");
+            return lines;
+        }
+        lines.push(line);
+        rest.insert(0, ' ');
+    }
+    lines.push(String::from_iter(rest));
+    lines
+}
+
+/// The full summary.
 #[must_use]
 pub fn result(summary: &Summary) -> String {
     // Where nothing could begin, why it could not is all that there is to say.
@@ -55,19 +139,22 @@ fn numbers(summary: &Summary) -> String {
         format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", latency.p50, latency.p99, latency.max),
     );
     row("faults", fault_words(summary));
+    for (label, value) in summary.run_dir().read_coverage().iter().flat_map(Coverage::rows) {
+        row(label, value);
+    }
     if let Some(wire) = &summary.wire {
         row("frames", wire.frames.to_string());
     }
     for measure in &summary.measures {
         row(if measure.holds() { "measured" } else { "missed" }, measure.to_string());
     }
-    row("longest gap", format!("{} without an answer to anybody", seconds(summary.gap_longest_ms)));
+    row("longest gap", format!("{} without a completed operation", seconds(summary.gap_longest_ms)));
     for line in summary.availability.iter().flat_map(availability) {
         row("availability", line);
     }
     if let Some(stop) = &summary.stopped {
         row("stopped", format!("at the first violation: {stop}"));
-        row("", format!("what the nodes left to be seen: {}/stopped", summary.dir));
+        row("", format!("node state: {}/stopped", summary.dir));
     }
     let recovery = match summary.recovery_ms {
         Some(ms) => format!("served again {} after the last healing", seconds(ms)),
@@ -76,7 +163,7 @@ fn numbers(summary: &Summary) -> String {
     if summary.scenario.is_none() {
         row("recovery", recovery);
     }
-    row("judged", format!("{} keys in {}", summary.keys, seconds(summary.check_ms)));
+    row("checked", format!("{} keys in {}", summary.keys, seconds(summary.check_ms)));
     text
 }
 

@@ -31,12 +31,12 @@ pub use progress as screen;
 pub use replay as again;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use ordeal_history::Budget;
 
-use crate::artifacts::{Requirement, Summary};
+use crate::artifacts::{Coverage, Requirement, Summary};
 use crate::lab::{Choice, LabKind, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
@@ -46,7 +46,7 @@ use crate::verdict::Known;
 pub use capabilities::means;
 
 use interrupt::Interrupt;
-use monitor::invariants::Ledger;
+use monitor::Monitor;
 use progress::Screen;
 use replay::Entry;
 use session::Session;
@@ -107,7 +107,8 @@ struct Run<'a> {
     order: &'a Order,
     options: &'a Options,
     choice: Choice,
-    ledger: Mutex<Ledger>,
+    monitor: Monitor,
+    coverage: Mutex<Coverage>,
 }
 
 /// Carries out a run.
@@ -148,6 +149,7 @@ fn carry_out(
     screen: &Screen,
 ) -> anyhow::Result<Summary> {
     check_changes(order, system.as_ref())?;
+    nemesis::episodes::validate(order.written.as_deref().unwrap_or_default(), &order.settings)?;
     screen.say(&first_line(&choice, order));
     let shortage = memory::free_bytes().and_then(|free| memory::shortage(&order.settings, free));
     shortage.iter().for_each(|shortage| screen.say(shortage));
@@ -157,7 +159,8 @@ fn carry_out(
     session.dir.write_requirements(&order.require)?;
     let (seed, path) = (order.settings.seed, session.dir.path().display());
     screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
-    let run = Run { session, order, options, choice, ledger: Mutex::default() };
+    let run =
+        Run { session, order, options, choice, monitor: Monitor::default(), coverage: Mutex::default() };
     run.write_planned()?;
     let mut known = Known {
         lab: Some(run.choice.kind),
@@ -167,7 +170,7 @@ fn carry_out(
     };
     run.session.report_error(run.perform(&mut known.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
-    let summary = run.session.conclude(known, &order.budget)?;
+    let summary = run.session.conclude(known, Some(run.coverage().clone()), &order.budget)?;
     screen.clear();
     Ok(summary)
 }
@@ -200,4 +203,10 @@ fn first_line(choice: &Choice, order: &Order) -> String {
         false => format!("; left out: {}", left_out.join(", ")),
     };
     format!("network lab: {kind} ({}); faults: {faults}{left_out}", choice.why)
+}
+
+impl Run<'_> {
+    fn coverage(&self) -> MutexGuard<'_, Coverage> {
+        self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

@@ -1,7 +1,7 @@
 //! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -19,7 +19,7 @@ use crate::lab::{self, Keep};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
-use crate::system::{ClientSetup, NodeView, SystemClient, leaders};
+use crate::system::{ClientSetup, NodeView, SystemClient};
 use crate::verdict::Course;
 use crate::workload::{KeyPool, Lanes, LanesConfig, final_reads};
 
@@ -52,8 +52,11 @@ impl Run<'_> {
         }
         self.session.with_cluster(lab, |cluster| {
             let result = self.drive(cluster, course);
-            let broken = self.ledger.lock().unwrap_or_else(PoisonError::into_inner).broken.clone();
-            broken.into_iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
+            self.coverage().snapshots_installed = super::monitor::snapshots_installed(cluster);
+            self.monitor
+                .violations()
+                .into_iter()
+                .for_each(|what| self.session.report(Cause::NotLinearizable, what));
             result
         })
     }
@@ -130,8 +133,7 @@ impl Run<'_> {
     /// What the nodes say of themselves, held against all that they said before.
     fn look(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
         let views = cluster.views();
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-        views.values().for_each(|view| ledger.note(view));
+        views.values().for_each(|view| self.monitor.observe(&self.session, view));
         views
     }
 
@@ -157,7 +159,6 @@ impl Run<'_> {
         start: Instant,
         faults_over: &Latch,
     ) -> anyhow::Result<()> {
-        let mut known_leaders = BTreeMap::new();
         for tick in 0u32.. {
             let stopped = self.session.stop.wait(TICK);
             if stopped && self.session.interrupt.asked() {
@@ -176,18 +177,7 @@ impl Run<'_> {
                 return Ok(());
             }
             if tick % TICKS_PER_VIEW == 0 {
-                let now_leading = leaders(&self.look(cluster));
-                for (&group, &(term, node)) in &now_leading {
-                    if known_leaders.get(&group) != Some(&(term, node)) {
-                        self.session.events.write(&Event::Leader {
-                            at_ns: self.session.now_ns(),
-                            group,
-                            term,
-                            node,
-                        })?;
-                    }
-                }
-                known_leaders.extend(now_leading);
+                self.look(cluster);
             }
             self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), lanes));
         }

@@ -1,12 +1,14 @@
-//! The schedule that a run leaves behind: its faults as they came, so that they can come again.
+//! Writes the run's schedule: first as planned, and at the end as executed.
+
+use std::time::Duration;
 
 use super::{Order, Run};
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Asked, Plan, PlannedFault, Script};
+use crate::plan::{Asked, PlannedFault, Script, has_episodes};
 
 impl Order {
-    /// All that is set for it, its nodes included.
-    fn asked(&self) -> Asked {
+    /// The settings as `set` lines, including the node's binary and arguments.
+    pub(crate) fn asked(&self) -> Asked {
         let own = std::env::current_exe().ok();
         let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
         Asked { node_bin, node_args: self.node_args.clone(), ..Asked::of(&self.settings) }
@@ -14,38 +16,36 @@ impl Order {
 }
 
 impl Run<'_> {
-    /// Writes down what is to come.
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
-        let script = Script { asked: self.order.asked(), faults: self.session.plan.faults.clone() };
-        self.session.dir.write_schedule_with(&script, self.options, "as it was planned")
+        self.write_schedule(self.session.plan.faults.clone(), "as planned")
     }
 
-    /// Writes down what came.
+    /// Missed faults are kept as planned. Faults whose time never came are left out.
     pub(super) fn write_executed(&self) -> Result<(), StoreError> {
-        let faults = executed(&self.session.plan, &self.session.dir.read_events()?);
-        let script = Script { asked: self.order.asked(), faults };
-        let remark = "as it came, with the nodes that were found; `ordeal run --schedule` plays it again";
-        self.session.dir.write_schedule_with(&script, self.options, remark)
+        let (events, planned) = (self.session.dir.read_events()?, &self.session.plan.faults);
+        let mut faults: Vec<PlannedFault> = if has_episodes(planned) {
+            let spans = &self.coverage().episodes;
+            let timed = planned.iter().zip(spans).map(|(episode, span)| PlannedFault {
+                at_ms: planned[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
+                for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
+                ..episode.clone()
+            });
+            timed.collect()
+        } else {
+            let executed = events.into_iter().filter_map(|event| match event {
+                Event::FaultBegan { done, .. } => done,
+                Event::FaultMissed { fault, .. } => planned.get(fault).cloned(),
+                _ => None,
+            });
+            executed.collect()
+        };
+        faults.sort_by_key(|planned| planned.at_ms);
+        self.write_schedule(faults, "as executed; `ordeal run --schedule` runs it again")
     }
-}
 
-/// Faults that came, as they did; those that the cluster did not carry out, as they were asked for. Those whose time never came
-/// are left out.
-fn executed(plan: &Plan, events: &[Event]) -> Vec<PlannedFault> {
-    let fault = |event: &Event| match event {
-        Event::FaultBegan { done, .. } => done.clone(),
-        Event::FaultMissed { fault, .. } => plan.faults.get(*fault).cloned(),
-        Event::Phase { .. }
-        | Event::Leader { .. }
-        | Event::FaultUndone { .. }
-        | Event::NotVerified { .. }
-        | Event::Crashed { .. }
-        | Event::Recovered { .. }
-        | Event::JudgedMeanwhile { .. }
-        | Event::Stopped { .. }
-        | Event::Interrupted { .. } => None,
-    };
-    let mut faults: Vec<PlannedFault> = events.iter().filter_map(fault).collect();
-    faults.sort_by_key(|planned| planned.at_ms);
-    faults
+    fn write_schedule(&self, faults: Vec<PlannedFault>, comment: &str) -> Result<(), StoreError> {
+        let mut options = self.options.clone();
+        options.failover = self.coverage().failover_ms.map(Duration::from_millis).or(options.failover);
+        self.session.dir.write_schedule_with(&Script { asked: self.order.asked(), faults }, &options, comment)
+    }
 }

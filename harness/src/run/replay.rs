@@ -10,7 +10,7 @@ use super::{Order, carry_out, setup};
 use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{Options, Script, WorkloadKind, check_written, kinds};
+use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written, kinds};
 
 /// Where a command goes on that plays runs.
 pub enum Entry {
@@ -87,7 +87,11 @@ impl Again {
     /// # Errors
     /// When it could not even begin.
     pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
-        let settings = script.asked.settings(0, kinds(&script.faults));
+        let kinds = match &self.options.episode_faults {
+            Some(FaultSet::Named(kinds)) => kinds.clone(),
+            _ => kinds(&script.faults),
+        };
+        let settings = script.asked.settings(0, kinds);
         settings.check()?;
         check_written(&script.faults, &settings)?;
         let node_bin = match &script.asked.node_bin {
@@ -126,7 +130,9 @@ impl Again {
     /// that is played again.
     #[must_use]
     pub fn says_nothing(&self, summary: &Summary) -> bool {
-        !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed(&summary.faults) > self.missed)
+        // Episodes choose their own faults, so their counts are not comparable.
+        let missed_more = self.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
+        !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
     }
 }
 

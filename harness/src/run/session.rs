@@ -14,7 +14,7 @@ use ordeal_history::{Budget, Header, Recorder};
 
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
-use crate::artifacts::{Event, EventLog, RunDir, Store, Summary};
+use crate::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::exit::Cause;
 use crate::lab::Lab;
@@ -106,7 +106,12 @@ impl<'a> Session<'a> {
     }
 
     /// Checks the history and writes the verdict and the report. A passing run drops its data directories.
-    pub(crate) fn conclude(&self, mut known: Known, budget: &Budget) -> anyhow::Result<Summary> {
+    pub(crate) fn conclude(
+        &self,
+        mut known: Known,
+        coverage: Option<Coverage>,
+        budget: &Budget,
+    ) -> anyhow::Result<Summary> {
         if self.interrupt.asked() {
             self.report(Cause::Interrupted, "interrupted");
         }
@@ -120,7 +125,11 @@ impl<'a> Session<'a> {
             self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         })?;
         let passed = concluded.summary.exit == 0;
-        let reported = self.dir.write_report(&report::html(&concluded));
+        let covered = coverage.map_or(Ok(()), |mut coverage| {
+            crate::verdict::coverage::complete(&mut coverage, &concluded);
+            self.dir.write_coverage(&coverage)
+        });
+        let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
         // Written even if the report failed: a run without a summary counts as interrupted.
         match self.dir.write_summary(&concluded.summary).and(reported) {
             Ok(()) if passed => self.dir.drop_data(),

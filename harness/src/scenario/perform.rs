@@ -72,7 +72,7 @@ pub fn perform(scenario: &Scenario, of: &Commission<'_>) -> anyhow::Result<Summa
     driver.session.report_error(driver.drive(&mut known));
     let missed = known.measures.iter().filter(|measure| !measure.holds());
     known.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
-    driver.session.conclude(known, &of.budget)
+    driver.session.conclude(known, None, &of.budget)
 }
 
 /// What stands in `plan.json`. A script says for itself what clients do, and for how long.

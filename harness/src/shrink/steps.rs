@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Search;
-use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, TIME_MS_MIN};
+use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, Script, TIME_MS_MIN, has_episodes};
 
 /// After the latest moment at which it was seen to fail: other plays may be somewhat later.
 const MARGIN_MS: u64 = 1_000;
@@ -36,6 +36,7 @@ impl Search<'_> {
             while kept < self.best.faults.len() && !self.over {
                 let mut script = self.best.clone();
                 script.faults.drain(kept..(kept + size).min(script.faults.len()));
+                close_gaps(&mut script);
                 if !self.try_this(script) {
                     kept += size;
                 }
@@ -72,6 +73,10 @@ impl Search<'_> {
 
     /// Faults that may be shorter.
     pub(super) fn shorten(&mut self) {
+        // An episode decides its own duration.
+        if has_episodes(&self.best.faults) {
+            return;
+        }
         for at in 0..self.best.faults.len() {
             let mut script = self.best.clone();
             let for_ms = &mut script.faults[at].for_ms;
@@ -83,4 +88,17 @@ impl Search<'_> {
     fn time_ms(&self) -> u64 {
         self.best.asked.time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
+}
+
+/// Moves the remaining episodes together, so that fewer episodes also mean a shorter run.
+fn close_gaps(script: &mut Script) {
+    if !has_episodes(&script.faults) {
+        return;
+    }
+    let mut end_ms = 0;
+    for episode in &mut script.faults {
+        episode.at_ms = end_ms;
+        end_ms += episode.for_ms;
+    }
+    script.asked.time = Some(Duration::from_millis(end_ms.max(TIME_MS_MIN)));
 }

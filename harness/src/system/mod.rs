@@ -37,6 +37,11 @@ pub trait System: Send + Sync {
         self.client(setup)
     }
 
+    /// Text that a node logs once for every snapshot that it installs from a peer.
+    fn snapshot_marker(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether clients resend a write whose reply was lost, relying on the system to apply it once. If so, some
     /// clients connect through a relay (`ClientSetup::dial`) that loses replies.
     fn retries_writes(&self) -> bool {

@@ -59,6 +59,7 @@ fn telling(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (bool, 
         | FaultKind::MoveShards
         | FaultKind::JoinLeave
         | FaultKind::KillMover
+        | FaultKind::Episode
         | FaultKind::Packets
         | FaultKind::Power
         | FaultKind::Disk

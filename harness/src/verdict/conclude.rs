@@ -290,11 +290,14 @@ fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<Fault
     let counts = FaultKind::ALL.into_iter().map(|kind| {
         let of_kind = || spans.iter().filter(move |span| span.kind == kind);
         let verified = of_kind().count();
-        // A script decides as it goes: what it did is what it had planned.
-        let planned = if plan.scenario.is_some() { verified } else { plan.count(kind) };
+
         let undone = of_kind().filter(|span| !span.undone.is_empty()).count();
         let missed = |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if *of == kind);
-        FaultCount { kind, planned, verified, undone, missed: events.iter().filter(missed).count() }
+        let missed = events.iter().filter(missed).count();
+        // Scripts and episodes choose their faults as they run.
+        let is_reactive = plan.scenario.is_some() || plan.count(FaultKind::Episode) > 0;
+        let planned = if is_reactive { verified + missed } else { plan.count(kind) };
+        FaultCount { kind, planned, verified, undone, missed }
     });
     counts.filter(|count| count.planned > 0).collect()
 }

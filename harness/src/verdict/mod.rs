@@ -4,6 +4,7 @@
 mod availability;
 mod check;
 mod conclude;
+pub(crate) mod coverage;
 mod failing;
 mod guarantees;
 mod merge;

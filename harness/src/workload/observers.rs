@@ -37,6 +37,7 @@ pub(super) enum Role {
 pub(crate) struct Observers {
     pub(super) pacers: BTreeMap<Role, Pacer>,
     pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
+    pub(super) writes: AtomicU64,
     relays: BTreeMap<NodeId, Relay>,
     loss: Arc<ReplyLoss>,
 }
@@ -65,6 +66,11 @@ impl Observers {
         self.nodes.get(&node).map_or(0, |counts| counts.writes_acknowledged.load(Ordering::Relaxed))
     }
 
+    /// Writes that any node has acknowledged.
+    pub(crate) fn writes(&self) -> u64 {
+        self.writes.load(Ordering::Relaxed)
+    }
+
     /// Starts or stops losing the replies on lossy client links.
     pub(crate) fn lose_replies(&self, enabled: bool) {
         self.loss.enabled.store(enabled, Ordering::Relaxed);
@@ -91,7 +97,13 @@ impl Observers {
             }
         }
         let nodes = config.members.keys().map(|&node| (node, NodeCounts::default())).collect();
-        Ok(Observers { pacers: sizes.into_iter().map(pacer).collect(), nodes, relays, loss })
+        Ok(Observers {
+            pacers: sizes.into_iter().map(pacer).collect(),
+            nodes,
+            relays,
+            loss,
+            writes: AtomicU64::new(0),
+        })
     }
 
     /// Creates the client of one worker.

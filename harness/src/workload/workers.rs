@@ -220,10 +220,13 @@ impl Lane {
                 self.observers.nodes[&node].reads_sent.fetch_add(1, Ordering::Relaxed);
             }
             let (outcome, node) = self.ask(&drawn.key, &call)?;
-            if let (Outcome::Ok(..), false) = (&outcome, is_read)
-                && let Some(counts) = node.and_then(|node| self.observers.nodes.get(&node))
-            {
-                counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
+            if !is_read && matches!(outcome, Outcome::Ok(..)) {
+                self.observers.writes.fetch_add(1, Ordering::Relaxed);
+                if let Some(counts) =
+                    node.or(self.role.node()).and_then(|node| self.observers.nodes.get(&node))
+                {
+                    counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
+                }
             }
             self.config.keys.record(&drawn, &call, &outcome);
             pacer.release(matches!(outcome, Outcome::Failed(_)));

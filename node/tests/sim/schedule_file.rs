@@ -124,6 +124,7 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
         | plan::Fault::Damage { .. }
         | plan::Fault::Clocks { .. }
         | plan::Fault::Resources { .. }
+        | plan::Fault::Episode { .. }
         | plan::Fault::KillMover { .. } => return Err("has nothing of the kind".to_owned()),
     })
 }

@@ -3,6 +3,7 @@
 mod clocks;
 mod damage;
 mod disk;
+pub(super) mod episode;
 mod join_leave;
 mod kill;
 pub(super) mod kill_mover;
@@ -56,6 +57,8 @@ pub enum FaultKind {
     Resources,
     /// A file of a dead node is damaged.
     Damage,
+    /// An entry of an aimed plan. The faults that it injects are recorded under their own kinds.
+    Episode,
 }
 
 /// The facts about one fault kind.
@@ -176,6 +179,7 @@ impl FaultKind {
             FaultKind::Clocks => &clocks::DESCRIPTOR,
             FaultKind::Resources => &resources::DESCRIPTOR,
             FaultKind::Damage => &damage::DESCRIPTOR,
+            FaultKind::Episode => &episode::DESCRIPTOR,
         }
     }
 }
@@ -192,7 +196,9 @@ impl Fault {
     /// # Errors
     /// The first unexpected word.
     pub fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
-        let syntax = || FaultKind::ALL.into_iter().flat_map(|kind| kind.descriptor().syntax);
+        let syntax = || {
+            FaultKind::ALL.into_iter().chain([FaultKind::Episode]).flat_map(|kind| kind.descriptor().syntax)
+        };
         if let Some((_, parse)) = syntax().find(|(keyword, _)| words.take(keyword)) {
             return parse(words);
         }
@@ -222,7 +228,8 @@ impl Fault {
             | Fault::Transfer { .. }
             | Fault::MoveShards { .. }
             | Fault::JoinLeave { .. }
-            | Fault::KillMover { .. } => return None,
+            | Fault::KillMover { .. }
+            | Fault::Episode { .. } => return None,
         })
     }
 }
@@ -249,6 +256,7 @@ impl fmt::Display for Fault {
                 order.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Fault::MoveShards { shard, steps } => write!(f, "move s{shard} +{steps}"),
+            Fault::Episode { name, seed } => write!(f, "episode {name} seed {seed}"),
             Fault::JoinLeave { group } => write!(f, "leave g{group}"),
             Fault::KillMover { shard, steps, part, moment } => {
                 write!(f, "kill-mover {part} s{shard} +{steps} {moment}")

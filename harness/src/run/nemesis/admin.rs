@@ -95,8 +95,17 @@ impl Changes<'_> {
     /// # Errors
     /// At the first change that was not made although nothing hindered the cluster; or when none was made of many.
     pub fn run(self, kind: FaultKind) -> Result<Option<Pending>, ScheduleError> {
+        self.run_numbered(kind, 0)
+    }
+
+    /// Like [`Changes::run`], numbering the plan's faults from `first` in the event log.
+    pub(super) fn run_numbered(
+        self,
+        kind: FaultKind,
+        first: usize,
+    ) -> Result<Option<Pending>, ScheduleError> {
         let (mut made, mut missed) = (0, Vec::new());
-        let of_kind = self.plan.faults.iter().enumerate().filter(|(_, planned)| planned.fault.kind() == kind);
+        let of_kind = (first..).zip(&self.plan.faults).filter(|(_, planned)| planned.fault.kind() == kind);
         for (fault, planned) in of_kind {
             let Some(due) = self.wait_for(planned) else {
                 if !self.stop.is_set() {
@@ -187,18 +196,7 @@ impl Changes<'_> {
                 let hunt = Hunt { shard, steps, part, moment };
                 self.insist(change, until, |change| self.hunt(hunt, change))?
             }
-            Fault::Kill { .. }
-            | Fault::Pause { .. }
-            | Fault::Partition { .. }
-            | Fault::Cut { .. }
-            | Fault::Packets { .. }
-            | Fault::Power { .. }
-            | Fault::Disk { .. }
-            | Fault::Damage { .. }
-            | Fault::Clocks { .. }
-            | Fault::Resources { .. } => {
-                unreachable!("the schedule carries out {fault}")
-            }
+            _ => unreachable!("{fault} does not use the admin API"),
         };
         match &ended {
             Ended::Proven => self.events.write(&Event::FaultBegan {
@@ -239,7 +237,7 @@ impl Changes<'_> {
         let views = self.stage.views();
         let leaders = leaders(&views);
         // Another group every time, the last one first: the controller's, which has number 0, is not the first to come.
-        let before = self.plan.faults[..change.fault].iter();
+        let before = self.plan.faults.iter().take(change.fault);
         let turn = before.filter(|planned| planned.fault.kind() == change.kind).count();
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
             return refuse("nobody says that it leads");

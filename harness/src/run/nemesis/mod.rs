@@ -1,7 +1,11 @@
-//! All faults of a run, side by side: the schedule, and a thread for each kind of change that the cluster itself carries out.
+//! The nemesis injects a run's faults.
+//!
+//! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them, and
+//! [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
 
 pub mod active;
 pub mod admin;
+pub(crate) mod episodes;
 mod injector;
 pub(super) mod migration;
 pub(super) mod roles;
@@ -18,7 +22,7 @@ use crate::artifacts::Event;
 use crate::cluster::{Cluster, Evidence};
 use crate::exit::Cause;
 use crate::latch::Latch;
-use crate::plan::FaultKind;
+use crate::plan::{FaultKind, has_episodes};
 use crate::workload::Lanes;
 use active::Trouble;
 use admin::{CALM_TIME_MAX, Changes, Pending, restore};
@@ -43,7 +47,11 @@ impl Run<'_> {
         let stage = Observed { cluster, tally: lanes.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
-                let ended = self.all_faults(&stage, start);
+                let ended = if has_episodes(&self.session.plan.faults) {
+                    vec![Some(episodes::run(self, cluster, lanes.observers(), start).map(|()| None))]
+                } else {
+                    self.all_faults(&stage, start)
+                };
                 over.set();
                 ended
             });
@@ -60,7 +68,7 @@ impl Run<'_> {
                         self.session.report(Cause::SetUp, format!("fault not verified: {name}: {reason}"));
                     }
                     Err(error @ ScheduleError::NotStarted { .. }) => {
-                        self.session.report(Cause::Cluster, format!("a node did not restart: {error}"))
+                        self.session.report(Cause::Cluster, format!("a node did not restart: {error}"));
                     }
                 }
             }
@@ -102,7 +110,7 @@ impl Run<'_> {
 
     /// The cluster ends with the members that it began with.
     pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
-        if self.session.plan.count(FaultKind::Members) == 0 {
+        if !self.order.settings.faults.contains(&FaultKind::Members) {
             return Ok(());
         }
         let asked_ns = self.session.now_ns();

@@ -3,6 +3,7 @@
 
 pub(super) mod admin;
 pub(super) mod load;
+pub(crate) mod tuning;
 pub(super) mod txn;
 
 use std::net::SocketAddr;

@@ -1,0 +1,180 @@
+//! Episodes that interrupt membership changes, leadership transfers and shard migrations. They run only on
+//! systems with an admin API.
+
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+
+use super::context::{Context, HOP, Halt, Step};
+use crate::cluster::{Action, NotVerified};
+use crate::exit::Cause;
+use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
+use crate::run::nemesis::active::Trouble;
+use crate::run::nemesis::admin::{CALM_TIME_MAX, Changes, restore};
+use crate::run::nemesis::injector::ScheduleError;
+use crate::system::Contact;
+
+/// For a healed cluster to finish a change.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.
+pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
+    let spare = cx.run.order.settings.spare();
+    if let Some(node) = spare {
+        cx.cluster.act(&Action::Start { node }).map_err(|reason| stuck("add a node", reason))?;
+    }
+    let outcome = change_members(cx);
+    cx.heal()?;
+    let limit = if cx.run.session.stop.is_set() { Duration::ZERO } else { FINISH_TIMEOUT };
+    if restore(cx.cluster, &cx.run.session.plan, limit).is_some() {
+        // The end of the run tries again, and reports a failure.
+        cx.run.session.stop.set();
+    }
+    outcome
+}
+
+fn change_members(cx: &mut Context<'_>) -> Step {
+    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+    let (sides, old, group) = (cx.sides(), cx.leader, cx.group);
+    let (spare, addresses) = (cx.run.order.settings.spare(), cx.cluster.lab().members());
+    let (subject, adds) = match spare {
+        Some(node) if cx.coin() => (node, true),
+        _ => (sides.pivot[0], false),
+    };
+    let change = |contact: &Contact| match adds {
+        true => admin.add(contact, group, subject, &addresses[&subject]),
+        false => admin.remove(contact, group, subject),
+    };
+    let since_ns = cx.run.session.now_ns();
+    if cx.can_split() {
+        let (hurried, majority) = (contact(cx, 2.0), cx.others(&sides.leading));
+        cx.slow_links()?;
+        std::thread::scope(|scope| {
+            scope.spawn(|| change(&hurried));
+            cx.wait_up_to(4.0 * HOP)?;
+            cx.isolate(&majority)?;
+            // A change that got far enough leaves neither side with a quorum.
+            if cx.elected_within(2.5, &majority).is_ok() {
+                cx.replaced(old, &majority)?;
+            }
+            cx.heal()
+        })?;
+    }
+    cx.until(20.0, || change(&contact(cx, 4.0)).ok())?;
+    if cx.can_split() {
+        // Splits the new configuration evenly. A node that counts the old one would see a quorum.
+        let leader = cx.elected(&cx.cluster.all_nodes())?;
+        let followers = cx.others(&[leader, subject]);
+        cx.isolate(&followers[..followers.len().min(cx.nodes.len() / 2 + usize::from(adds))])?;
+        cx.wait(1.5)?;
+    } else {
+        cx.serve(100)?;
+    }
+    let name = format!("{} {subject} in g{group}", if adds { "add" } else { "remove" });
+    cx.log(FaultKind::Members, name, since_ns, "the leader committed the change")
+}
+
+/// Transfers leadership, and keeps the old leader from hearing the result.
+pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
+    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+    let (old, followers, group) = (cx.leader, cx.others(&[cx.leader]), cx.group);
+    let (term, contact, since_ns) = (cx.term(old), contact(cx, 2.0), cx.run.session.now_ns());
+    cx.slow_links()?;
+    let new = std::thread::scope(|scope| {
+        scope.spawn(|| admin.transfer(&contact, group, followers[0]));
+        cx.candidate(&followers, term)?;
+        if cx.can_split() {
+            cx.isolate(&[old])?;
+            cx.replaced(old, &followers)
+        } else {
+            cx.elected(&followers)
+        }
+    })?;
+    cx.log(
+        FaultKind::Transfer,
+        format!("transfer g{group} from {old} to {new}"),
+        since_ns,
+        "the new leader reports a higher term",
+    )?;
+    if cx.can_split() { Ok(()) } else { cx.serve(100) }
+}
+
+/// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
+pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
+    let shards = cx.run.order.settings.shards;
+    let first = cx.rng.random_range(0..shards);
+    cx.clients.lose_replies(true);
+    cx.serve(10)?;
+    let since_ns = cx.run.session.now_ns();
+    cx.slow_links()?;
+    let moves: Vec<_> =
+        (0..shards.min(4)).flat_map(|next| cx.cluster.open_move((first + next) % shards, 1)).collect();
+    let last = moves.last().ok_or(Halt::NotReached)?;
+    cx.group = [last.from, last.to, 0][cx.rng.random_range(0..3)];
+    cx.nodes = cx.cluster.nodes().to_vec();
+    let leader = cx.elected(&cx.nodes)?;
+    cx.wait_up_to(12.0 * HOP)?;
+    if cx.can_split() && cx.coin() {
+        cx.isolate(&[leader])?;
+        cx.wait(3.0)?;
+    } else if cx.coin() {
+        cx.restart(&cx.nodes.clone())?;
+    } else {
+        cx.restart(&[leader])?;
+    }
+    cx.heal()?;
+    cx.group = 0;
+    for moving in moves {
+        let (settle, deadline) = (Action::Settle { shard: moving.shard }, Instant::now() + FINISH_TIMEOUT);
+        let evidence = loop {
+            match cx.cluster.act(&settle) {
+                Ok(evidence) => break evidence,
+                Err(_) if Instant::now() < deadline => cx.wait(0.2)?,
+                Err(reason) => {
+                    cx.run.session.report(
+                        Cause::Cluster,
+                        format!("a migration did not finish within {FINISH_TIMEOUT:?} of healing: {reason}"),
+                    );
+                    cx.run.session.stop.set();
+                    return Ok(());
+                }
+            }
+        };
+        cx.log(
+            FaultKind::MoveShards,
+            format!("move s{} from g{} to g{}", moving.shard, moving.from, moving.to),
+            since_ns,
+            &evidence.proof,
+        )?;
+    }
+    Ok(())
+}
+
+/// Runs one admin fault of the uniform strategy.
+pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
+    let for_ms = cx.failover().as_millis().try_into().expect("the failover time is bounded");
+    let faults = vec![PlannedFault { for_ms, ..PlannedFault::untimed(cx.sample(kind)) }];
+    let session = &cx.run.session;
+    let plan =
+        Plan { version: PLAN_VERSION, scenario: None, settings: session.plan.settings.clone(), faults };
+    let changes = Changes {
+        plan: &plan,
+        stage: cx.cluster,
+        events: &session.events,
+        now_ns: &|| session.now_ns(),
+        trouble: &Trouble::default(),
+        start: Instant::now(),
+        calm: CALM_TIME_MAX,
+        stop: session.stop,
+    };
+    changes.run_numbered(kind, cx.next_id().0)?;
+    Ok(())
+}
+
+fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
+    Contact { members: cx.cluster.lab().members(), deadline: cx.failover().mul_f64(failovers) }
+}
+
+fn stuck(name: &str, reason: NotVerified) -> ScheduleError {
+    ScheduleError::new(Cause::Cluster, name.to_owned(), reason)
+}

@@ -1,0 +1,66 @@
+//! Episodes that send reads to a leader that does not know it has been replaced (Raft §8).
+
+use std::time::Instant;
+
+use super::context::{Context, Step};
+use crate::lab::clocks::Wrong;
+use crate::plan::{Fault, FaultKind, Victims};
+
+/// Pauses the leader past an election, and resumes it with requests waiting and its links blocked.
+pub(super) fn paused_leader(cx: &mut Context<'_>) -> Step {
+    let (old, followers, since) = (cx.leader, cx.others(&[cx.leader]), Instant::now());
+    let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![old]) })?;
+    if followers.len() < 2 {
+        return cx.wait(1.0);
+    }
+    if cx.can_split() {
+        cx.isolate(&[old])?;
+    }
+    cx.measure_failover(since, &followers)?;
+    cx.replaced(old, &followers)?;
+    cx.wait(0.1)?;
+    cx.undo(pause)?;
+    cx.clients.burst(old);
+    cx.wait(0.5)
+}
+
+/// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
+pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
+    let (old, minority) = (cx.leader, cx.sides().leading);
+    let wrong = match cx.sample(FaultKind::Clocks) {
+        _ if cx.cluster.system().assumes_bounded_drift() => Wrong::Jump { ms: -3_600_000 },
+        Fault::Clocks { wrong, .. } if !cx.can_split() => wrong,
+        _ => Wrong::Pace { percent: 10 },
+    };
+    let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong };
+    if !cx.can_split() {
+        cx.inject(&fault)?;
+        return cx.wait(2.0);
+    }
+    // Queues the links first, so that blocking them takes no time.
+    cx.slow_links()?;
+    cx.isolate(&minority)?;
+    cx.inject(&fault)?;
+    cx.replaced(old, &cx.others(&minority))?;
+    cx.wait(1.0)
+}
+
+/// Confirms a paused leader's leadership with replies that were sent before it was replaced.
+pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
+    let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
+    let late = &followers[..cx.nodes.len() / 2];
+    cx.block(|from, to| from == old && late.contains(&to))?;
+    late.iter().for_each(|&node| cx.clients.burst(node));
+    cx.wait(0.15)?;
+    let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![old]) })?;
+    cx.isolate(&[old])?;
+    // Long enough for the followers to retry their requests, and too short for an election.
+    cx.wait(0.45)?;
+    cx.block(|_, to| to == old)?;
+    cx.replaced(old, &followers)?;
+    cx.undo(pause)?;
+    cx.clients.burst(old);
+    cx.wait(0.07)?;
+    cx.block(|from, to| to == old && !late.contains(&from))?;
+    cx.wait(0.2)
+}

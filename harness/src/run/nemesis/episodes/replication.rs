@@ -1,0 +1,110 @@
+//! Episodes that attack replication, commit and catch-up (Raft §5.3, §5.4.2, §7).
+
+use std::time::Instant;
+
+use super::context::{Context, HOP, Sides, Step};
+use super::elections::stop_next_leader;
+use crate::plan::{Fault, FaultKind, Victims};
+
+/// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns and
+/// is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
+pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
+    let sides = cx.sides();
+    cx.slow_links()?;
+    cx.isolate(&sides.leading)?;
+    cx.clients.burst(cx.leader);
+    let (second, _) = stop_next_leader(cx, &sides)?;
+    cx.isolate(&second)?;
+    cx.wait(HOP)?;
+    let third = cx.elected(&cx.others(&second))?;
+    let progress =
+        |cx: &Context<'_>| (cx.view(third).map(|view| view.applied), cx.clients.writes_acknowledged(third));
+    let before = progress(cx);
+    cx.until(3.0, || (progress(cx) != before).then_some(()))?;
+    let cut_off = if sides.leading.contains(&third) { sides.leading } else { vec![third] };
+    cx.isolate(&cut_off)?;
+    cx.replaced(third, &cx.others(&cut_off)).map(drop)
+}
+
+/// Commits on a bare quorum, then swaps its leader for the nodes that lag. Only the pivot has the latest writes.
+pub(super) fn swap_quorum(cx: &mut Context<'_>) -> Step {
+    let mut sides = cx.sides();
+    cx.slow_links()?;
+    cx.isolate(&sides.rest)?;
+    for _ in 0..2 {
+        let old = sides.leading[0];
+        cx.serve(12)?;
+        cx.clients.burst(old);
+        cx.serve(1)?;
+        if cx.coin() && cx.allows(FaultKind::Packets) {
+            cx.block(|_, _| true)?;
+            cx.restart(&sides.pivot)?;
+        }
+        cx.isolate(&sides.leading)?;
+        let mut quorum = cx.others(&sides.leading);
+        let leader = cx.replaced(old, &quorum)?;
+        quorum.retain(|&node| node != leader);
+        sides = cx.sides_around(leader, &quorum);
+    }
+    Ok(())
+}
+
+/// Stalls the followers' disks until the leader retransmits. Their acknowledgements then reach a leader that can
+/// no longer send, so it cannot repair anything that it commits.
+pub(super) fn late_acks(cx: &mut Context<'_>) -> Step {
+    let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
+    cx.slow_links()?;
+    cx.stall_syncs(&followers);
+    cx.clients.burst(old);
+    cx.wait(1.5)?;
+    cx.block(|from, _| from == old)?;
+    cx.release_syncs()?;
+    cx.wait(4.0 * HOP)?;
+    cx.isolate(&[old])?;
+    cx.replaced(old, &followers).map(drop)
+}
+
+/// Delivers a deposed leader's messages in the next term, and answers them before it hears of its successor.
+pub(super) fn late_appends(cx: &mut Context<'_>) -> Step {
+    let (old, followers, since) = (cx.leader, cx.others(&[cx.leader]), Instant::now());
+    cx.isolate(&[old])?;
+    cx.clients.burst(old);
+    cx.measure_failover(since, &followers)?;
+    cx.slow_links()?;
+    let new = cx.replaced(old, &followers)?;
+    cx.block(|from, to| from == new && to == old)?;
+    cx.wait(2.0 * HOP)?;
+    cx.isolate(&[new])?;
+    cx.replaced(new, &cx.others(&[new])).map(drop)
+}
+
+/// Keeps a follower away until the leader has compacted its log, interrupts its catch-up, and makes it leader.
+pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
+    let Sides { leading, pivot, rest } = cx.sides();
+    let (leader, follower) = (cx.leader, pivot[0]);
+    cx.clients.lose_replies(true);
+    if cx.allows(FaultKind::Kill) {
+        cx.inject(&Fault::Kill { victims: Victims::Nodes(pivot.clone()) })?;
+    } else {
+        cx.isolate(&pivot)?;
+    }
+    // A log is usually kept for one snapshot interval, so it takes a few snapshots to get out of reach.
+    let snapshot = |cx: &Context<'_>| cx.view(leader).map_or(0, |view| view.snapshot);
+    for _ in 0..3 {
+        let before = snapshot(cx);
+        cx.linger(if before == 0 { 0.7 } else { 3.0 }, || snapshot(cx) > before)?;
+    }
+    let target = cx.view(leader).map(|view| view.applied);
+    cx.heal()?;
+    cx.linger(4.0, || cx.view(follower).map(|view| view.applied) >= target)?;
+    if cx.coin() {
+        cx.restart(&pivot)?;
+    }
+    if !cx.can_split() {
+        return Ok(());
+    }
+    cx.isolate(&rest)?;
+    cx.serve(10)?;
+    cx.isolate(&leading)?;
+    cx.replaced(leader, &cx.others(&leading)).map(drop)
+}

@@ -1,0 +1,33 @@
+//! The coverage figures that follow from a run's history and events.
+
+use std::collections::BTreeSet;
+
+use super::Concluded;
+use crate::artifacts::{Coverage, Event, spans};
+
+/// Completes what the nemesis observed.
+pub(crate) fn complete(coverage: &mut Coverage, run: &Concluded) {
+    let mut groups = BTreeSet::new();
+    let is_change =
+        |event: &&Event| matches!(event, Event::Leader { group: group @ 1.., .. } if !groups.insert(*group));
+    coverage.leader_changes = run.events.iter().filter(is_change).count() as u64;
+    if !groups.is_empty() && run.plan.settings.nodes > 1 {
+        coverage.count("leader change", coverage.leader_changes);
+    }
+    if let Some(count) = coverage.snapshots_installed.filter(|_| run.plan.settings.nodes > 1) {
+        coverage.count("snapshot installed", count);
+    }
+
+    let spans = spans(&run.events);
+    let mut starts: Vec<u64> = spans.iter().map(|span| span.applied_ns()).collect();
+    let mut ends: Vec<u64> = spans.iter().filter_map(|span| span.undone_ns()).collect();
+    starts.sort_unstable();
+    ends.sort_unstable();
+    let is_faulty = |at: &u64| starts.partition_point(|ns| ns <= at) > ends.partition_point(|ns| ns <= at);
+    let completions = run.history.operations.iter().filter_map(|operation| operation.answered_ns());
+    coverage.operations_during_faults = completions.filter(is_faulty).count() as u64;
+    for &kind in &run.plan.settings.faults {
+        coverage
+            .count(&format!("{kind} fault"), spans.iter().filter(|span| span.kind == kind).count() as u64);
+    }
+}
