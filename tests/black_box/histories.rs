@@ -148,13 +148,9 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
 fn operations_are_shown_as_a_table() {
     let files = Files::new();
     let failing = files.ordeal("show bad.jsonl --failing").exits(0).stdout;
-    for part in [
-        "stale read",
-        "▶",
-        "write c",
-        "= b",
-        "#5 cannot come next: it was answered \"b\", but \"c\" is there",
-    ] {
+    for part in
+        ["stale read", "▶", "write c", "= b", "#5 cannot come next: it read \"b\", but the key holds \"c\""]
+    {
         assert!(failing.contains(part), "`{part}` is not in:\n{failing}");
     }
     assert!(files.ordeal("show good.jsonl --failing").exits(0).stdout.starts_with("Valid: "));

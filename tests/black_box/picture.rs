@@ -108,8 +108,7 @@ fn the_failing_few_are_drawn_and_told() {
     let marks = number::<u32>(&dom, "marks");
     assert!(marks >= 3, "{marks}");
     let told = dom.split("id=\"told\"").nth(1).expect("the panel");
-    for part in
-        ["stale read, key k2", "c3 write c ✓", "cannot come next: it was answered \"b\"", "class=\"shows\""]
+    for part in ["stale read, key k2", "c3 write c ✓", "cannot come next: it read \"b\"", "class=\"shows\""]
     {
         assert!(told.contains(part), "`{part}` is not told");
     }

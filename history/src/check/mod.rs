@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 use rayon::prelude::*;
 
 pub use analysis::Analysis;
+pub use explain::proof::Proof;
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
 use crate::check::problem::at_the_end;
@@ -257,6 +258,7 @@ impl<'a> Judge<'a> {
             Vec::new()
         };
         anomalies.extend(broken.into_iter().filter(|anomaly| Some(anomaly.operations[0]) != named));
+        anomalies.iter_mut().for_each(|anomaly| explain::cite_source(&key.operations, anomaly));
         let verdict = match &key.found {
             _ if !anomalies.is_empty() => Verdict::Invalid,
             Found::Order(_) => Verdict::Valid,

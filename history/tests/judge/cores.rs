@@ -133,7 +133,7 @@ fn whole_values_are_left_out_of_a_core() {
     let (certificate, impasse) = draft.core(5);
     assert!(certificate.words().is_empty());
     let why = &impasse.blocked.last().expect("the read").why;
-    assert!(why.contains("was answered \"a\""), "{why}");
+    assert!(why.contains("read \"a\""), "{why}");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn what_came_long_before_is_forgotten() {
     }
     let (_, impasse) = draft.core(4);
     let why = &impasse.blocked.last().expect("the read").why;
-    assert!(why.contains("was answered \"a\""), "{why}");
+    assert!(why.contains("read \"a\""), "{why}");
 }
 
 #[test]
@@ -182,10 +182,7 @@ fn a_key_that_is_too_long_to_be_searched_has_a_core_around_what_shows_it() {
     (20_000..20_100).for_each(|number| sets.cas(&format!("v{number}")));
     let (certificate, impasse) = sets.core(2);
     assert_eq!(certificate.base(), Some(OpId(19_999)), "{certificate:?}");
-    assert!(
-        impasse.blocked[0].why.contains("was answered \"v19997\", but \"v19999\" is there"),
-        "{impasse:?}"
-    );
+    assert!(impasse.blocked[0].why.contains("read \"v19997\", but the key holds \"v19999\""), "{impasse:?}");
 
     let mut busy = Draft::new();
     (0..20_000).for_each(|number| busy.cas(&format!("v{number}")));

@@ -10,6 +10,7 @@ mod generator;
 mod isolation;
 mod online;
 mod promises;
+mod proofs;
 mod second_opinions;
 mod stories;
 mod story;

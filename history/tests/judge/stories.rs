@@ -127,12 +127,12 @@ fn failed_write_visible() {
     bad(
         "c1 0-10 write a failed\nc2 20-30 read a",
         FailedWriteVisible,
-        "failed write visible on k17: c2 read \"a\" at 0.020 s, but the write of \"a\" by c1 at 0.000 s surely failed",
+        "failed write visible on k17: c2 read \"a\" at 0.020 s, but the write of \"a\" by c1 at 0.000 s had failed",
     );
     bad(
         "c1 0-10 append x, failed\nc2 20-30 read x,",
         FailedWriteVisible,
-        "failed write visible on k17: c2 at 0.020 s read \"x,\", but the append of \"x,\" by c1 at 0.000 s surely failed",
+        "failed write visible on k17: c2 at 0.020 s read \"x,\", but the append of \"x,\" by c1 at 0.000 s had failed",
     );
 }
 
@@ -168,7 +168,7 @@ fn appends_that_are_lost_doubled_or_reordered() {
     bad(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read y,x,",
         ReorderedAppend,
-        "reordered append on k17: c2 at 0.040 s read \"x,\" behind \"y,\", but the append of \"x,\" by c1 had returned \
+        "reordered append on k17: c2 at 0.040 s read \"x,\" after \"y,\", but the append of \"x,\" by c1 had returned \
          before the append of \"y,\" by c1 was called at 0.020 s",
     );
     bad(

@@ -153,7 +153,7 @@ fn the_core_begins_where_an_answer_told_of_all_keys() {
     assert_eq!((answered, open), (vec![39, 41], vec![]));
     assert_eq!(impasse.base.map(|op| op.0), Some(39));
     assert_eq!(impasse.value, "a = \"10\", b = \"11\"");
-    assert_eq!(impasse.blocked[0].why, "read a = \"11\", but \"10\" is there");
+    assert_eq!(impasse.blocked[0].why, "read a = \"11\", but that key holds \"10\"");
 }
 
 #[test]

@@ -1,14 +1,14 @@
-//! Names for what is wrong with a read, on keys where nothing but reads and appends happens and every append adds one
-//! word of its own (`c3-17,`), so that a value says which appends made it. Each name is a proof, as in `name_values`.
+//! Classifies wrong reads on keys that have only reads and appends of unique words such as `c3-17,`. Each
+//! classification is a proof that the key is not linearizable.
 
 use std::collections::{HashMap, HashSet};
 
 use crate::check::explain::register::Name;
 use crate::check::report::AnomalyKind;
 use crate::display::{deed, from_node, moment, quoted, span};
-use crate::operation::{Answer, Call, Operation};
+use crate::operation::{Answer, Call, Operation, Value};
 
-/// What is wrong with the read `culprit`, if it has a name.
+/// Classifies the read `culprit`, if it matches a known pattern.
 pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
     let appends = appends_by_word(operations)?;
     let words = words_read(culprit)?;
@@ -19,6 +19,35 @@ pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> 
         .or_else(|| against_another_read(operations, culprit, &words))
 }
 
+/// Returns the append of the last word that `read` saw.
+pub(super) fn source<'a>(operations: &[&'a Operation], read: &Operation) -> Option<&'a Operation> {
+    let last = *words_read(read)?.last()?;
+    operations.iter().copied().find(|op| matches!(&op.call, Call::Append(word) if word.as_str() == last))
+}
+
+/// Returns the words that an anomaly is about: those of the named appends, one that was never appended, and the
+/// first in which another named read differs from the culprit.
+pub(super) fn relevant_words(operations: &[&Operation], named: &[&Operation]) -> Option<Vec<Value>> {
+    let appends = appends_by_word(operations)?;
+    let seen = words_read(named[0])?;
+    let mut words =
+        Vec::from_iter(seen.iter().copied().find(|word| is_word(word) && !appends.contains_key(word)));
+    let contradicts_a_read = named.get(1).is_some_and(|op| op.call == Call::Read);
+    for op in &named[1..] {
+        if let Call::Append(word) = &op.call {
+            words.push(word);
+        } else if let Some(other) = words_read(op).filter(|_| contradicts_a_read) {
+            let common = seen.iter().zip(&other).take_while(|(a, b)| a == b).count();
+            words.extend(
+                [seen.get(common), other.get(common)].into_iter().flatten().filter(|word| is_word(word)),
+            );
+        }
+    }
+    words.sort_unstable();
+    words.dedup();
+    Some(words.into_iter().map(Value::from).collect())
+}
+
 /// Whether a text is one word: it ends in its only comma and has something before it.
 fn is_word(text: &str) -> bool {
     text.len() > 1 && text.find(',') == Some(text.len() - 1)
@@ -26,7 +55,7 @@ fn is_word(text: &str) -> bool {
 
 type Appends<'a> = HashMap<&'a str, &'a Operation>;
 
-/// The append of each word; `None` where words do not say which append made them.
+/// Maps each word to its append. Returns `None` if words do not identify their appends.
 fn appends_by_word<'a>(operations: &[&'a Operation]) -> Option<Appends<'a>> {
     let mut appends = HashMap::new();
     for &operation in operations {
@@ -70,7 +99,7 @@ fn misread<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Op
         Some(&append) if append.is_failed() => {
             let at = moment(append.invoked_ns);
             let sentence = format!(
-                "failed write visible on {key}: {reading} read {}, but {} at {at} surely failed",
+                "failed write visible on {key}: {reading} read {}, but {} at {at} had failed",
                 quoted(word),
                 deed(append)
             );
@@ -138,7 +167,7 @@ fn missing<'a>(operations: &[&'a Operation], culprit: &'a Operation, words: &[&s
 
 /// Two words in an order that contradicts the times of their appends.
 fn against_time<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Name<'a>> {
-    // The latest call so far; what stands behind it must not have returned before it.
+    // No later word may have been acknowledged before this append was invoked.
     let mut latest: Option<&'a Operation> = None;
     for &word in words {
         let &append = appends.get(word)?;
@@ -146,7 +175,7 @@ fn against_time<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) 
             && append.answered_ns().is_some_and(|ns| ns < before.invoked_ns)
         {
             let sentence = format!(
-                "reordered append on {}: {} read {} behind {}, but {} had returned before {} was called at {}",
+                "reordered append on {}: {} read {} after {}, but {} had returned before {} was called at {}",
                 culprit.key,
                 reading(culprit),
                 quoted(word),
@@ -171,7 +200,7 @@ fn call_text(append: &Operation) -> String {
     }
 }
 
-/// A value that is no prefix of what another read saw, and no continuation, or that went back.
+/// A value that diverges from another read, or is shorter than an earlier one.
 fn against_another_read<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,

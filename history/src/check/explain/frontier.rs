@@ -1,166 +1,172 @@
-//! Why nothing goes on: of a key that cannot be explained, how far an order goes, and why none of the operations that are left
-//! can come next. It is told of the few operations of the core, where a person can follow it.
+//! Finds the longest legal order of a counterexample, and the reason why each remaining operation cannot
+//! follow it.
 
+use std::collections::HashSet;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use stateright::semantics::SequentialSpec;
 
-use crate::check::decide::is_tied;
 use crate::check::explain::first_unexplained;
 use crate::check::witness::{Certificate, KeyEntry};
 use crate::display;
 use crate::display::{moment, quoted, shown};
 use crate::history::History;
-use crate::linear::{Limits, Model};
+use crate::linear::{Entry, Limits, Model};
 use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
 use crate::operation::{Answer, Call, OpId, Operation, Value};
 
-/// Operations of a core whose orders are all tried: 10! steps at the very most, far fewer with their times.
-const CORE_MAX: usize = 10;
+/// The largest counterexample whose orders are enumerated.
+pub(super) const CORE_MAX: usize = 10;
 
-/// How long to look for the longest prefix of the whole key.
-const PREFIX_TIME: Duration = Duration::from_secs(2);
+/// The time spent on improving one explanation.
+const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Steps of one search for it.
-const PREFIX_STEPS_MAX: u64 = 500_000;
+/// The steps of each search within that time.
+const STEPS_MAX: u64 = 500_000;
 
-/// The longest order, and what stands against each that could come next.
+/// The longest legal order of a counterexample, and the operations that cannot follow it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Impasse {
-    /// The longest order of operations of the core that explains their answers.
+    /// The operations that can be linearized, in order.
     pub order: Vec<OpId>,
-    /// What is there after it: a value in quotes, or `nothing`.
+    /// The state after `order`: a quoted value, or `nothing`.
     pub value: String,
-    /// The others of the core, each with why it cannot come next.
+    /// The remaining operations.
     pub blocked: Vec<Blocked>,
-    /// As if nothing but these words had ever been appended, where there are any: see [`Certificate::CoreOfWords`].
+    /// If not empty, only these appended elements are considered: see [`Certificate::CoreOfWords`].
     pub words: Vec<Value>,
-    /// As if this operation had put what it left there, and nothing had been before it: see [`Certificate::CoreBehind`].
+    /// The operation whose resulting state the proof starts from: see [`Certificate::CoreBehind`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base: Option<OpId>,
-    /// Of the whole key: so many of its operations had returned before the first one with whose return no order explains all
-    /// answers, and which one that is. `None`: that took too long to find.
+    /// The first operation of the key that cannot be linearized, with the number of completions before it.
+    /// `None` if that is not known, or belongs to a different anomaly.
     pub prefix: Option<(usize, OpId)>,
 }
 
 /// An operation that cannot come next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Blocked {
-    /// Which.
+    /// The operation.
     pub operation: OpId,
-    /// Why, as the rest of a sentence: `was answered "a", but "b" is there`.
+    /// The reason, as a predicate: `read "a", but the key holds "b"`.
     pub why: String,
 }
 
-/// Finds it; `None` where there is no core, or one of too many operations.
+/// Explains a certificate. Returns `None` if it has no core, or too large a one.
 #[must_use]
 pub fn impasse(history: &History, certificate: &Certificate) -> Option<Impasse> {
-    let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = certificate.core(history)?.into_iter().unzip();
-    if trace.len() > CORE_MAX {
+    let core = certificate.core(history).filter(|core| core.len() <= CORE_MAX)?;
+    let key = &history.operation(core.first()?.0)?.key;
+    let operations: Vec<&Operation> = history.operations.iter().filter(|op| op.key == *key).collect();
+    let (words, base) = (certificate.words().to_vec(), certificate.base());
+    Some(Impasse { words, base, prefix: prefix(&operations, None), ..of_core(core, None)? })
+}
+
+/// Returns an order of `core` after which `culprit` is blocked, or `None` if there is none or `core` is
+/// linearizable.
+pub(super) fn blocking(core: Vec<(OpId, KeyEntry)>, culprit: OpId) -> Option<Impasse> {
+    let at = core.iter().position(|(id, _)| *id == culprit)?;
+    of_core(core, Some(at))
+}
+
+/// The limits of a search that only improves an explanation.
+pub(super) fn limits(stop: &AtomicBool) -> Limits<'_> {
+    Limits { steps: STEPS_MAX, deadline: Instant::now() + TIME_MAX, memory_bytes: 256 << 20, stop }
+}
+
+fn of_core(core: Vec<(OpId, KeyEntry)>, culprit: Option<usize>) -> Option<Impasse> {
+    let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = core.into_iter().unzip();
+    match trace.iter().any(|entry| matches!(entry.op, Call::Txn(_))) {
+        true => longest::<TxnModel>(&ids, &trace, culprit),
+        false => longest::<KeyModel>(&ids, &trace, culprit),
+    }
+}
+
+fn longest<M: Explain>(ids: &[OpId], trace: &[KeyEntry], culprit: Option<usize>) -> Option<Impasse> {
+    let mut search = Search { trace, culprit, order: Vec::new(), visited: HashSet::new(), best: None };
+    if search.extend(&M::default()) {
         return None;
     }
-    let key = history.operation(ids[0])?.key.clone();
-    let operations: Vec<&Operation> =
-        history.operations.iter().filter(|operation| operation.key == key).collect();
-    let (order, value, blocked) = match is_tied(&operations) {
-        true => longest::<TxnModel>(&ids, &trace),
-        false => longest::<KeyModel>(&ids, &trace),
-    };
+    let Best { order, state, .. } = search.best?;
+    let mut left: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
+    left.sort_by_key(|&at| Some(at) != culprit);
+    let blocked = |&at: &usize| Blocked { operation: ids[at], why: why(trace, ids, &left, at, &state) };
     Some(Impasse {
-        order,
-        value,
-        blocked,
-        words: certificate.words().to_vec(),
-        base: certificate.base(),
-        prefix: prefix(&operations),
+        order: order.iter().map(|&at| ids[at]).collect(),
+        value: state.describe(),
+        blocked: left.iter().map(blocked).collect(),
+        words: Vec::new(),
+        base: None,
+        prefix: None,
     })
 }
 
-/// The longest order, what is there after it, and why the others cannot come next.
-fn longest<M: There>(ids: &[OpId], trace: &[KeyEntry]) -> (Vec<OpId>, String, Vec<Blocked>) {
-    let best = Best { answers: 0, order: Vec::new(), state: M::default() };
-    let mut search = Search { trace, order: Vec::new(), best };
-    search.extend(&M::default());
-    let Best { order, state, .. } = search.best;
-    let left: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
-    let blocked =
-        left.iter().map(|&at| Blocked { operation: ids[at], why: why(trace, ids, &left, at, &state) });
-    (order.iter().map(|&at| ids[at]).collect(), state.there(), blocked.collect())
+/// A model whose state can be put into words.
+trait Explain: Model<Op = Call, Ret = Answer> + Default {
+    fn describe(&self) -> String;
+
+    /// Says why this state cannot produce `answer`.
+    fn contradiction(&self, call: &Call, answer: &Answer) -> String;
 }
 
-/// A state that can be told of.
-trait There: Model<Op = Call, Ret = Answer> + Default {
-    /// What is there.
-    fn there(&self) -> String;
-
-    /// Why an answer cannot be given here.
-    fn against(&self, call: &Call, answer: &Answer) -> String;
-}
-
-impl There for KeyModel {
-    fn there(&self) -> String {
+impl Explain for KeyModel {
+    fn describe(&self) -> String {
         shown(self.value.as_ref())
     }
 
-    fn against(&self, call: &Call, answer: &Answer) -> String {
-        let there = self.there();
+    fn contradiction(&self, call: &Call, answer: &Answer) -> String {
+        let current = self.describe();
         match answer {
-            Answer::Value(value) => format!("was answered {}, but {there} is there", shown(value.as_ref())),
-            Answer::CasDone => format!("replaced what is not there: {there} is"),
-            Answer::CasFailed(Some(found)) => format!("found {}, but {there} is there", quoted(found)),
-            Answer::CasFailedAbsent => format!("found nothing, but {there} is there"),
-            Answer::CasFailed(None) => format!("failed, although it finds {there}, as expected"),
+            Answer::Value(value) => format!("read {}, but the key holds {current}", shown(value.as_ref())),
+            Answer::CasDone => format!("succeeded, but the key holds {current}"),
+            Answer::CasFailed(Some(found)) => format!("found {}, but the key holds {current}", quoted(found)),
+            Answer::CasFailedAbsent => format!("found nothing, but the key holds {current}"),
+            Answer::CasFailed(None) => format!("failed, although the key holds {current}, as expected"),
             Answer::Done => {
                 let truth = self.clone().invoke(call);
-                format!("was answered {answer:?}, not {truth:?}")
+                format!("returned {answer:?}, not {truth:?}")
             }
-            Answer::Txn(_) => "was answered like a transaction".to_owned(),
+            Answer::Txn(_) => "returned the result of a transaction".to_owned(),
         }
     }
 }
 
-impl There for TxnModel {
-    fn there(&self) -> String {
+impl Explain for TxnModel {
+    fn describe(&self) -> String {
         let all: Vec<String> =
             self.entries().map(|(key, value)| format!("{key} = {}", quoted(value))).collect();
         if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
     }
 
-    fn against(&self, call: &Call, answer: &Answer) -> String {
+    fn contradiction(&self, call: &Call, answer: &Answer) -> String {
         let (Call::Txn(txn), Answer::Txn(ret)) = (call, answer) else {
-            return "is no transaction".to_owned();
+            return "is not a transaction".to_owned();
         };
-        let there = self.entries().collect();
-        if let Some(wrong) = display::txn::unmet(txn, ret, &there) {
+        let current = self.entries().collect();
+        if let Some(wrong) = display::txn::unmet(txn, ret, &current) {
             return wrong;
         }
         let seen = before(txn, ret);
-        let is_other =
-            |(key, seen): &(&Value, &Seen)| seen.as_ref().map(|(value, _)| value) != there.get(key).copied();
+        let is_other = |(key, seen): &(&Value, &Seen)| {
+            seen.as_ref().map(|(value, _)| value) != current.get(key).copied()
+        };
         match seen.iter().find(is_other) {
             Some((key, seen)) => format!(
-                "read {key} = {}, but {} is there",
+                "read {key} = {}, but that key holds {}",
                 shown(seen.as_ref().map(|(value, _)| value)),
-                shown(there.get(key).copied())
+                shown(current.get(key).copied())
             ),
-            None => "was answered otherwise than what is there demands".to_owned(),
+            None => "returned a result that this state cannot produce".to_owned(),
         }
     }
 }
 
-/// How many had returned before the first inexplicable one, and which that is.
-fn prefix(operations: &[&Operation]) -> Option<(usize, OpId)> {
-    let stop = AtomicBool::new(false);
-    let limits = Limits {
-        steps: PREFIX_STEPS_MAX,
-        deadline: Instant::now() + PREFIX_TIME,
-        memory_bytes: 256 << 20,
-        stop: &stop,
-    };
-    let culprit = first_unexplained(operations, None, &limits)?;
+/// Returns the number of completions before the first that cannot be linearized, and that operation.
+pub(super) fn prefix(operations: &[&Operation], guess: Option<usize>) -> Option<(usize, OpId)> {
+    let culprit = first_unexplained(operations, guess, &limits(&AtomicBool::new(false)))?;
     let reached = (culprit.answered_ns()?, culprit.id);
     let before =
         operations.iter().filter(|other| other.answered_ns().is_some_and(|ns| (ns, other.id) < reached));
@@ -168,54 +174,64 @@ fn prefix(operations: &[&Operation]) -> Option<(usize, OpId)> {
 }
 
 struct Best<M> {
-    /// Answers that it explains.
-    answers: usize,
+    /// The number of completed operations in `order`.
+    completed: usize,
     order: Vec<usize>,
     state: M,
 }
 
 struct Search<'a, M> {
     trace: &'a [KeyEntry],
+    /// The entry that the best order must leave blocked.
+    culprit: Option<usize>,
     order: Vec<usize>,
-    best: Best<M>,
+    visited: HashSet<(Vec<usize>, M)>,
+    best: Option<Best<M>>,
 }
 
-impl<M: There> Search<'_, M> {
-    /// Tries everything that can come next; keeps the first of the longest orders.
-    fn extend(&mut self, state: &M) {
-        let answers = self.order.iter().filter(|&&at| self.trace[at].returned.is_some()).count();
-        if answers > self.best.answers {
-            self.best = Best { answers, order: self.order.clone(), state: state.clone() };
+impl<M: Explain> Search<'_, M> {
+    /// Tries every continuation and keeps the first longest dead end. Returns whether one is a linearization.
+    fn extend(&mut self, state: &M) -> bool {
+        let trace = self.trace;
+        let left: Vec<usize> = (0..trace.len()).filter(|at| !self.order.contains(at)).collect();
+        if left.iter().all(|&at| trace[at].returned.is_none()) {
+            return true;
         }
-        let left: Vec<usize> = (0..self.trace.len()).filter(|at| !self.order.contains(at)).collect();
-        for &at in &left {
-            if first_due(self.trace, &left, at).is_some() {
-                continue;
-            }
-            let entry = &self.trace[at];
-            if let Some(next) = state.step(&entry.op, entry.returned.as_ref().map(|(_, answer)| answer)) {
-                self.order.push(at);
-                self.extend(&next);
-                self.order.pop();
-            }
+        if !self.visited.insert((left.clone(), state.clone())) {
+            return false;
         }
+        let step = |&at: &usize| {
+            let Entry { op, returned, .. } = &trace[at];
+            Some((at, state.step(op, returned.as_ref().map(|(_, answer)| answer))?))
+        };
+        let steps: Vec<(usize, M)> =
+            left.iter().filter(|&&at| first_due(trace, &left, at).is_none()).filter_map(step).collect();
+        let is_dead_end = steps.iter().all(|&(at, _)| trace[at].returned.is_none());
+        let blocks_culprit =
+            self.culprit.is_none_or(|at| left.contains(&at) && first_due(trace, &left, at).is_none());
+        let completed = self.order.iter().filter(|&&at| trace[at].returned.is_some()).count();
+        if is_dead_end && blocks_culprit && self.best.as_ref().is_none_or(|best| completed > best.completed) {
+            self.best = Some(Best { completed, order: self.order.clone(), state: state.clone() });
+        }
+        steps.iter().any(|(at, next)| {
+            self.order.push(*at);
+            let is_complete = self.extend(next);
+            self.order.pop();
+            is_complete
+        })
     }
 }
 
-/// Of those that are left the one that returned first, if that was before this one was called.
-fn first_due(trace: &[KeyEntry], left: &[usize], at: usize) -> Option<usize> {
-    let returned = left.iter().filter_map(|&other| Some((trace[other].returned.as_ref()?.0, other)));
-    returned.min().filter(|&(ns, _)| ns < trace[at].called).map(|(_, other)| other)
+/// Returns the completion time and position of the earliest remaining entry that precedes `at` in real time.
+fn first_due(trace: &[KeyEntry], left: &[usize], at: usize) -> Option<(u64, usize)> {
+    let completions = left.iter().filter_map(|&other| Some((trace[other].returned.as_ref()?.0, other)));
+    completions.filter(|&(ns, _)| ns < trace[at].called).min()
 }
 
-fn why<M: There>(trace: &[KeyEntry], ids: &[OpId], left: &[usize], at: usize, state: &M) -> String {
-    if let Some(due) = first_due(trace, left, at) {
-        let returned = trace[due].returned.as_ref().map_or(0, |(ns, _)| *ns);
-        return format!("was called only after {} had returned at {}", ids[due], moment(returned));
-    }
-    let entry = &trace[at];
-    match &entry.returned {
-        Some((_, answer)) => state.against(&entry.op, answer),
-        None => "may take effect here, or not: the others cannot come next either way".to_owned(),
+fn why<M: Explain>(trace: &[KeyEntry], ids: &[OpId], left: &[usize], at: usize, state: &M) -> String {
+    match (first_due(trace, left, at), &trace[at].returned) {
+        (Some((ns, due)), _) => format!("began after {} completed at {}", ids[due], moment(ns)),
+        (None, Some((_, answer))) => state.contradiction(&trace[at].op, answer),
+        (None, None) => "may take effect here, but that does not complete the order".to_owned(),
     }
 }

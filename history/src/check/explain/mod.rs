@@ -1,7 +1,8 @@
-//! Why a key cannot be explained: the first answer that no order gives, and what is wrong with it in words.
+//! Explains why a key is not linearizable: finds the operation to blame, and classifies its result.
 
 pub(crate) mod append;
 pub(crate) mod frontier;
+pub(crate) mod proof;
 pub(crate) mod register;
 pub(crate) mod txn;
 
@@ -15,11 +16,10 @@ use crate::display::{left_behind, observed, sight};
 use crate::linear::Limits;
 use crate::operation::{Call, Operation};
 
-/// On keys of more operations those are blamed that are known to contradict each other, if any are: to look for the first return
-/// that no order explains, and for names in all answers, takes too long.
+/// On a longer key, the operations that the checker names as evidence are blamed without a further search.
 const SEARCHED_MAX: usize = 10_000;
 
-/// Explains a key for which there is no order.
+/// Explains a key that is not linearizable.
 pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Anomaly {
     if operations.len() > SEARCHED_MAX && !evidence.few.is_empty() {
         let blamed = || evidence.few.iter().map(|&at| operations[at]);
@@ -33,12 +33,28 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
         .unwrap_or_else(|| nameless(operations, culprit))
 }
 
-/// Looks for an answer that is wrong by its name alone, without a search; the one that returned first. Naming takes a
-/// look at all operations, so that on a long key this too may end before all were asked about.
+/// Returns the earliest result that matches a known anomaly. This takes quadratic time, so it stops at the
+/// deadline.
 pub(crate) fn scan(operations: &[&Operation], limits: &Limits<'_>) -> Option<Anomaly> {
     let in_time = || Instant::now() < limits.deadline && !limits.stop.load(Ordering::Relaxed);
     let answered = in_order_of_return(operations).into_iter().take_while(|_| in_time());
     answered.into_iter().find_map(|operation| name(operations, operation))
+}
+
+/// Adds the write of the outdated value to an anomaly that is about one.
+pub(crate) fn cite_source(operations: &[&Operation], anomaly: &mut Anomaly) {
+    if !matches!(anomaly.kind, AnomalyKind::StaleRead | AnomalyKind::NonMonotonicRead) {
+        return;
+    }
+    let Some(culprit) = operations.iter().find(|op| op.id == anomaly.operations[0]) else { return };
+    let seen = culprit.claim().and_then(|claim| claim.seen);
+    let by_version =
+        |seen| operations.iter().copied().find(|op| op.claim().is_some_and(|c| c.made == Some(seen)));
+    let source = seen
+        .and_then(by_version)
+        .or_else(|| register::possible_sources(operations, culprit, &[]).first().copied())
+        .or_else(|| append::source(operations, culprit));
+    anomaly.operations.extend(source.map(|source| source.id).filter(|id| !anomaly.operations.contains(id)));
 }
 
 fn in_order_of_return<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
@@ -48,18 +64,18 @@ fn in_order_of_return<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
     answered
 }
 
-/// The operation with whose return the history became inexplicable: no order explains what had returned until then, one
-/// explains what had returned before. `None` when the search gave up on the way.
+/// Returns the first operation whose completion makes the history non-linearizable, or `None` if the search
+/// gives up.
 pub(crate) fn first_unexplained<'a>(
     operations: &[&'a Operation],
     stuck_at: Option<usize>,
     limits: &Limits<'_>,
 ) -> Option<&'a Operation> {
     let answered = in_order_of_return(operations);
-    // A prefix of a history that can be explained can be explained, so halving finds the border: the first `good` returns
-    // have an order, the first `bad` have none.
+    // Linearizability is prefix-closed, so bisect: the first `good` completions are linearizable, the first
+    // `bad` are not.
     let (mut good, mut bad) = (0, answered.len());
-    // Mostly it is where the search was stuck.
+    // It is usually the operation at which the search got stuck.
     let guess = stuck_at.and_then(|at| answered.iter().position(|other| other.id == operations[at].id));
     let mut guesses = guess.into_iter().flat_map(|at| [at + 1, at]);
     while bad > good + 1 {
@@ -87,11 +103,11 @@ fn name(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
     Some(anomaly(kind, sentence, culprit, &others))
 }
 
-/// So many are told of one key. One lost write often breaks many: the first few tell the story.
+/// The number of anomalies reported per key. One lost write often causes many.
 const BROKEN_MAX: usize = 5;
 
-/// Transactions whose answers are wrong by their names, whether or not an order was found: versions that cannot all be true are
-/// no matter of orders.
+/// Returns the transactions that match a known anomaly. Versions can be contradictory even if the values are
+/// linearizable.
 pub(crate) fn broken_txns(operations: &[&Operation]) -> Vec<Anomaly> {
     let broken = txn::broken(operations).into_iter().take(BROKEN_MAX);
     broken.map(|(culprit, (kind, sentence, others))| anomaly(kind, sentence, culprit, &others)).collect()
@@ -108,10 +124,11 @@ fn anomaly(kind: AnomalyKind, sentence: String, culprit: &Operation, others: &[&
     }
 }
 
-/// How many operations stand beside one whose fault has no name: enough for a picture, few enough to read.
+/// The number of operations cited as context for an unclassified anomaly.
 const CONTEXT_MAX: usize = 5;
 
-/// No name fits: the culprit, who made what it saw, and what was acknowledged just before it.
+/// Reports an unclassified anomaly: the culprit, the writers of the value it saw, and the last write before
+/// it.
 fn nameless(operations: &[&Operation], culprit: Option<&Operation>) -> Anomaly {
     let last = in_order_of_return(operations)
         .pop()
@@ -119,7 +136,7 @@ fn nameless(operations: &[&Operation], culprit: Option<&Operation>) -> Anomaly {
     let count = operations.len();
     let Some(culprit) = culprit else {
         let sentence =
-            format!("no order of the {count} operations on {} explains all their answers", last.key);
+            format!("no order of the {count} operations on {} explains all their results", last.key);
         return anomaly(AnomalyKind::NotLinearizable, sentence, last, &[]);
     };
     let seen = observed(culprit);

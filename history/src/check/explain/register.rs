@@ -1,14 +1,13 @@
-//! Names for what is wrong with an answer, on keys without appends. Each name is given only where it is a proof: where
-//! it fits, no order explains the history.
+//! Classifies wrong results on registers. Each classification is a proof that the key is not linearizable.
 
 use crate::check::report::AnomalyKind;
 use crate::display::{deed, from_node, left_behind, moment, observed, quoted, shown, sight, span};
 use crate::operation::{Answer, Call, Operation, Value};
 
-/// A kind, a sentence, and the operations that contradict the one that was asked about.
+/// The kind of an anomaly, its description, and the operations that contradict its culprit.
 pub(crate) type Name<'a> = (AnomalyKind, String, Vec<&'a Operation>);
 
-/// What is wrong with the answer of `culprit`, if it has a name.
+/// Classifies the result of `culprit`, if it matches a known pattern.
 pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
     if let Some(name) = contradicts_itself(culprit) {
         return Some(name);
@@ -20,6 +19,28 @@ pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> 
         .or_else(|| used_twice(operations, culprit, value))
         .or_else(|| stale(operations, culprit, value, &sources))
         .or_else(|| went_back(operations, culprit, value, &sources))
+}
+
+/// Returns the writes that `observer` may have seen, the latest first.
+///
+/// Apart from the latest, a write is omitted if one of `others` shows that it was overwritten in time.
+pub(super) fn possible_sources<'a>(
+    operations: &[&'a Operation],
+    observer: &'a Operation,
+    others: &[&Operation],
+) -> Vec<&'a Operation> {
+    let Some(value) = observed(observer) else { return Vec::new() };
+    let overwrites = others.iter().filter(|other| {
+        other.answered_ns().is_some_and(|ns| ns < observer.invoked_ns)
+            && left_behind(other).or(observed(other)).is_some_and(|state| state != value)
+    });
+    let overwritten_ns = overwrites.map(|other| other.invoked_ns).max().unwrap_or(0);
+    let end_ns = |source: &Operation| source.answered_ns().unwrap_or(u64::MAX);
+    let mut sources = Sources::of(operations, observer, value).before;
+    sources.sort_by_key(|source| end_ns(source));
+    sources.reverse();
+    sources.truncate(sources.partition_point(|source| end_ns(source) >= overwritten_ns).max(1));
+    sources
 }
 
 fn contradicts_itself(culprit: &Operation) -> Option<Name<'_>> {
@@ -44,14 +65,14 @@ fn contradicts_itself(culprit: &Operation) -> Option<Name<'_>> {
     })
 }
 
-/// Where the value that an answer shows can have come from.
+/// The writes of the value that an operation observed.
 struct Sources<'a> {
     culprit: &'a Operation,
-    /// Called before the answer returned. Not the culprit itself.
+    /// Invoked before the observer completed, excluding the observer itself.
     before: Vec<&'a Operation>,
-    /// Called only after the answer had returned.
+    /// Invoked after the observer completed.
     after: Vec<&'a Operation>,
-    /// The key was absent, as it is at first.
+    /// Whether the observed state is the initial one: absent.
     is_initial: bool,
 }
 
@@ -67,12 +88,12 @@ impl<'a> Sources<'a> {
         Sources { culprit, before, after, is_initial: value.is_none() }
     }
 
-    /// After this moment none of them can take effect any more; `None`: one of them always can.
+    /// Returns the time after which no source can take effect, or `None` if one has an unknown outcome.
     fn last_ns(&self) -> Option<u64> {
         self.before.iter().map(|source| source.answered_ns()).try_fold(0, |last, ns| Some(ns?.max(last)))
     }
 
-    /// Whether the value was there during one stretch of time only.
+    /// Whether the key can have held the value during only one interval.
     fn is_single(&self) -> bool {
         self.before.len() + self.after.len() + usize::from(self.is_initial) == 1
     }
@@ -98,7 +119,7 @@ impl<'a> Sources<'a> {
             .find(|operation| operation.is_failed() && left_behind(operation) == Some(value));
         if let Some(&write) = failed {
             let sentence = format!(
-                "failed write visible on {key}: {sight}, but {} at {} surely failed",
+                "failed write visible on {key}: {sight}, but {} at {} had failed",
                 deed(write),
                 moment(write.invoked_ns),
             );
@@ -109,7 +130,7 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// Two compare-and-sets replaced the same value, which was there once.
+/// Two compare-and-sets replaced a value that was written only once.
 fn used_twice<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
@@ -140,7 +161,7 @@ fn used_twice<'a>(
     Some((AnomalyKind::LostUpdate, sentence, vec![other]))
 }
 
-/// Something else was acknowledged, after every source of the value and before the answer's call.
+/// Another value was written after every source completed and before the culprit began.
 fn stale<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
@@ -148,12 +169,11 @@ fn stale<'a>(
     sources: &Sources<'a>,
 ) -> Option<Name<'a>> {
     let sources_last_ns = sources.last_ns()?;
-    let is_behind_sources =
-        |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
+    let follows_sources = |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
     let overwrites = operations.iter().filter_map(|&write| {
         let acknowledged_ns = write.answered_ns().filter(|&ns| ns < culprit.invoked_ns)?;
         let is_other = left_behind(write).is_some_and(|left| left != value);
-        (is_other && is_behind_sources(write)).then_some((acknowledged_ns, write))
+        (is_other && follows_sources(write)).then_some((acknowledged_ns, write))
     });
     let (acknowledged_ns, write) = overwrites.min_by_key(|&(ns, write)| (ns, write.id))?;
     let kind = match culprit.answer() {
@@ -178,7 +198,7 @@ fn stale<'a>(
     Some((kind, sentence, [write].into_iter().chain(writer.copied()).collect()))
 }
 
-/// Somebody saw another value in between.
+/// Another operation observed a different value in between.
 fn went_back<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
@@ -188,10 +208,10 @@ fn went_back<'a>(
     let sees = |other: &Operation, same: bool| {
         observed(other).is_some_and(|seen| (seen == value) == same) && other.id != culprit.id
     };
-    // From this moment on the value had been there already, so that whoever sees another one later sees a later one.
-    let been_there_ns = match sources.last_ns() {
+    // The value was written by this time, so any different value observed afterwards is newer.
+    let written_ns = match sources.last_ns() {
         Some(last_ns) if sources.before.is_empty() => Some((last_ns, None)),
-        Some(last_ns) => Some((last_ns, sources.before.first().copied())),
+        Some(last_ns) => Some((last_ns, sources.before.iter().copied().max_by_key(|op| op.answered_ns()))),
         None if sources.is_single() => operations
             .iter()
             .filter(|earlier| sees(earlier, true))
@@ -199,10 +219,10 @@ fn went_back<'a>(
             .min_by_key(|&(ns, earlier)| (ns, earlier.map(|operation| operation.id))),
         None => None,
     };
-    let (been_there_ns, first) = been_there_ns?;
+    let (written_ns, first) = written_ns?;
     let &newer = operations.iter().find(|other| {
         sees(other, false)
-            && (other.invoked_ns > been_there_ns || first.is_none())
+            && (other.invoked_ns > written_ns || first.is_none())
             && other.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns)
     })?;
     let sentence =

@@ -1,9 +1,9 @@
-//! Names for what is wrong with transactions on a tag. Each name is given only where it is a proof: where it fits, no order
-//! explains the history, or the versions that the server told cannot all be true (versions of a key grow with each write).
+//! Classifies wrong results of transactions on one tag. Each classification proves either that the history is
+//! not linearizable, or that the reported versions contradict each other.
 //!
-//! A tag is a **bank** where its transactions say so: some put a whole number on each of several accounts if one is absent, always
-//! with one sum; all others that write put on accounts, whose values they compare, values of the same sum. Then every
-//! look at all accounts finds that sum.
+//! A tag is a **bank** if some transactions open several absent accounts with a fixed total, and every other
+//! writer preserves the sum of the accounts that it compares. A read of all accounts must then find that
+//! total.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -16,7 +16,7 @@ use crate::models::tagged::{Seen, after, before};
 use crate::models::{Compare, Test, Told, Txn, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value, Version};
 
-/// Why nothing can be said of a key, if so.
+/// Returns the reason why a key cannot be checked, if there is one.
 pub(crate) fn undecidable(operations: &[&Operation]) -> Option<String> {
     let txns: Vec<(&Operation, &KeyTxn)> =
         operations.iter().filter_map(|op| Some((*op, txn_of(op)?))).collect();
@@ -51,12 +51,12 @@ fn ret_of(operation: &Operation) -> Option<&KeyTxnRet> {
     }
 }
 
-/// What is wrong with the answer of `culprit`, if it has a name.
+/// Classifies the result of `culprit`, if it matches a known pattern.
 pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
     Facts::of(operations).name(culprit)
 }
 
-/// Answers that are wrong by their names, in the order of their returns: each with the operation that has it.
+/// Returns every operation that matches a known anomaly, in order of completion.
 pub(crate) fn broken<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Name<'a>)> {
     let facts = Facts::of(operations);
     let mut answered: Vec<&Operation> =
@@ -65,17 +65,17 @@ pub(crate) fn broken<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Na
     answered.into_iter().filter_map(|operation| Some((operation, facts.name(operation)?))).collect()
 }
 
-/// What the answers on a tag say together.
+/// Indexes over the results on one tag.
 struct Facts<'a> {
-    /// Who made each version of each key; the first to say so.
+    /// The first transaction that reported creating each version.
     makers: HashMap<(&'a Value, Version), &'a Operation>,
-    /// Of each key: the returns of those that made a version, ascending, and the highest version until then with its maker.
+    /// For each key, in order of completion: the highest version so far, and its writer.
     made_by: HashMap<&'a Value, Vec<(u64, Version, &'a Operation)>>,
-    /// Values that somebody may have put; `None`: appends may have made others.
+    /// The values that may have been put. `None` if appends can create others.
     put: Option<HashSet<(&'a Value, &'a Value)>>,
-    /// Who was the first to be done because of a version, and overwrote it.
+    /// The first transaction that compared each version successfully and overwrote it.
     used: HashMap<(&'a Value, Version), &'a Operation>,
-    /// Whether nobody deletes.
+    /// Whether no transaction deletes.
     is_kept: bool,
     bank: Option<Bank<'a>>,
 }
@@ -148,7 +148,7 @@ impl<'a> Facts<'a> {
             .or_else(|| self.stale(culprit, txn, ret, &seen))
     }
 
-    /// All accounts were seen, and hold another sum.
+    /// A read of all accounts found the wrong total.
     fn wrong_total(
         &self,
         culprit: &'a Operation,
@@ -217,7 +217,7 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Two were done because of one version, which both overwrote.
+    /// Two transactions compared the same version successfully, and both overwrote it.
     fn used_twice(&self, culprit: &'a Operation, txn: &KeyTxn, ret: &KeyTxnRet) -> Option<Name<'a>> {
         used(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.used.get(&(key, version)).filter(|other| other.id != culprit.id)?;
@@ -232,7 +232,7 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// A version was seen, or was compared with, that had been overwritten when the culprit was called.
+    /// The culprit read or compared a version that had been overwritten before it began.
     fn stale(
         &self,
         culprit: &'a Operation,
@@ -243,7 +243,7 @@ impl<'a> Facts<'a> {
         let mut looked: Vec<(&Value, Version)> = Vec::new();
         let version_of = |seen: &Seen| match seen {
             Some((_, version)) => *version,
-            // Where nobody deletes a key is absent only before its first write.
+            // Without deletes, a key is absent only before its first write.
             None => self.is_kept.then_some(ABSENT),
         };
         looked.extend(seen.iter().filter_map(|(key, seen)| Some((key, version_of(seen)?))));
@@ -270,7 +270,8 @@ impl<'a> Facts<'a> {
                 other.client,
                 if version == ABSENT { "nothing".to_owned() } else { version.to_string() },
             );
-            Some((kind, sentence, vec![other]))
+            let source = self.makers.get(&(key, version)).filter(|op| ![other.id, culprit.id].contains(&op.id));
+            Some((kind, sentence, [other].into_iter().chain(source.copied()).collect()))
         })
     }
 }
@@ -279,7 +280,7 @@ fn txn_writes(txn: &KeyTxn) -> bool {
     txn.then.iter().chain(&txn.or_else).any(|op| !matches!(op, TxnOp::Get(_)))
 }
 
-/// The versions that an answered transaction made.
+/// The versions that a completed transaction created.
 fn made<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
     let each = txn.branch(ret.succeeded).iter().zip(&ret.told);
     each.filter_map(|(op, told)| match (op, told) {
@@ -289,7 +290,7 @@ fn made<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
     .collect()
 }
 
-/// The versions that an answered transaction was done because of, and overwrote.
+/// The versions that a completed transaction compared successfully and overwrote.
 fn used<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
     let overwrites = |key: &Value| txn.then.iter().any(|op| op.key() == key && !matches!(op, TxnOp::Get(_)));
     txn.versions().filter(|(key, _)| ret.succeeded && overwrites(key)).collect()
@@ -309,7 +310,7 @@ impl Half<'_> {
     }
 }
 
-/// It was done although it read otherwise than it compares, or was not although all that it compares was so.
+/// The branch that a transaction took contradicts its own reads.
 fn contradicts_itself<'a>(
     culprit: &'a Operation,
     txn: &KeyTxn,
@@ -345,7 +346,7 @@ fn contradicts_itself<'a>(
     })
 }
 
-/// A tag with accounts, of which every transaction keeps the sum.
+/// A tag whose transactions all preserve the total of its accounts.
 struct Bank<'a> {
     total: i128,
     accounts: BTreeSet<&'a Value>,
@@ -388,7 +389,7 @@ impl<'a> Bank<'a> {
         bank.filter(|bank| moved.is_subset(&bank.accounts))
     }
 
-    /// What all accounts hold together; `None` where not all were seen, or none is there.
+    /// Returns the total, or `None` if some account was not read or none exists.
     fn sum(&self, seen: &BTreeMap<Value, Seen>) -> Option<i128> {
         let mut is_open = false;
         let mut sum = 0;
@@ -402,7 +403,7 @@ impl<'a> Bank<'a> {
     }
 }
 
-/// What a transaction writes, where it is whole numbers, each on another key, and only where it succeeds.
+/// Returns a transaction's writes, if they put integers on distinct keys and only on success.
 fn puts(txn: &KeyTxn) -> Option<BTreeMap<&Value, i128>> {
     if txn.or_else.iter().any(|op| !matches!(op, TxnOp::Get(_))) {
         return None;
@@ -423,7 +424,7 @@ fn puts(txn: &KeyTxn) -> Option<BTreeMap<&Value, i128>> {
     Some(put)
 }
 
-/// The number that a transaction demands of a key.
+/// The balance that a transaction expects of a key.
 fn expected(txn: &Txn<Value, Value>, key: &Value) -> Option<i128> {
     txn.compares.iter().find_map(|compare| match &compare.test {
         Test::Is(Some(value)) if compare.key == *key => value.parse::<i64>().map(i128::from).ok(),

@@ -1,4 +1,5 @@
-//! What a verdict is backed by, so that nobody need trust the judge: an order, or a few operations that have none.
+//! Certificates, which let a verdict be verified independently: a linearization, or a small set of operations
+//! (a *core*) that has none.
 
 pub(crate) mod reduce;
 pub(crate) mod txn;
@@ -17,28 +18,26 @@ use crate::linear::{self, Core, Entry, Limits, Model, smallest_core};
 use crate::models::key::KeyModel;
 use crate::operation::{Answer, Call, OpId, Operation, Value};
 
-/// What a verdict on a key is backed by.
+/// The evidence for the verdict on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Certificate {
-    /// An order that explains all answers: it has every operation that was answered, and of those that were not the ones
-    /// that took effect. [`crate::linear::replay`] confirms it.
+    /// A linearization of all completed operations, and of the unknown ones that took effect.
+    /// [`crate::linear::replay`] verifies it.
     Order(Vec<OpId>),
-    /// Few operations that no order explains, so that none explains all. They prove it as they stand there, except that those in
-    /// the second list count as open for ever, whatever was recorded of their returns. [`crate::linear::all_orders`] confirms it.
+    /// A small non-linearizable subhistory. The operations in the second list are treated as never
+    /// completing. [`crate::linear::all_orders`] verifies it.
     Core(Vec<OpId>, Vec<OpId>),
-    /// The same of a key of reads and appends, as if nothing but these words had ever been appended: of appends of other words
-    /// nothing is left, and answers are without them.
+    /// A core of reads and appends, with every word but the listed ones erased.
     CoreOfWords(Vec<OpId>, Vec<OpId>, Vec<Value>),
-    /// The same, as if the first one had given its keys the values that its answer says it left there, and nothing had been before. Of
-    /// transactions compares of versions are left out: see `txn_core`.
+    /// A core that starts from the state which the given operation left. Comparisons of versions are ignored.
     CoreBehind(OpId, Vec<OpId>, Vec<OpId>),
-    /// Nothing, or nothing short.
+    /// No short certificate is known.
     #[default]
     None,
 }
 
 impl Certificate {
-    /// The operations of a core: those that were answered, and those that count as open for ever.
+    /// Returns the completed and the open operations of a core.
     #[must_use]
     pub fn few(&self) -> Option<(&[OpId], &[OpId])> {
         match self {
@@ -49,7 +48,7 @@ impl Certificate {
         }
     }
 
-    /// Of a core of words these; else none.
+    /// Returns the words of a [`Certificate::CoreOfWords`], otherwise none.
     #[must_use]
     pub fn words(&self) -> &[Value] {
         match self {
@@ -61,7 +60,7 @@ impl Certificate {
         }
     }
 
-    /// Of a core behind an operation that one: as if it had put what it left there.
+    /// Returns the starting operation of a [`Certificate::CoreBehind`].
     #[must_use]
     pub fn base(&self) -> Option<OpId> {
         match self {
@@ -73,7 +72,7 @@ impl Certificate {
         }
     }
 
-    /// The operations of the core as the proof sees them, each with its id; `None` where there is none.
+    /// Returns the operations of the core with its reductions applied, or `None` if this is not a core.
     #[must_use]
     pub fn core(&self, history: &History) -> Option<Vec<(OpId, KeyEntry)>> {
         let (answered, open) = self.few()?;
@@ -97,27 +96,25 @@ impl Certificate {
 /// An operation on a key with its times, for the search.
 pub type KeyEntry = Entry<Call, Answer>;
 
-/// Keys of more operations are not searched for a core, unless a few are known already that show it.
+/// The largest number of operations that is searched for a core.
 const OPERATIONS_MAX: usize = 3_000;
 
-/// The same where there are appends, as nearly every order of them leaves another value behind; where they are of single words
-/// those that matter are found first.
+/// The same limit with appends, where nearly every order leads to a different state.
 const APPENDS_MAX: usize = 32;
 
-/// Up to so many operations all orders can be tried, and a person can read them.
+/// A core of this size is small enough to read.
 const FEW: usize = 10;
 
-/// From so many operations on it is worth leaving out whole values before the search for a core begins.
+/// From this size on, whole values are removed before the search for a core.
 const GROUPED_MIN: usize = 64;
 
-/// Keys of more operations are not judged again and again without some of their values or words: it would take seconds.
+/// The largest key that is checked repeatedly with values or words removed.
 const REDUCED_MAX: usize = 10_000;
 
-/// Steps that all searches for one core may take together, some 25 ms. (Steps, not time: the same history gets the same core.)
+/// The steps spent on one core, about 25 ms. Counting steps keeps the result deterministic.
 const STEPS_MAX: u64 = 500_000;
 
-/// Few operations that no order explains, out of those that no order explains; `evidence` are those of them that show it, if
-/// any are known.
+/// Reduces a non-linearizable key to a core, starting from `evidence` if there is any.
 pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Certificate {
     let limits = Limits { steps: limits.steps.min(STEPS_MAX), ..*limits };
     if is_tied(operations) {
@@ -128,8 +125,8 @@ pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &L
         let is_none = core == Certificate::None;
         return if is_none { core_near(operations, evidence, &limits) } else { core };
     }
-    // Where each value stands for itself all the operations on one can be left out of an order of all, and what is left is an
-    // order of the rest. (Not so where compare-and-sets link values: one without what it expected proves nothing.)
+    // Removing all operations on one value preserves linearizability, unless a compare-and-set links it to
+    // another.
     let is_cas = |operation: &&Operation| matches!(operation.call, Call::Cas { .. });
     if !evidence.few.is_empty() && !operations.iter().any(is_cas) {
         let mut few: Vec<usize> = evidence.few.clone();
@@ -145,7 +142,7 @@ pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &L
     if few.len() > OPERATIONS_MAX { core_near(operations, evidence, &limits) } else { shrink(&few, &limits) }
 }
 
-/// Without the values that it fails without.
+/// Removes the values that the violation does not need.
 fn few_values<'a>(operations: &[&'a Operation], limits: &Limits<'_>) -> Vec<&'a Operation> {
     let counted = || operations.iter().copied().filter(|operation| !operation.is_failed());
     let groups = (GROUPED_MIN..=REDUCED_MAX)
@@ -160,7 +157,7 @@ fn few_values<'a>(operations: &[&'a Operation], limits: &Limits<'_>) -> Vec<&'a 
     of(&fewest(groups.count, |kept| fails(&of(kept), limits)))
 }
 
-/// Of appends of single words: as if only those words had been appended that it takes.
+/// Finds a core of appends, erasing the words that the violation does not need.
 fn core_of_appends(operations: &[&Operation], limits: &Limits<'_>) -> Certificate {
     let whole = if operations.len() > APPENDS_MAX { Certificate::None } else { shrink(operations, limits) };
     if whole.few().is_some_and(|(answered, open)| answered.len() + open.len() <= FEW) {
@@ -199,14 +196,14 @@ fn shrink(few: &[&Operation], limits: &Limits<'_>) -> Certificate {
     behind.or_else(whole).unwrap_or_default()
 }
 
-/// The operations of a core, whose entries stand at these places: the answered ones and the open ones.
+/// Maps the completed and the open entries of a core to operation ids.
 fn ids(few: &[&Operation], places: &[usize], core: Core) -> (Vec<OpId>, Vec<OpId>) {
     let ids = |entries: Vec<usize>| entries.into_iter().map(|entry| few[places[entry]].id).collect();
     (ids(core.answered), ids(core.open))
 }
 
-/// What is left behind the last write or delete behind which there is no order; where there is none behind all of these, behind the
-/// last operation whose answer tells what it left there.
+/// Returns the shortest non-linearizable suffix that starts at a write or delete, or else at any operation
+/// that reveals the state.
 fn behind_one(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Left> {
     let bases = || trace.iter().enumerate().filter_map(|(at, entry)| Some((at, as_left(entry)?)));
     let blind = bases().filter(|(at, _)| KeyModel::is_blind(&trace[*at].op)).collect();
@@ -214,7 +211,7 @@ fn behind_one(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Left> {
         .or_else(|| behind_the_last::<KeyModel>(trace, bases().collect(), limits))
 }
 
-/// The core of what is left of operations, whose entries stand at these places, behind one of them.
+/// Reduces a suffix to a core. `places` maps entries to positions in `few`.
 fn core_behind(
     few: &[&Operation],
     places: &[usize],
@@ -228,7 +225,7 @@ fn core_behind(
     Some(Certificate::CoreBehind(base, answered, open))
 }
 
-/// Of a key that is too long to be searched as a whole: the core of what was under way around one of the operations that show it.
+/// Finds a core near the evidence, for a key that is too long to search whole.
 fn core_near(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Certificate {
     let latest = evidence.few.iter().copied().max_by_key(|&at| operations[at].invoked_ns);
     let blamed = evidence.few.first().copied().or(evidence.stuck_at);
@@ -236,7 +233,7 @@ fn core_near(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>
     suspects.filter_map(|at| core_around(operations, operations[at], limits)).next().unwrap_or_default()
 }
 
-/// Goes back from an operation, farther and farther, to others whose answers tell what they left there, until the rest has no order.
+/// Widens a window that ends at `suspect` until it is not linearizable.
 fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'_>) -> Option<Certificate> {
     let end = suspect.answered_ns()?;
     let tells = |operation: &&&Operation| {
@@ -256,11 +253,11 @@ fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'
             return None;
         }
         let (mut trace, places) = trace_of(&near);
-        // What was called after a moment is left out, and the returns after it are forgotten: see `linear::core`.
+        // Cut the history at the suspect's completion: see `linear::core`.
         for entry in &mut trace {
             entry.returned.take_if(|(ns, _)| *ns > end);
         }
-        // Where clients are always busy others were called before it and have returned since: each may stand before it.
+        // Concurrent operations may precede the base in the trace.
         let mut called = trace.iter().enumerate().filter(|(_, entry)| entry.called == from);
         let (at, base) = called.find_map(|(at, entry)| Some((at, as_left(entry)?)))?;
         let left = Left::behind::<KeyModel>(&trace, at, base);
@@ -271,7 +268,7 @@ fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'
     }
 }
 
-/// A core without whole values that it fails without.
+/// Finds a core from which no whole value can be removed.
 fn small_core(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
     let mut core = smallest_core(&KeyModel::default(), trace, limits)?;
     while let Some(smaller) = without_values(&core, trace, limits) {
@@ -280,7 +277,7 @@ fn small_core(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
     Some(core)
 }
 
-/// The core without whole values, and then as small as it can be; `None`: none can be spared.
+/// Removes whole values from a core and minimizes it again. Returns `None` if all are needed.
 fn without_values(core: &Core, trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
     let entries = core.trace::<KeyModel>(trace);
     let seen = entries.iter().map(|entry| (&entry.op, entry.returned.as_ref().map(|(_, answer)| answer)));

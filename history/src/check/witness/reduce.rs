@@ -1,17 +1,14 @@
-//! Steps towards a few operations that nothing explains, for a whole key at once: where the operations before a step have an
-//! order, those after it have one. (The steps of the search's own cores stand in `linear::core`.)
+//! Reductions of a whole key that preserve linearizability, so that a violation in the result proves one in
+//! the original. (`linear::core` has the model-independent reductions.)
 //!
-//! * **Leave out all that is about some values**: every operation that sees or leaves one of them. Take an order of all. An
-//!   operation that stays and sees a value sees what the last change before it left, or what was there at first; that change is
-//!   about the same value, so it stays, and none came between the two. A compare-and-set joins the values that it expects and
-//!   leaves. One that failed without saying what it found sees something else than it expected, which says nothing of what
-//!   stays: it is left out with every value. Where there are appends this is of no use.
-//! * **Forget what came before** an operation whose answer tells what it left there: it counts as a write of that, whatever was there.
-//!   Left out is what had returned before it was called, and what ran beside it and changes nothing; what ran beside it and
-//!   changes something may take effect at any later time, or never. In an order of all, take it and what stands behind it: those
-//!   that are left and stand before it are free to do nothing.
-//! * **Erase words**, where nothing but reads and appends of single words happens: as if those words had never been appended.
-//!   An order of all, without their appends, explains the reads without them.
+//! * **Remove values**, with every operation that observes or writes them. A remaining read still follows its
+//!   write with no other write in between. A compare-and-set links its two values. One that failed without
+//!   reporting the current value is removed with any value. This does not apply to appends.
+//! * **Start at a base operation** whose result reveals the state, treating it as a write of that state.
+//!   Earlier operations and concurrent reads are removed. Concurrent writes become open, so they may also
+//!   have no effect.
+//! * **Erase words** from a key that has only reads and appends of single words, as if they had never been
+//!   appended.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,17 +16,17 @@ use crate::check::witness::KeyEntry;
 use crate::linear::{self, Core, Entry, Limits, Model};
 use crate::operation::{Answer, Call, Operation, Outcome, Value};
 
-/// Reductions that are tried for one key: each costs a judgement of what is left.
+/// The number of reductions tried per key. Each costs one check.
 const TRIALS_MAX: usize = 200;
 
-/// Words in all answers together that are taken apart.
+/// The limit on the total number of words in all reads.
 const WORDS_MAX: usize = 2_000_000;
 
-/// What an operation is about: places of groups of values. `None` among the operations of a key with appends.
+/// A partition of operations by the linked values that they observe or write.
 pub(crate) struct Groups {
-    /// Of each operation its group; `None`: it is left out with any of them.
+    /// The group of each operation. `None`: it is removed with any group.
     of: Vec<Option<usize>>,
-    /// How many there are.
+    /// The number of groups.
     pub(crate) count: usize,
 }
 
@@ -60,7 +57,7 @@ impl Groups {
         Some(Groups { count: names.len(), of })
     }
 
-    /// The places of operations that are about none but these groups.
+    /// Returns the positions of the operations in these groups.
     pub(crate) fn kept(&self, groups: &BTreeSet<usize>) -> Vec<usize> {
         let is_kept = |at: &usize| match self.of[*at] {
             Some(group) => groups.contains(&group),
@@ -70,15 +67,15 @@ impl Groups {
     }
 }
 
-/// What is left when all before one operation is forgotten; that one comes first.
+/// The suffix of a trace that starts at a base operation.
 pub(crate) struct Left {
     pub(crate) entries: Vec<KeyEntry>,
-    /// Where the entries stand in the whole.
+    /// The positions of the entries in the whole trace.
     pub(crate) places: Vec<usize>,
 }
 
 impl Left {
-    /// Of a trace, behind the operation at this place, which counts as `base`: a call that leaves the same whatever was there.
+    /// Returns the suffix that starts at `place`, whose entry is replaced by the blind write `base`.
     pub(crate) fn behind<M: Model<Op = Call, Ret = Answer>>(
         trace: &[KeyEntry],
         place: usize,
@@ -105,8 +102,7 @@ impl Left {
         Left { entries, places }
     }
 
-    /// A core of the entries with the first of them as its first operation: whoever reads it wants to know what was there. (It may
-    /// stand there with its return: forgetting that was a step on the way.)
+    /// Puts the base first in a core, as a completed operation, because it shows the starting state.
     pub(crate) fn with_first(mut core: Core) -> Core {
         core.answered.retain(|&at| at != 0);
         core.open.retain(|&at| at != 0);
@@ -114,13 +110,13 @@ impl Left {
         core
     }
 
-    /// Whether no order explains it, as far as the limits reach.
+    /// Whether the suffix is found non-linearizable within the limits.
     pub(crate) fn has_none<M: Model<Op = Call, Ret = Answer> + Default>(&self, limits: &Limits<'_>) -> bool {
         matches!(linear::decide(&M::default(), &self.entries, limits).0, linear::Decision::NoOrder(_))
     }
 }
 
-/// What an answered operation left at its single key, where that is known.
+/// Returns the state of the key after a completed operation, if its result reveals it.
 pub(crate) fn left_there<'a>(call: &'a Call, answer: &'a Answer) -> Option<Option<&'a Value>> {
     match (call, answer) {
         (Call::Write(value), _) | (Call::Cas { new: value, .. }, Answer::CasDone) => Some(Some(value)),
@@ -131,7 +127,7 @@ pub(crate) fn left_there<'a>(call: &'a Call, answer: &'a Answer) -> Option<Optio
     }
 }
 
-/// An operation as the write or delete that it counts as, where it is known what it left there.
+/// Converts an operation to a write or delete of the state that it reveals.
 pub(crate) fn as_left(entry: &KeyEntry) -> Option<KeyEntry> {
     let (ns, answer) = entry.returned.as_ref()?;
     let left = left_there(&entry.op, answer)?;
@@ -139,15 +135,15 @@ pub(crate) fn as_left(entry: &KeyEntry) -> Option<KeyEntry> {
     Some(Entry { op, called: entry.called, returned: Some((*ns, Answer::Done)) })
 }
 
-/// What is left behind the last of these operations behind which there is no order; `None`: there is one behind each. They are given
-/// as places, each with what it counts as.
+/// Returns the non-linearizable suffix with the latest base, if any. `bases` pairs positions with blind
+/// writes.
 pub(crate) fn behind_the_last<M: Model<Op = Call, Ret = Answer> + Default>(
     trace: &[KeyEntry],
     mut bases: Vec<(usize, KeyEntry)>,
     limits: &Limits<'_>,
 ) -> Option<Left> {
     bases.sort_by_key(|(_, base)| base.called);
-    // Behind a later one there is less to contradict each other: halving finds about the last.
+    // A shorter suffix is less likely to contain the violation, so bisection finds nearly the last.
     let (mut low, mut high) = (0, bases.len());
     let mut best = None;
     while low < high {
@@ -164,7 +160,7 @@ pub(crate) fn behind_the_last<M: Model<Op = Call, Ret = Answer> + Default>(
     best
 }
 
-/// Values that belong together (union and find).
+/// A union-find structure over values.
 #[derive(Default)]
 struct Joined<'a> {
     places: HashMap<Option<&'a Value>, usize>,
@@ -189,7 +185,7 @@ impl<'a> Joined<'a> {
 
     fn root(&mut self, mut place: usize) -> usize {
         while self.parents[place] != place {
-            // Half the way up at each step, so that the next walk is short.
+            // Path halving.
             self.parents[place] = self.parents[self.parents[place]];
             place = self.parents[place];
         }
@@ -197,7 +193,7 @@ impl<'a> Joined<'a> {
     }
 }
 
-/// Takes as many of `count` parts away as the rest fails without; larger portions first. The parts that are left.
+/// Removes as many of `count` parts as possible while `fails` holds, and returns the rest (delta debugging).
 pub(crate) fn fewest(count: usize, mut fails: impl FnMut(&BTreeSet<usize>) -> bool) -> BTreeSet<usize> {
     let mut kept: BTreeSet<usize> = (0..count).collect();
     let mut size = count.div_ceil(2);
@@ -220,17 +216,17 @@ pub(crate) fn fewest(count: usize, mut fails: impl FnMut(&BTreeSet<usize>) -> bo
     kept
 }
 
-/// A key of nothing but reads and appends of single words: texts that end in their only comma, or in their only blank.
+/// A key with only reads and appends of words: texts that end in their only comma or space.
 pub(crate) struct Words<'a> {
     operations: Vec<&'a Operation>,
     /// The words, each once.
     words: Vec<&'a str>,
-    /// Of each operation the words of its append or of its answer.
+    /// The words that each operation appended or read.
     of: Vec<Vec<usize>>,
 }
 
 impl<'a> Words<'a> {
-    /// `None` where it is no such key, or too long a one.
+    /// Returns `None` if the key has other operations or too many words.
     pub(crate) fn of(operations: &[&'a Operation]) -> Option<Words<'a>> {
         let first = operations.iter().find_map(|operation| match &operation.call {
             Call::Append(word) => word.chars().last(),
@@ -263,12 +259,12 @@ impl<'a> Words<'a> {
         Some(all)
     }
 
-    /// How many words there are.
+    /// The number of distinct words.
     pub(crate) fn count(&self) -> usize {
         self.words.len()
     }
 
-    /// Their texts.
+    /// Returns the texts of the kept words.
     pub(crate) fn texts(&self, kept: &BTreeSet<usize>) -> Vec<Value> {
         kept.iter().map(|&word| Value::from(self.words[word])).collect()
     }
@@ -285,7 +281,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// An operation of which this is left: of an append of which nothing is left, nothing.
+/// Replaces the result of a read by `value`. Drops an append if `value` is empty.
 fn erased(operation: &Operation, value: String) -> Option<Operation> {
     let mut operation = operation.clone();
     if let Call::Append(_) = operation.call {
@@ -297,7 +293,7 @@ fn erased(operation: &Operation, value: String) -> Option<Operation> {
     Some(operation)
 }
 
-/// As [`Words::only`], for one operation and words by their texts: what a certificate means by them.
+/// Like [`Words::only`], for one operation and the words of a certificate.
 pub(crate) fn only_words(operation: &Operation, kept: &[Value]) -> Option<Operation> {
     let mark = kept.first().and_then(|word| word.chars().last()).unwrap_or(',');
     let text: &str = match (&operation.call, operation.answer()) {

@@ -1,8 +1,7 @@
-//! Few transactions on a tag that no order explains, out of those that no order explains.
+//! Reduces the non-linearizable transactions of a tag to a core.
 //!
-//! Beside the steps of the search's own cores (`linear::core`) there is one for the whole: what came before an answered transaction that
-//! told of all keys how it left them is forgotten (see `reduce`); it counts as one that gave them these values, whatever was there.
-//! Compares of versions are left out at first: see [`without_versions`].
+//! A transaction that reveals the state of all keys can be the base of a suffix (see `reduce`). Comparisons
+//! of versions are removed first: see [`without_versions`].
 
 use std::collections::BTreeSet;
 
@@ -12,10 +11,9 @@ use crate::linear::{Entry, Limits, smallest_core};
 use crate::models::tagged::{TxnModel, after, as_left, without_versions};
 use crate::operation::{Answer, Call, Operation, Value};
 
-/// Of more operations no core is searched for, unless it is behind one of them.
+/// The largest history that is searched for a core without a base.
 const OPERATIONS_MAX: usize = 300;
 
-/// Finds them.
 pub(crate) fn core_of_txns(operations: &[&Operation], limits: &Limits<'_>) -> Certificate {
     let counted: Vec<&Operation> =
         operations.iter().copied().filter(|operation| !operation.is_failed()).collect();
@@ -32,20 +30,20 @@ pub(crate) fn core_of_txns(operations: &[&Operation], limits: &Limits<'_>) -> Ce
         .map_or(Certificate::None, |core| Certificate::Core(ids(core.answered), ids(core.open)))
 }
 
-/// An operation as the proof sees it; `None`: what it did without an answer nobody can tell.
+/// Removes comparisons of versions. Returns `None` if the effect then cannot be determined.
 pub(crate) fn entry_of(operation: &Operation) -> Option<KeyEntry> {
     let (op, answer) = without_versions(&operation.call, operation.answer())?;
     Some(Entry { op, called: operation.invoked_ns, returned: operation.answered_ns().zip(answer) })
 }
 
-/// The one before which nothing had been: as if it had given all keys what it left there.
+/// Converts a transaction to a blind write of the state that it reveals.
 pub(crate) fn txn_as_left(operation: &Operation) -> Option<KeyEntry> {
     let (Call::Txn(txn), Some(Answer::Txn(ret))) = (&operation.call, operation.answer()) else { return None };
     let (op, answer) = as_left(&after(txn, ret));
     Some(Entry { op, called: operation.invoked_ns, returned: Some((operation.answered_ns()?, answer)) })
 }
 
-/// The core of what is left behind the last transaction that it fails behind; `None`: it fails behind none.
+/// Finds a core in the shortest non-linearizable suffix, if there is one.
 fn core_behind(operations: &[&Operation], trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Certificate> {
     let keys: BTreeSet<&Value> = trace.iter().flat_map(|entry| keys_of(&entry.op)).collect();
     let tells_all = |at: &usize| match (&operations[*at].call, operations[*at].answer()) {

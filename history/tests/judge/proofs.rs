@@ -1,0 +1,60 @@
+//! The proof of an anomaly blames the same operation as its sentence, even among many violations.
+
+use ordeal_history::check::Proof;
+use ordeal_history::{AnomalyKind, Answer, Budget, Call, Certificate, OpId, check};
+
+use crate::generator::{MIXES, Recipe, forget, make_stale, mutate, valid};
+
+fn recipes() -> impl Iterator<Item = (Recipe, u64)> {
+    let recipe =
+        |mix| Recipe { mix, clients: 3, operations: 30, crashed_of_ten: 0, pause_max: 50, rest_min: 1 };
+    MIXES.into_iter().flat_map(move |mix| (0..150).map(move |seed| (recipe(mix), seed)))
+}
+
+#[test]
+fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
+    let (mut anomalies, mut proofs, mut stale) = (0, 0, 0);
+    for (recipe, seed) in recipes() {
+        let mut history = valid(&recipe, seed);
+        forget(&mut history, 1, seed);
+        make_stale(&mut history);
+        (0..3).for_each(|more| mutate(&mut history, seed * 10 + more));
+        let report = check(&history, &Budget::default(), &|_| {});
+        let Some(anomaly) = report.anomalies.first() else { continue };
+        anomalies += 1;
+        let operation = |&id: &OpId| history.operation(id).unwrap();
+        let culprit = operation(&anomaly.operations[0]);
+        if let (AnomalyKind::StaleRead, Some(Answer::Value(Some(seen)))) = (anomaly.kind, culprit.answer()) {
+            let wrote_it = |id| match &operation(id).call {
+                Call::Write(value) | Call::Append(value) | Call::Cas { new: value, .. } => {
+                    seen.ends_with(&**value)
+                }
+                _ => false,
+            };
+            assert!(anomaly.operations.iter().any(wrote_it), "{anomaly:?}");
+            stale += 1;
+        }
+        if let Some(proof) = Proof::of(&history, &anomaly.operations, &report.keys[0].certificate) {
+            assert!(proof.core.contains(&culprit.id), "{anomaly:?} {proof:?}");
+            if let Some(impasse) = proof.impasse {
+                assert_eq!(impasse.blocked[0].operation, culprit.id);
+                assert!(impasse.prefix.is_none_or(|(_, first)| first == culprit.id));
+            }
+            proofs += 1;
+        }
+    }
+    println!("{anomalies} anomalies, {proofs} proofs, {stale} stale reads");
+    assert!(stale > 50 && proofs * 100 > anomalies * 95);
+}
+
+#[test]
+fn nothing_can_be_proved_about_a_linearizable_history() {
+    for (recipe, seed) in recipes() {
+        let mut history = valid(&recipe, seed);
+        forget(&mut history, 2, seed);
+        for window in history.operations.windows(5).step_by(3) {
+            let named = [window[4].id, window[2].id, window[0].id];
+            assert_eq!(Proof::of(&history, &named, &Certificate::None), None, "{recipe:?} {seed}");
+        }
+    }
+}
