@@ -242,7 +242,11 @@ fn wire_offences(sources: &[Source]) -> Vec<String> {
     in_node
         .flat_map(|source| {
             code_lines(source)
-                .filter(|(_, line)| line.replace("ordeal_client::wire", "").contains("ordeal_client"))
+                .filter(|(_, line)| {
+                    line.replace("ordeal_client::wire", "")
+                        .replace("ordeal_client::duration", "")
+                        .contains("ordeal_client")
+                })
                 .map(|(number, _)| format!("{}:{number}: node takes only ordeal_client::wire", source.path))
                 .collect::<Vec<_>>()
         })

@@ -22,6 +22,7 @@ pub mod cli;
 mod client;
 mod config;
 mod course;
+pub mod duration;
 mod error;
 mod link;
 mod pipe;
