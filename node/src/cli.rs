@@ -9,11 +9,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use ordeal_client::duration;
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
 
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, Tuning};
 use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
@@ -38,7 +39,7 @@ pub struct NodeArgs {
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
     /// Run one node in the foreground until SIGTERM or SIGINT.
-    Start(StartArgs),
+    Start(Box<StartArgs>),
     /// Look into a node's files, whether it runs or not.
     Inspect(InspectArgs),
 }
@@ -117,11 +118,11 @@ struct StartArgs {
     #[arg(long, value_name = "N")]
     kept_changes: Option<u32>,
     /// How often a leader says that it is there.
-    #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = duration::parse)]
     heartbeat: Duration,
     /// How long a follower waits for a leader before it campaigns; up to a quarter as long again by chance. With `--reads lease`
     /// the shortest of all nodes bounds the leases; when it is shortened, or leases are given up, wait for as long as the old one before the start.
-    #[arg(long, value_name = "TIME", default_value = "250ms", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "250ms", value_parser = duration::parse)]
     election_timeout: Duration,
     /// A group takes a snapshot after so many entries.
     #[arg(long, value_name = "N", default_value_t = SNAPSHOT_ENTRIES)]
@@ -140,6 +141,8 @@ struct StartArgs {
     /// Seed of the random timeouts.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    #[command(flatten)]
+    tuning: Tuning,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -160,20 +163,20 @@ enum SyncWhen {
 #[must_use]
 pub fn run(args: NodeArgs) -> ExitCode {
     match args.command {
-        NodeCommand::Start(args) => start(args),
+        NodeCommand::Start(args) => start(*args),
         NodeCommand::Inspect(InspectArgs { command: InspectCommand::Wal(args) }) => inspect::run(&args),
     }
 }
 
 fn start(args: StartArgs) -> ExitCode {
     stderr::log();
-    let id = args.id;
+    let (id, tuning) = (args.id, args.tuning);
     let config = match args.into_config() {
         Ok(config) => config,
         Err(error) => return fail(&error, "see: ordeal node start --help", EXIT_USAGE),
     };
     abort_on_panic();
-    let mut server = match Server::bind(&config).and_then(with_signals) {
+    let mut server = match Server::bind_tuned(&config, tuning).and_then(with_signals) {
         Ok(server) => server,
         Err(ServerError::Storage(error)) if error.forgot() => {
             let met = Acquaintances::of(&config.dir).ok().and_then(|met| met.newest());
@@ -318,28 +321,12 @@ fn node_address(text: &str) -> Result<(NodeId, SocketAddr), String> {
     Ok((node.parse().map_err(|error| format!("{error}"))?, address(rest)?))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is no time, expected one like 50ms or 2s");
-    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| wrong())?;
-    match &text[digits.len()..] {
-        "ms" => Ok(Duration::from_millis(number)),
-        "s" => Ok(Duration::from_secs(number)),
-        _ => Err(wrong()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn flags_are_read_or_refused_with_an_example() {
-        assert_eq!(duration("50ms"), Ok(Duration::from_millis(50)));
-        assert_eq!(duration("2s"), Ok(Duration::from_secs(2)));
-        for text in ["", "50", "ms", "1h", "-1s"] {
-            assert!(duration(text).is_err_and(|error| error.contains("50ms")), "{text}");
-        }
         assert!(node_address("n2=127.0.0.1:7102").is_ok());
         for text in ["n2", "2=127.0.0.1:7102", "n2=localhost:7102", "n2=127.0.0.1"] {
             assert!(node_address(text).is_err(), "{text}");

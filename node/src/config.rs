@@ -219,6 +219,45 @@ impl NodeConfig {
     }
 }
 
+/// Overrides of batch and file sizes. Small values make rare code paths common in a short test.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+#[command(next_help_heading = "Tuning")]
+pub(crate) struct Tuning {
+    /// Maximum bytes of entries per AppendEntries message; 1 sends one entry at a time [default: 1048576]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    append_bytes: Option<u32>,
+    /// Size of the chunks in which a snapshot is sent to a follower [default: 262144]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    snapshot_chunk_bytes: Option<u32>,
+    /// Entries kept after compaction, so that a slightly lagging follower needs no snapshot [default: 1000]
+    #[arg(long, value_name = "N")]
+    trailing_entries: Option<u64>,
+    /// Maximum size of a WAL segment [default: 16777216]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(64 << 10..=16 << 20))]
+    segment_bytes: Option<u64>,
+}
+
+impl Tuning {
+    pub(crate) fn engine(self, base: EngineConfig) -> EngineConfig {
+        EngineConfig {
+            append_bytes_max: self.append_bytes.map_or(base.append_bytes_max, |bytes| bytes as usize),
+            chunk_bytes: self.snapshot_chunk_bytes.map_or(base.chunk_bytes, |bytes| bytes as usize),
+            trailing_entries: self.trailing_entries.unwrap_or(base.trailing_entries),
+            ..base
+        }
+    }
+
+    pub(crate) fn storage(self, base: storage::Options) -> storage::Options {
+        let Some(bytes) = self.segment_bytes else { return base };
+        storage::Options {
+            segment_bytes_first: base.segment_bytes_first.min(bytes),
+            segment_bytes_max: bytes,
+            slack_bytes: base.slack_bytes / base.segment_bytes_max * bytes,
+            ..base
+        }
+    }
+}
+
 fn ticks(time: Duration) -> u32 {
     u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
 }

@@ -48,7 +48,7 @@ use tracing::{info, warn};
 
 pub use error::ServerError;
 
-use crate::config::{NodeConfig, TICK};
+use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};
 use crate::storage::{Storage, StorageError};
 use clock::Clock;
@@ -129,9 +129,13 @@ impl Server {
     /// # Errors
     /// [`ServerError`], also for everything that is wrong with the data directory.
     pub fn bind(config: &NodeConfig) -> Result<Server, ServerError> {
+        Server::bind_tuned(config, Tuning::default())
+    }
+
+    pub(crate) fn bind_tuned(config: &NodeConfig, tuning: Tuning) -> Result<Server, ServerError> {
         let listen = |source| ServerError::Listen { address: config.listen, source };
         // First the address: whoever started the same node twice is told so before anything is touched.
-        Server::open(config, StdListener::bind(config.listen).map_err(listen)?)
+        Server::open_tuned(config, tuning, StdListener::bind(config.listen).map_err(listen)?)
     }
 
     /// As [`Server::bind`], on a listener that there is already.
@@ -139,9 +143,13 @@ impl Server {
     /// # Errors
     /// [`ServerError`], also for everything that is wrong with the data directory.
     pub fn open(config: &NodeConfig, listener: StdListener) -> Result<Server, ServerError> {
+        Server::open_tuned(config, Tuning::default(), listener)
+    }
+
+    fn open_tuned(config: &NodeConfig, tuning: Tuning, listener: StdListener) -> Result<Server, ServerError> {
         let now = Instant::now();
         let us = config.identity();
-        let (storage, recovered) = Storage::open(&config.dir, &us, config.storage())?;
+        let (storage, recovered) = Storage::open(&config.dir, &us, tuning.storage(config.storage()))?;
         let flags = config.first_members();
         let first = storage.first_members(&flags)?;
         if !first.keys().eq(flags.keys()) {
@@ -153,7 +161,8 @@ impl Server {
         }
         let (directory, began_with_nothing) = (storage.directory(), recovered.is_empty());
         let founders: Vec<NodeId> = first.keys().copied().collect();
-        let engine = EngineConfig { incarnation: incarnation(), directory, ..config.engine(first) };
+        let engine =
+            EngineConfig { incarnation: incarnation(), directory, ..tuning.engine(config.engine(first)) };
         let engine = Engine::new(engine, recovered)?;
         let losses = Losses::found(&engine.status(0, 0), now);
 
