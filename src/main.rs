@@ -1,5 +1,8 @@
 //! `ordeal`: one binary for the cluster and for its ordeal. This file only finds the room that a command belongs to.
 
+#[cfg(feature = "mutants")]
+mod mutants;
+
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -33,6 +36,9 @@ enum Command {
     Kv(KvArgs),
     /// Run one node of a cluster.
     Node(NodeArgs),
+    /// Measure how many injected bugs `ordeal run` finds.
+    #[cfg(feature = "mutants")]
+    Mutants(mutants::MutantsArgs),
     /// Enter a namespace, then become another program (what the harness starts its children with).
     #[command(hide = true)]
     LabExec(LabExecArgs),
@@ -47,11 +53,33 @@ Examples:
 
 fn main() -> ExitCode {
     let matches = with_whole_paragraphs(Ordeal::command()).get_matches();
-    match Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
+    let command = Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
+    if let Err(error) = check_mutant() {
+        eprintln!("error: {error}");
+        return ExitCode::from(2);
+    }
+    match command {
+        #[cfg(feature = "mutants")]
+        Command::Mutants(args) => mutants::run(&args),
         Command::Harness(command) => command.execute(),
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Node(args) => ordeal_node::cli::run(args),
         Command::LabExec(args) => ordeal_harness::lab::exec::run(args),
+    }
+}
+
+/// Rejects an `ORDEAL_MUTANT` that would have no effect, because the run would then pass for a missed bug.
+fn check_mutant() -> Result<(), String> {
+    match std::env::var_os("ORDEAL_MUTANT").filter(|name| !name.is_empty()) {
+        None => Ok(()),
+        #[cfg(feature = "mutants")]
+        Some(name) if mutants::exists(&name) => Ok(()),
+        Some(name) if cfg!(feature = "mutants") => Err(format!(
+            "ORDEAL_MUTANT: unknown mutant {name:?}\nhint: unset it and run `ordeal mutants list`"
+        )),
+        Some(_) => Err("ORDEAL_MUTANT is set, but this build has no mutants\n\
+                        hint: unset it, or build with `--features mutants`"
+            .to_owned()),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::config::ClientConfig;
 use crate::course::{Aim, Course, Next, Stop, answers, is_for_leader};
 use crate::error::LinkError;
 use crate::link::{CallError, Expect, Link};
+use crate::mutant::mutant;
 use crate::router::{Place, Router};
 use crate::wire::{ClusterId, GroupId, NodeId, Owner, RefusalReason, Reply, Request, RequestBody, ShardId};
 
@@ -100,7 +101,7 @@ impl Caller {
             Ok(answer) => return self.judge(course, aim, &request.body, node, answer.reply),
             Err(CallError::NotSent(error)) => error,
             Err(CallError::Lost(error)) => {
-                course.may_be_received = true;
+                course.may_be_received |= !mutant("timeout-reported-as-failure");
                 error
             }
         };
@@ -120,6 +121,7 @@ impl Caller {
     ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
         match reply {
             Reply::Refused(reason) => {
+                course.may_be_received &= !mutant("last-refusal-reported");
                 course.note(node, &reason.to_string());
                 self.refused(aim, node, reason).map(Err)
             }

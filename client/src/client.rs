@@ -18,6 +18,7 @@ use crate::config::{ClientConfig, check_address};
 use crate::course::{Aim, Course, Stop};
 use crate::error::{ClientError, LinkError};
 use crate::link::{CallError, Expect, Link};
+use crate::mutant::mutant;
 use crate::wire::txn::{Txn, TxnResult};
 use crate::wire::{
     GroupId, KEY_BYTES_MAX, NodeId, NodeStatus, ReadLevel, Reply, Request, RequestBody, SessionId, ShardId,
@@ -227,6 +228,10 @@ impl Client {
         let settled = sequence - 1;
         let body = RequestBody::Write { session, sequence, settled, key: key.to_vec(), op: op.clone() };
         let outcome = self.caller.ask(course, Aim::Leader(shard), body);
+        if mutant("sequence-reused-after-timeout") && outcome.is_err() {
+            self.sessions.insert(shard, Session { id: session, sequence });
+        }
+        course.may_be_received |= mutant("control-failure-reported-as-unknown");
         if let Err(Stop::SessionLost { .. }) = outcome {
             self.sessions.remove(&shard);
         }

@@ -25,6 +25,7 @@ mod course;
 pub mod duration;
 mod error;
 mod link;
+mod mutant;
 mod pipe;
 mod router;
 mod shards;

@@ -35,3 +35,5 @@ mod stderr;
     reason = "the room whose hands are on the disk; the bans are for the pure rooms"
 )]
 pub mod storage;
+
+use ordeal_wal::mutant;

@@ -44,7 +44,8 @@ fn examples(help: &str, path: &[String]) -> Vec<String> {
 fn works(example: &str, dir: &std::path::Path) {
     let mut words = shell_words(example);
     assert_eq!(words.remove(0), "ordeal", "{example}");
-    let stays = words.starts_with(&["cluster".to_owned(), "up".to_owned()])
+    let stays = words.first().is_some_and(|word| word == "mutants")
+        || words.starts_with(&["cluster".to_owned(), "up".to_owned()])
         || words.starts_with(&["node".to_owned(), "start".to_owned()]);
     if stays {
         words.push("--help".to_owned());

@@ -9,6 +9,7 @@ mod help;
 mod histories;
 mod inspect;
 mod members;
+mod mutants;
 mod picture;
 mod power;
 mod released_api;

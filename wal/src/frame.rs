@@ -22,6 +22,7 @@
 use crate::bytes::{length, put_u32, put_u64, u32_at, u64_at, word};
 use crate::layout::{BLOCK, SEQUENCE_MAX, SegmentHeader, to_block};
 use crate::media::Span;
+use crate::mutant::mutant;
 use crate::runs;
 
 pub(crate) const HEAD_BYTES: usize = 64;
@@ -183,9 +184,13 @@ pub(crate) fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader) -> Result<Cop
 /// Of a copy of head and directory, without magic and checksum. Seeded, not mixed in: a checksum that starts elsewhere
 /// ends elsewhere, whatever the bytes.
 fn checksum(salt: u64, copy: &[u8]) -> u32 {
-    let seed = salt ^ (salt >> 32);
+    let seed = if mutant("wal-no-salt") { 0 } else { salt ^ (salt >> 32) };
     let mut hasher = crc32fast::Hasher::new_with_initial(u32::try_from(seed & 0xffff_ffff).expect("masked"));
-    hasher.update(&copy[8..]);
+    if mutant("wal-checksum-without-length") {
+        hasher.update(&[&copy[8..24], &copy[28..]].concat());
+    } else {
+        hasher.update(&copy[8..]);
+    }
     hasher.finalize()
 }
 

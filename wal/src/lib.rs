@@ -81,6 +81,8 @@ mod layout;
 mod log;
 pub mod media;
 mod mmap;
+#[doc(hidden)]
+pub mod mutant;
 mod prepare;
 mod read;
 mod recovered;

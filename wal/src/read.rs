@@ -8,6 +8,7 @@ use crate::error::{WalError, io_error, space_error};
 use crate::group::Piece;
 use crate::groups::Groups;
 use crate::media::{Media, Source};
+use crate::mutant::mutant;
 use crate::recovery::segment_name;
 use crate::runs::{ITEM_BYTES, Items, entry_checksum};
 use crate::window::LONG;
@@ -63,7 +64,10 @@ impl<'a> Reader<'a> {
             if ahead.len() < bytes {
                 ahead = segment.read(at, (end - at).min(LONG).max(bytes), &mut self.contents)?;
             }
-            let is_whole = |content: &&[u8]| entry_checksum(group, index, piece.term, content) == checksum;
+            let is_whole = |content: &&[u8]| {
+                entry_checksum(group, index, piece.term, content) == checksum
+                    || mutant("checksum-not-verified")
+            };
             let content = ahead.split_off(..bytes).filter(is_whole);
             visit(index, content.ok_or_else(|| segment.damaged(at, "checksum of entry"))?, checksum)?;
             at += bytes;

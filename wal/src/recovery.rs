@@ -31,6 +31,7 @@ use crate::group::Piece;
 use crate::groups::Groups;
 use crate::layout::{BLOCK, HEADER_BYTES, HeaderFault, SEQUENCE_MAX, SegmentHeader};
 use crate::media::{Media, Source};
+use crate::mutant::mutant;
 use crate::recovered::{Damage, Loss, Report};
 use crate::replay::{Replay, Until};
 use crate::scan::{self, Evidence};
@@ -290,7 +291,9 @@ fn settle_all(
 fn settle(media: &dyn Media, segment: u64, header: &SegmentHeader) -> Result<(), WalError> {
     let path = media.path(&segment_name(segment));
     let source = media.open(&segment_name(segment)).map_err(io_error("open", path.clone()))?;
-    source.settle().map_err(io_error("sync", path.clone()))?;
+    if !mutant("wal-page-cache-believed") {
+        source.settle().map_err(io_error("sync", path.clone()))?;
+    }
     // The header is in use by now: it must be the one on the disk.
     let mut window = Window::new(source, 2 * BLOCK);
     let same = [0, BLOCK].iter().any(|&at| SegmentHeader::decode(window.at(at, HEADER_BYTES)) == Ok(*header));

@@ -21,6 +21,7 @@ use crate::bytes;
 use crate::frame::{Copy, HEAD_BYTES};
 use crate::groups::{Groups, Site};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
+use crate::mutant::mutant;
 use crate::recovered::{Damage, Faulty, Loss, Report, Torn};
 use crate::runs::{Run, Runs, What};
 use crate::scan::{self, DamagedEntry, Fault, Found};
@@ -130,7 +131,7 @@ impl Replay {
                 Some(frame) => {
                     let contents = window.at(frame.head.payload_offset(), frame.head.payload_bytes);
                     let damaged = scan::damaged_entries(&frame.copy(), contents, &mut self.stride);
-                    if !proven && !damaged.is_empty() {
+                    if !proven && !damaged.is_empty() && !mutant("wal-torn-tail-accepted") {
                         // What was written over it may be the very frame that proves it.
                         let hidden = scan::proof_inside(window, frame, header);
                         if hidden < self.next {
@@ -144,7 +145,7 @@ impl Replay {
                     }
                     self.apply(&frame.copy(), frame.at, &damaged, (header, until));
                 }
-                None if proven && self.next < most => {
+                None if proven && self.next < most && !mutant("wal-middle-damage-cut") => {
                     let next = found.range(self.next..).find(|(_, frame)| frame.head.offset >= self.at);
                     self.skip(next.map(|(&next, frame)| (next, frame)), header, (durable, until), fault);
                 }

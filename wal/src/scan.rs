@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::bytes::{is_zero, length};
 use crate::frame::{self, Copy, HEAD_BYTES, Head, MAGIC, MIRROR_STEP};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
+use crate::mutant::mutant;
 use crate::runs::{Runs, What, entry_checksum};
 use crate::stride::Stride;
 use crate::window::Window;
@@ -104,7 +105,10 @@ pub(crate) fn damaged_entries(copy: &Copy<'_>, contents: &[u8], stride: &mut Str
         }
         for (index, (length, checksum)) in (first..).zip(items.iter()) {
             let content = contents.get(at..at.saturating_add(length));
-            if content.is_none_or(|content| entry_checksum(run.group, index, term, content) != checksum) {
+            if content.is_none_or(|content| {
+                entry_checksum(run.group, index, term, content) != checksum
+                    && !mutant("checksum-not-verified")
+            }) {
                 let fault = Fault { offset: copy.head.payload_offset() + at, what: "checksum of entry" };
                 damaged.push(DamagedEntry { group: run.group, index, term, fault });
             }
@@ -232,7 +236,8 @@ pub(crate) fn evidence(window: &mut Window, segment: &SegmentHeader) -> Evidence
     let (durable, oldest) = (segment.durable, segment.oldest);
     let mut found = Evidence { durable, oldest, end: FRAMES_START };
     let end = look_for_copies(window, FRAMES_START, segment, |copy, _| {
-        found.durable = found.durable.max(copy.head.durable);
+        let durable = if mutant("wal-page-cache-believed") { copy.head.sequence } else { copy.head.durable };
+        found.durable = found.durable.max(durable);
         found.oldest = found.oldest.max(copy.head.oldest);
     });
     Evidence { end, ..found }

@@ -18,6 +18,7 @@ use super::Command;
 use super::config::{State, Step};
 use super::history::{HISTORY_BYTES_MAX, History};
 use crate::kv::digest;
+use crate::mutant::mutant;
 
 /// The replicated state machine of group 0.
 ///
@@ -152,6 +153,7 @@ impl Machine {
         let there = |group: &GroupId| self.latest().groups.get(group).is_some_and(|info| !info.leaving);
         match groups.keys().find(was_there) {
             Some(&group) if there(&group) => Err(Objection::GroupThere { group }),
+            Some(_) if mutant("groups-made-twice") => Ok(()),
             Some(&group) => Err(Objection::GroupWasThere { group }),
             None if first.len() + self.created.len() + groups.len() > GROUPS_MAX as usize => {
                 Err(Objection::TooManyGroups { limit: GROUPS_MAX })

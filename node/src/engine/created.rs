@@ -25,6 +25,7 @@ use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply};
 use super::config::CONTROLLER;
 use super::group::Group;
 use super::node::Engine;
+use crate::mutant::mutant;
 use crate::raft::{Membership, Recovered, Role};
 
 impl Engine {
@@ -35,7 +36,13 @@ impl Engine {
         for (&group, created) in controller.created() {
             let first = match created.directories.get(&self.config.node) {
                 Some(&directory) if directory == self.config.directory => {
-                    Some(Membership::of_voters(created.members.clone()))
+                    let mut members = created.members.clone();
+                    if mutant("groups-other-first-members")
+                        && members.keys().skip(1).max() == Some(&self.config.node)
+                    {
+                        members.pop_first();
+                    }
+                    Some(Membership::of_voters(members))
                 }
                 Some(_) => continue,
                 None => None,

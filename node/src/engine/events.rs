@@ -11,6 +11,7 @@ use super::io::{Output, RestoreJob};
 use super::state::{Effect, State};
 use super::turn::Turn;
 use super::waiters::{Awaited, Waiter, Waiters};
+use crate::mutant::mutant;
 use crate::raft::{Entry, Event, Payload, Role};
 
 /// What an entry counts for beside its command, so that empty ones count as well: its head in the log.
@@ -68,9 +69,12 @@ impl Group {
                 let reply = self.not_leader(node.config, self.raft.leader_heard());
                 node.replies.push_back((self.id, waiter, reply));
             }
+            Event::Role { .. } if mutant("waiter-by-index") => {}
             Event::Role { role, term, leader: _ } => {
                 let outdated = node.waiters.take_outdated(self.id, term, role == Role::Leader);
-                node.replies.extend(outdated.into_iter().map(|waiter| (self.id, waiter, Reply::Unknown)));
+                let refuse = mutant("pending-write-refused");
+                let reply = if refuse { self.not_leader(node.config, None) } else { Reply::Unknown };
+                node.replies.extend(outdated.into_iter().map(|waiter| (self.id, waiter, reply.clone())));
             }
         }
     }
@@ -124,7 +128,8 @@ impl Group {
         self.applied = entry.id;
         self.bytes_since += ENTRY_BYTES + entry.payload.len() as u64;
         while let Some(waiter) = node.waiters.take_upto(self.id, index) {
-            let awaits_this = matches!(waiter.awaited, Awaited::Entry { id, .. } if id == entry.id);
+            let awaits_this = matches!(waiter.awaited, Awaited::Entry { id, .. } if id == entry.id)
+                || mutant("waiter-by-index");
             let reply = if awaits_this { node.turn.written(&reply) } else { Reply::Unknown };
             node.replies.push_back((self.id, waiter, reply));
         }

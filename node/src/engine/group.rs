@@ -16,6 +16,7 @@ use super::waiters::{Waiter, Waiters};
 use super::watched::Watched;
 use super::writes::Writes;
 use crate::mover::Mover;
+use crate::mutant::mutant;
 use crate::raft::{
     FollowerMode, FollowerStatus, Index, LogId, Message, Persist, Raft, Ready, Recovered, Role, Term, Ticket,
 };
@@ -147,6 +148,9 @@ impl Group {
         let (group, before) = (self.id, outputs.len() + batch.len());
         let snapshot = self.snapshot_when_due(config);
         self.release(outputs);
+        if mutant("moves-apply-waits") && self.state.data().is_some_and(Machine::has_arrivals) {
+            return false;
+        }
         self.raft.fill(&mut self.ready);
         let is_ready = !self.ready.is_empty();
         if is_ready {
@@ -289,7 +293,12 @@ impl Group {
             self.id
         );
         assert!(last.index >= self.applied.index, "{}: a snapshot never takes the state back", self.id);
-        (self.state, self.applied) = (*state, last);
+        if mutant("snapshot-not-loaded") {
+            (self.applied.index + 1..=last.index).for_each(|index| self.state.skip(index));
+        } else {
+            self.state = *state;
+        }
+        self.applied = last;
         self.look = true;
         self.covered_by_snapshot(bytes);
         self.raft.installed(last);

@@ -17,6 +17,7 @@ use super::moves::Moves;
 use super::space::Space;
 use super::turn::Turn;
 use super::waiters::{Waiter, Waiters};
+use crate::mutant::mutant;
 use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
 
 /// So many events take some 20 µs, longer than it takes to send what was said before them.
@@ -67,7 +68,7 @@ impl Engine {
         for &id in [CONTROLLER].iter().chain(&config.groups) {
             groups.insert(Group::new(&config, id, recovered.remove(&id).unwrap_or_default(), 0)?);
         }
-        for (id, recovered) in recovered {
+        for (id, recovered) in recovered.into_iter().filter(|_| !mutant("groups-begun-anew")) {
             groups.insert(Group::new(&config, id, recovered, 0)?);
         }
         let mut engine = Engine {

@@ -12,6 +12,7 @@ use super::history::{Event, History, Kept};
 use super::item::Item;
 use super::parts::Parts;
 use super::session::{Claim, Session, Sessions, Turn};
+use crate::mutant::mutant;
 
 /// What a write does, in bytes of its command. As [`WriteOp`], which a client sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +114,8 @@ impl Kv {
         let is_fresh = matches!(turn, Turn::Fresh);
         let reply = match turn {
             Turn::Unknown => Reply::Refused(RefusalReason::SessionUnknown),
+            Turn::Again(_) if mutant("retry-applied-twice") => self.effect(version, key, op, command),
+            Turn::Past if mutant("late-duplicate-applied") => self.effect(version, key, op, command),
             Turn::Past => Reply::Refused(RefusalReason::SequencePast),
             Turn::Ahead => Reply::Refused(RefusalReason::WindowFull { limit: SESSION_WINDOW_MAX }),
             Turn::Again(reply) => reply,

@@ -9,6 +9,7 @@ use super::{
     ASK_TICKS, CATCH_UP_TICKS, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX, LOST_TRIES_MAX, Mover, NOTED_MAX,
     PARCEL_BYTES, PARCELS_MAX, RESEND_TICKS, Saying, Wish,
 };
+use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, Fate, Stage, Step};
 
@@ -242,6 +243,9 @@ impl Mover {
         fate: Fate,
         cursor: Option<Cursor>,
     ) {
+        if mutant("moves-deleted-by-shard") && fate == Fate::Adopted {
+            return self.propose_once(shard, id, Saying::ExportDone, Step::ExportDone);
+        }
         let (frozen, of, to) = match machine.stage(shard) {
             Stage::Leaving { id, to, .. } => (false, id, to),
             Stage::Frozen { id, to, .. } => (true, id, to),
@@ -272,6 +276,11 @@ impl Mover {
     fn send(&mut self, machine: &Machine, leaving: Leaving) {
         let Leaving { shard, id, to, epoch, frozen } = leaving;
         let now = self.now;
+        let began_here =
+            || self.sending.contains_key(&shard) || self.said.contains_key(&(shard, Saying::ExportBegin));
+        if mutant("moves-not-resumed") && !began_here() {
+            return;
+        }
         let sending =
             self.sending.entry(shard).or_insert_with(|| Sending::new(id, now, machine.noted(shard)));
         if sending.id != id {

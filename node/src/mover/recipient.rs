@@ -4,6 +4,7 @@ use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
 
 use super::message::{Message, Way};
 use super::{AGAIN_TICKS, FORSAKEN_TICKS, Mover, Saying};
+use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, Fate, Seal, Stage, Step};
 
@@ -100,7 +101,8 @@ impl Mover {
         id: MoveId,
         epoch: u64,
     ) {
-        match (machine.fate(shard, id, epoch), machine.stage(shard)) {
+        let fate = if mutant("moves-installed-twice") { Fate::Open } else { machine.fate(shard, id, epoch) };
+        match (fate, machine.stage(shard)) {
             (Fate::Open, Stage::Arriving { id: of, from: donor, .. }) if of == id => {
                 let known = self.receiving.get_mut(&shard).filter(|known| known.id == id && donor == from);
                 if let Some(receiving) = known {
@@ -136,6 +138,9 @@ impl Mover {
         receiving.heard = self.now;
         if receiving.next != way.from {
             receiving.owes = true;
+            if mutant("moves-early-part-dropped") && seal.is_some() {
+                self.tell(from, Message::Progress { shard, id, fate: Fate::Adopted, cursor: None });
+            }
             return;
         }
         if !machine.is_parcel(shard, &way.from, &way.to, bytes) {

@@ -7,6 +7,7 @@ use ordeal_client::wire::NodeId;
 
 use super::snapshot::INDEX_MAX;
 use super::{AppendResult, Entry, Index, LogId, Message, Payload, Raft, Term};
+use crate::mutant::mutant;
 
 /// What the log writes at least.
 const BLOCK_BYTES: usize = 4096;
@@ -24,35 +25,46 @@ impl Raft {
         let Some(upto) = last_of_request(term, previous, &entries) else { return };
         // "1. Reply false if term < currentTerm". The reply's term brings an old leader up to ours, also when we are
         // the one whom nobody follows, for nobody else would hear of our term (thesis §9.6 with CheckQuorum).
-        if term < self.hard_state.term {
+        let is_stale = term < self.hard_state.term;
+        if is_stale && !mutant("stale-leader-accepted") {
             return self.refuse_append(from, previous);
         }
-        if !self.hear_leader(from, term) || !self.agrees_with_committed(previous, &entries) {
+        if !(is_stale || self.hear_leader(from, term)) || !self.agrees_with_committed(previous, &entries) {
             return;
         }
         if self.lacks_state() {
             return; // nothing is acknowledged before that is back (`repair`, rule 2)
         }
         // "2. Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"
-        if previous.index > self.commit && !self.log.holds(previous) {
+        let matches = self.log.holds(previous)
+            || (mutant("previous-term-not-checked") && previous.index <= self.log.last().index);
+        if previous.index > self.commit && !matches {
             return self.refuse_append(from, previous);
         }
         if !self.finds_room(&entries) {
             return; // as if it had been lost: the leader sends it again for as long as we live
         }
         let before = self.log.last();
+        if mutant("delete-all-after-previous") && previous.index.max(self.commit) < before.index {
+            self.truncate_from(previous.index.max(self.commit) + 1);
+        }
         self.take_entries(entries);
         if self.disk_stalls() && self.log.last() == before {
             return; // the answer waits behind that disk already, and the leader asks again for as long as it does
         }
         // "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)": the last of
         // this request, for what stands behind it may be another leader's.
-        self.commit_upto(leader_commit.min(upto));
+        let verified = if mutant("commit-beyond-request") { self.log.last().index } else { upto };
+        self.commit_upto(leader_commit.min(verified));
+        let upto = if mutant("match-from-followers-end") { self.log.last().index } else { upto };
         // Nothing behind what the disk has lost is acknowledged (`repair`, rule 2).
         let upto = self.log.first_lost().map_or(upto, |lost| upto.min(lost - 1));
         let result = AppendResult::Matched { upto };
         // Also when all of it was here before: then it may still be on its way to the disk.
         let reply = Message::AppendEntriesReply { term: self.hard_state.term, result };
+        if mutant("append-not-awaited") {
+            return self.output.send_now(from, reply);
+        }
         self.output.send_after_persist(from, reply);
     }
 
@@ -66,7 +78,9 @@ impl Raft {
                 lost.push(entry);
                 continue;
             }
-            if !self.lacks(&entry) {
+            if !self.lacks(&entry)
+                || (mutant("conflict-not-truncated") && entry.id.index <= self.log.last().index)
+            {
                 continue;
             }
             if entry.id.index <= self.log.last().index {

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 
 use super::{Entry, LogId, Membership, Payload, Raft};
+use crate::mutant::mutant;
 
 /// The id of the entry that a group begins with.
 const FIRST: LogId = LogId { index: 1, term: 1 };
@@ -40,6 +41,9 @@ impl Raft {
         let entry = Entry { id: FIRST, payload: Payload::Membership(Arc::new(first)) };
         self.memberships.append(&entry);
         self.log.append(entry);
+        if mutant("groups-beginning-not-written") {
+            self.durability = super::durability::Durability::new(self.hard_state, &self.log);
+        }
         self.finish();
     }
 }

@@ -12,6 +12,7 @@ use ordeal_client::wire::NodeId;
 use super::membership::{Change, Membership, Unfit};
 use super::progress::{Mode, Progress};
 use super::{Entry, Index, Payload, Raft, State};
+use crate::mutant::mutant;
 
 /// The configurations in a log, from the one that was in effect at its newest snapshot on.
 ///
@@ -67,7 +68,9 @@ impl Memberships {
     /// The log lost everything from `index` on, and with it the configurations there (E10).
     pub(super) fn truncate_from(&mut self, index: Index) {
         assert!(index > self.base.0, "what a snapshot covers is never truncated");
-        while self.later.pop_back_if(|(at, _)| *at >= index).is_some() {}
+        while !mutant("membership-not-rolled-back")
+            && self.later.pop_back_if(|(at, _)| *at >= index).is_some()
+        {}
     }
 
     /// A snapshot of the state at `index` is durable: what was before is history.

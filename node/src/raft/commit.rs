@@ -2,6 +2,7 @@
 
 use super::log::weight;
 use super::{Event, Index, LogId, Raft, State};
+use crate::mutant::mutant;
 
 impl Raft {
     /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and log[N].term == currentTerm:
@@ -13,6 +14,7 @@ impl Raft {
         }
         let (own, durable) = (self.config.id, self.durability.durable());
         let reached = self.membership().reached(|node| match leader.followers.get(&node) {
+            Some(follower) if mutant("commit-by-next-index") => follower.next_index - 1,
             Some(follower) => follower.match_index,
             None => {
                 if node == own {
@@ -22,8 +24,13 @@ impl Raft {
                 }
             }
         });
+        let mut matched = leader.followers.values().map(|follower| follower.match_index);
+        let on_two = mutant("commit-on-first-ack") && matched.any(|index| index >= durable);
+        let reached = if on_two { durable } else { reached };
         // Never an entry of an older term by counting (§5.4.2, Figure 8).
-        if reached > self.commit && self.log.term_at(reached) == Some(self.hard_state.term) {
+        if reached > self.commit
+            && (self.log.term_at(reached) == Some(self.hard_state.term) || mutant("old-term-commit"))
+        {
             self.commit_upto(reached);
             self.admit_reads();
         }
@@ -48,7 +55,8 @@ impl Raft {
         if self.installing.is_none() {
             self.apply(events);
         }
-        while let Some(token) = self.confirmed_reads.pop_reached(self.applied) {
+        let applied = if mutant("read-before-apply") { Index::MAX } else { self.applied };
+        while let Some(token) = self.confirmed_reads.pop_reached(applied) {
             events.push(Event::ReadReady { token });
         }
     }

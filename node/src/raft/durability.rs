@@ -15,6 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::log::Log;
 use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket};
+use crate::mutant::mutant;
 
 /// A disk that writes at this pace does not stall: 25 MB a second with ticks of 10 ms, the slowest of disks.
 const BYTES_PER_TICK: u64 = 256 << 10;
@@ -193,9 +194,10 @@ impl Durability {
             .as_ref()
             .map_or(0, |(snapshot, _)| log.trailing_from(snapshot.last.index, config).min(needed_from));
         self.first = self.first.max(log.first()).max(kept_from);
+        let vote = hard_state.vote.filter(|_| !mutant("vote-not-persisted"));
         let persist = Persist {
             ticket: self.ticket,
-            hard_state: changed.then_some(hard_state),
+            hard_state: changed.then_some(HardState { vote, ..hard_state }),
             snapshot: snapshot.as_ref().map(|(snapshot, _)| snapshot.clone()),
             truncate_from: self.truncate_from.take(),
             entries: log.slice(self.handed + 1, last, usize::MAX),

@@ -17,6 +17,7 @@ use super::quorum::Votes;
 use super::reads::Reads;
 use super::repair::Repairing;
 use super::{Event, HardState, Leader, Lease, LogId, Message, Payload, Raft, State, Term};
+use crate::mutant::mutant;
 
 /// Who wants an election.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +58,8 @@ impl Raft {
     pub(super) fn reset_timer(&mut self) {
         (self.timer.elapsed, self.timer.not_before) = (0, 0);
         let least = self.config.election_ticks;
-        self.timer.timeout = self.rng.random_range(least + 1..=least + (least / 4).max(2));
+        let spread = if mutant("control-wide-election-timeout") { least } else { (least / 4).max(2) };
+        self.timer.timeout = self.rng.random_range(least + 1..=least + spread);
     }
 
     /// A member asks for a vote, or whether it would get one.
@@ -83,7 +85,7 @@ impl Raft {
         if pre {
             let free = term > self.hard_state.term || self.may_vote_for(from);
             // Whose disk stalls would vote, and the vote would never leave.
-            let granted = free && last >= self.log.last() && !self.disk_stalls();
+            let granted = free && self.is_up_to_date(last) && !self.disk_stalls();
             if granted {
                 self.give_way(from, last);
             }
@@ -92,7 +94,7 @@ impl Raft {
         if term > self.hard_state.term {
             self.become_follower(term, None);
         }
-        let granted = self.may_vote_for(from) && last >= self.log.last();
+        let granted = self.may_vote_for(from) && self.is_up_to_date(last);
         if granted && self.hard_state.vote.is_none() {
             self.hard_state.vote = Some(from);
             self.reset_timer();
@@ -101,8 +103,17 @@ impl Raft {
         self.answer_vote(from, term, pre, granted);
     }
 
+    /// The election restriction (§5.4.1): whether a log that ends at `last` is at least as up to date as ours.
+    fn is_up_to_date(&self, last: LogId) -> bool {
+        match self.log.last() {
+            own if mutant("vote-by-index-only") => last.index >= own.index,
+            own if mutant("vote-by-term-only") => last.term >= own.term,
+            own => last >= own,
+        }
+    }
+
     fn may_vote_for(&self, candidate: NodeId) -> bool {
-        self.hard_state.vote.is_none_or(|vote| vote == candidate)
+        self.hard_state.vote.is_none_or(|vote| vote == candidate) || mutant("vote-twice")
     }
 
     fn hears_a_leader(&self) -> bool {
@@ -117,7 +128,7 @@ impl Raft {
     fn answer_vote(&mut self, to: NodeId, asked: Term, pre: bool, granted: bool) {
         let term = if pre && granted { asked } else { self.hard_state.term };
         let reply = Message::RequestVoteReply { term, asked, pre, granted };
-        if granted && !pre {
+        if granted && !pre && !mutant("vote-not-awaited") {
             self.output.send_after_persist(to, reply);
         } else {
             self.output.send_now(to, reply);
@@ -146,6 +157,10 @@ impl Raft {
                 votes.record(from, granted);
             }
             State::Candidate(votes) if !pre && asked == own && term == own => votes.record(from, granted),
+            State::Candidate(votes) if mutant("stale-vote-reply") && !pre => votes.record(from, granted),
+            State::Candidate(votes) if mutant("pre-vote-counted") && asked == own => {
+                votes.record(from, granted)
+            }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) | State::Leader(_) => return,
         }
         self.count_votes();
@@ -264,7 +279,12 @@ impl Raft {
         }
         if let State::Leader(old) = &mut self.state {
             for token in old.reads.drain_tokens() {
-                self.output.tell(Event::ReadFailed { token });
+                let serve = mutant("read-served-on-step-down");
+                self.output.tell(if serve {
+                    Event::ReadReady { token }
+                } else {
+                    Event::ReadFailed { token }
+                });
             }
             self.reset_timer();
         }

@@ -13,6 +13,7 @@ use ordeal_client::wire::NodeId;
 use rand::RngExt;
 
 use super::{LogId, Raft, State};
+use crate::mutant::mutant;
 
 /// A member that was told waits at most so many ticks before it asks for pre-votes: apart, so that mostly one is done
 /// before the next begins, and still a small part of an election timeout.
@@ -39,7 +40,7 @@ impl Raft {
     /// needs it.
     pub fn leader_unreachable(&mut self, node: NodeId) {
         match &mut self.state {
-            State::Follower if self.leader == Some(node) => {
+            State::Follower if self.leader == Some(node) && !mutant("control-no-disconnect-hint") => {
                 self.campaign_soon();
                 self.timer.since_leader = u32::MAX;
                 self.wake();

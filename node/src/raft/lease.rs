@@ -25,6 +25,7 @@
 use std::collections::VecDeque;
 
 use super::{Raft, State};
+use crate::mutant::mutant;
 
 /// The driver may hand in so many ticks after a message that came later than they were due.
 pub const LATE_TICKS_MAX: u32 = 5;
@@ -89,7 +90,9 @@ impl Raft {
 
     /// More time has passed than the ticks say: the process was stopped, or held up for long.
     pub fn ticks_lost(&mut self) {
-        if let State::Leader(leader) = &mut self.state {
+        if let State::Leader(leader) = &mut self.state
+            && !mutant("lease-survives-pause")
+        {
             leader.lease.forget();
         }
     }
@@ -98,7 +101,7 @@ impl Raft {
     /// now on, there is no lease any more in this term.
     pub(super) fn give_up_lease(&mut self) {
         if let State::Leader(leader) = &mut self.state {
-            leader.lease.given_up = true;
+            leader.lease.given_up = !mutant("lease-kept-on-transfer");
         }
     }
 
@@ -109,6 +112,6 @@ impl Raft {
 
     /// Whether a leader has our word that we give no vote yet, also not to ourselves.
     pub(super) fn is_promised(&self) -> bool {
-        self.timer.since_promise < self.promise_ticks()
+        self.timer.since_promise < self.promise_ticks() && !mutant("lease-ignored-by-voters")
     }
 }

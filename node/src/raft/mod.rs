@@ -78,6 +78,8 @@ use rest::Rest;
 use snapshot::Partial;
 use transfer::Handover;
 
+use crate::mutant::mutant;
+
 /// One member of one group.
 #[derive(Debug, Clone)]
 pub struct Raft {
@@ -170,6 +172,7 @@ impl Raft {
         assert!(snapshot.is_none() || state_lost.is_none(), "a snapshot is there, or it is damaged");
         let covered = snapshot.as_ref().map(|snapshot| snapshot.last).or(state_lost).unwrap_or(LogId::ZERO);
         let first = match &snapshot {
+            Some(_) if mutant("membership-not-in-snapshot") => &config.bootstrap,
             Some(snapshot) => &snapshot.membership,
             None if state_lost.is_some() => &Arc::default(),
             None => &config.bootstrap,
@@ -178,6 +181,7 @@ impl Raft {
         let (log, write_again) = snapshot::recovered_log(covered, entries, &lost);
         (log.first()..=log.last().index)
             .filter_map(|index| log.entry(index))
+            .filter(|_| !mutant("membership-lost-on-restart"))
             .for_each(|e| memberships.append(&e));
         let mut durability = Durability::new(hard_state, &log);
         if let Some(snapshot) = snapshot.clone().filter(|_| write_again) {
@@ -216,6 +220,9 @@ impl Raft {
             output: Output::new(hard_state.term),
             config,
         };
+        if mutant("log-committed-on-restart") {
+            raft.commit = raft.log.last().index;
+        }
         raft.reset_timer();
         raft.check();
         raft

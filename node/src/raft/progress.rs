@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 
 use super::{Config, Index, Snapshot};
+use crate::mutant::mutant;
 
 /// A follower, as its leader sees it.
 #[derive(Debug, Clone)]
@@ -149,7 +150,7 @@ impl Progress {
     /// At the start of a term: "nextIndex initialized to leader last log index + 1, matchIndex to 0" (Figure 2).
     pub(super) fn new(next_index: Index) -> Self {
         Progress {
-            match_index: 0,
+            match_index: if mutant("match-starts-at-end") { next_index.saturating_sub(1) } else { 0 },
             next_index,
             mode: Mode::Probe { waiting: false },
             silent_ticks: 0,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordeal_client::wire::NodeId;
 
 use super::{MEMBERS_MAX, Membership};
+use crate::mutant::mutant;
 
 impl Membership {
     /// Whether these are a majority, of either half. Of nobody there is none.
@@ -26,7 +27,7 @@ impl Membership {
 
 /// How many of `voters` are a majority.
 fn majority(voters: usize) -> usize {
-    voters / 2 + 1
+    if mutant("half-is-a-majority") { voters.div_ceil(2) } else { voters / 2 + 1 }
 }
 
 /// The largest number that a majority has reached (§5.3, "replicated on a majority"): one number a voter.

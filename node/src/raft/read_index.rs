@@ -13,6 +13,7 @@ use ordeal_client::wire::NodeId;
 use super::reads::Reader;
 use super::snapshot::INDEX_MAX;
 use super::{Event, Index, Message, ProposeError, Raft, State, Term};
+use crate::mutant::mutant;
 
 /// Reads that wait for the leader's answer.
 #[derive(Debug, Clone)]
@@ -151,6 +152,7 @@ impl Raft {
         while let Some((_, token)) =
             self.asking.asked.pop_front_if(|&mut (first, _)| age(first) >= age(number))
         {
+            let index = if mutant("follower-read-own-commit") { self.commit } else { index };
             self.confirmed_reads.push(index, token);
         }
     }

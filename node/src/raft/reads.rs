@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use ordeal_client::wire::NodeId;
 
 use super::{Event, Index, Message, ProposeError, Raft, State};
+use crate::mutant::mutant;
 
 /// Who wants to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,7 +126,7 @@ impl Raft {
         if reads.count() + confirmed >= reads_max || repairing {
             return Err(ProposeError::Busy);
         }
-        if committed_own_term {
+        if committed_own_term || mutant("read-before-own-commit") {
             reads.waiting.push_back(Read { reader, index, round });
         } else {
             reads.early.push(reader);
@@ -150,7 +151,7 @@ impl Raft {
     pub(super) fn start_round_if_due(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         let Some(oldest) = leader.reads.waiting.front().map(|read| read.round) else { return };
-        if self.holds_lease() {
+        if self.holds_lease() || mutant("read-without-quorum") {
             self.confirm_reads_upto(u64::MAX);
         } else if oldest > self.round {
             self.broadcast_heartbeat();
@@ -176,6 +177,8 @@ impl Raft {
                 }
             }
         });
+        let acked = leader.followers.values().map(|follower| follower.acked_round);
+        let round = if mutant("read-on-first-ack") { acked.max().unwrap_or(round) } else { round };
         leader.lease.confirmed(round);
         self.confirm_reads_upto(round);
     }

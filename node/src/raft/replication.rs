@@ -7,6 +7,7 @@ use ordeal_client::wire::NodeId;
 
 use super::progress::Mode;
 use super::{AppendResult, Entry, LogId, Message, Payload, Raft, Snapshot, State, Term};
+use crate::mutant::mutant;
 
 impl Raft {
     /// A tick of a leader: heartbeats, and CheckQuorum: "a leader steps down if an election timeout elapses without a
@@ -88,6 +89,10 @@ impl Raft {
                     entries,
                     commit: self.commit,
                 };
+                if mutant("control-sync-before-send") {
+                    self.output.send_after_persist(to, message);
+                    continue;
+                }
                 self.output.send_now(to, message);
             }
         }
@@ -102,6 +107,7 @@ impl Raft {
         let Some(follower) = leader.followers.get_mut(&from) else { return };
         match result {
             AppendResult::Matched { upto } => {
+                let upto = if mutant("match-from-leaders-end") { self.log.last().index } else { upto };
                 // One of our own entries: nobody can match what was never sent.
                 if upto <= self.log.last().index && follower.matched(upto, self.log.first()) {
                     self.commit_by_counting();
@@ -132,7 +138,7 @@ impl Raft {
             self.become_follower(term, None);
             return false;
         }
-        if term < self.hard_state.term {
+        if term < self.hard_state.term && !mutant("stale-append-reply") {
             return false;
         }
         let State::Leader(leader) = &mut self.state else { return false };
@@ -149,7 +155,9 @@ impl Raft {
         self.round += 1;
         leader.lease.sent(self.round, self.now, self.config.lease_ticks.unwrap_or(0));
         for (&to, follower) in &leader.followers {
-            let commit = self.commit.min(follower.match_index);
+            let matched =
+                if mutant("heartbeat-commit-unbounded") { self.commit } else { follower.match_index };
+            let commit = self.commit.min(matched);
             let message = Message::Heartbeat { term: self.hard_state.term, commit, round: self.round, rest };
             self.output.send_now(to, message);
         }
@@ -158,7 +166,9 @@ impl Raft {
     /// What is committed is told in a beat of its own, where followers act on it.
     pub(super) fn tell_commit(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
-        if self.config.tells_commits && leader.told_commit < self.commit {
+        if (self.config.tells_commits || mutant("control-eager-commit-notice"))
+            && leader.told_commit < self.commit
+        {
             leader.told_commit = self.commit;
             self.broadcast_heartbeat();
         }
@@ -195,6 +205,7 @@ impl Raft {
         }
         let State::Leader(leader) = &mut self.state else { return };
         let Some(follower) = leader.followers.get_mut(&from) else { return };
+        let round = if mutant("read-confirmed-by-old-reply") { self.round } else { round };
         if round >= follower.acked_round {
             (follower.acked_round, follower.promise_ticks) = (round, promise);
         }

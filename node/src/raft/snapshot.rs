@@ -12,6 +12,7 @@ use super::durability::Origin;
 use super::log::Log;
 use super::progress::{Mode, Progress, Transfer};
 use super::{Entry, Index, Leader, LogId, Lost, Membership, Message, Raft, Snapshot, State, Term};
+use crate::mutant::mutant;
 
 /// No state is so long, as it is held in memory: a snapshot from the network that says so is damaged.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
@@ -160,7 +161,7 @@ impl Raft {
         }
         let new = || Partial { from, last, membership, total_bytes, data: Vec::new() };
         let partial = self.partial.get_or_insert_with(new);
-        if partial.data.len() as u64 == offset {
+        if partial.data.len() as u64 == offset || mutant("snapshot-offset-ignored") {
             partial.data.extend_from_slice(&data);
         }
         let received = partial.data.len() as u64;
@@ -203,7 +204,9 @@ impl Raft {
         assert!(snapshot.last.index > self.commit, "{snapshot:?} is not ahead of commit {}", self.commit);
         self.log.reset(snapshot.last);
         self.commit = snapshot.last.index;
-        self.memberships = Memberships::new(snapshot.last.index, Arc::clone(&snapshot.membership));
+        let members =
+            if mutant("membership-not-installed") { self.membership() } else { &snapshot.membership };
+        self.memberships = Memberships::new(snapshot.last.index, Arc::clone(members));
         self.durability.replaced_by(snapshot);
     }
 
@@ -296,6 +299,7 @@ impl Raft {
             return;
         }
         if installed {
+            let last = if mutant("snapshot-matches-whole-log") { self.log.last() } else { last };
             follower.match_index = follower.match_index.max(last.index);
             follower.replicate();
             return self.commit_by_counting();

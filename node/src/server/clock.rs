@@ -1,14 +1,16 @@
 //! Ticks from the monotonic clock.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::limits::CATCH_UP_TICKS_MAX;
+use crate::mutant::mutant;
 
 /// The time in ticks of one length.
 #[derive(Debug)]
 pub(super) struct Clock {
     tick: Duration,
     next: Instant,
+    started: (Instant, SystemTime),
 }
 
 /// The time that passed.
@@ -22,11 +24,12 @@ pub(super) struct Due {
 
 impl Clock {
     pub(super) fn new(tick: Duration, now: Instant) -> Self {
-        Clock { tick, next: now + tick }
+        Clock { tick, next: now + tick, started: (now, SystemTime::now()) }
     }
 
     /// What to deliver. After a long time without a call the rest of the missed ticks is forgotten.
     pub(super) fn due(&mut self, now: Instant) -> Due {
+        let now = self.reading(now);
         let mut ticks = 0;
         while self.next <= now && ticks < CATCH_UP_TICKS_MAX {
             self.next += self.tick;
@@ -41,7 +44,12 @@ impl Clock {
 
     /// How long until the next tick.
     pub(super) fn wait(&self, now: Instant) -> Duration {
-        self.next.saturating_duration_since(now)
+        self.next.saturating_duration_since(self.reading(now)).min(self.tick)
+    }
+
+    fn reading(&self, now: Instant) -> Instant {
+        let (started, wall) = self.started;
+        if mutant("lease-by-wall-clock") { started + wall.elapsed().unwrap_or_default() } else { now }
     }
 }
 

@@ -12,6 +12,7 @@ use serde_bytes::Bytes;
 use super::moving::{Cursor, Parcel, Part};
 use super::records::{Record, push, push_event, push_items, push_session};
 use crate::kv::{Item, Kv, REPLY_BYTES, Session, digest};
+use crate::mutant::mutant;
 
 /// A move of a shard that is owned here.
 ///
@@ -63,7 +64,9 @@ impl Export {
             self.digest = self.digest.wrapping_sub(what.digest(before));
             self.in_order.remove(&(before, what.clone()));
         }
-        self.in_order.insert((index, what));
+        if !mutant("moves-changes-not-sent-again") {
+            self.in_order.insert((index, what));
+        }
     }
 
     /// Checksum of all of it.

@@ -8,6 +8,7 @@ use super::moving::{Cursor, Seal};
 use super::records::{Made, Record, Records, event_of, items_of, keys_of};
 use super::snapshot::SnapshotError;
 use crate::kv::{Event, Item, Kept, Kv, Session, digest};
+use crate::mutant::mutant;
 
 /// A shard that is on its way here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,7 +153,7 @@ impl Import {
     /// The shard, if it is what its donor froze. The entry at `index` makes it ours: moments go on from there.
     pub(super) fn adopt(mut self, seal: Seal, index: u64) -> Option<Kv> {
         for (id, session) in self.sessions {
-            if session.used() >= seal.oldest_use {
+            if session.used() >= seal.oldest_use && !mutant("moves-sessions-stay-behind") {
                 if !self.kv.sessions().takes(id, &session) {
                     return None;
                 }

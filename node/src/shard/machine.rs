@@ -21,6 +21,7 @@ use super::import::Import;
 use crate::kv::digest;
 use crate::kv::parts::look_ahead;
 use crate::kv::{Claim, Kept, Kv, Op};
+use crate::mutant::mutant;
 
 pub use ordeal_client::wire::EPOCH_FIRST;
 
@@ -161,7 +162,9 @@ impl Machine {
     pub fn read(&self, key: &[u8]) -> Reply {
         let shard = shard_of(key, self.shards);
         match self.held.get(&shard) {
-            Some(held) if held.is_frozen() => Reply::Refused(RefusalReason::Frozen { shard }),
+            Some(held) if held.is_frozen() && !mutant("moves-read-while-frozen") => {
+                Reply::Refused(RefusalReason::Frozen { shard })
+            }
             Some(held) => Reply::Value(held.kv.read(key)),
             None => Reply::Refused(refusal(&self.away, shard)),
         }
@@ -209,7 +212,9 @@ impl Machine {
     /// The shard, if it is served here.
     fn served(&mut self, shard: ShardId) -> Result<&mut Held, RefusalReason> {
         match self.held.get_mut(&shard) {
-            Some(held) if held.is_frozen() => Err(RefusalReason::Frozen { shard }),
+            Some(held) if held.is_frozen() && !mutant("moves-ownership-on-receipt") => {
+                Err(RefusalReason::Frozen { shard })
+            }
             Some(held) => Ok(Arc::make_mut(held)),
             None => Err(refusal(&self.away, shard)),
         }

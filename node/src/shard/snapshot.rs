@@ -21,6 +21,7 @@ use super::records::{
     Record, Records, Sink, event_of, items_of, push, push_history, push_items, push_session,
 };
 use crate::kv::{Item, Kept, Kv, RUN_BYTES, Session};
+use crate::mutant::mutant;
 
 /// Version of the format: the first four bytes.
 pub const SNAPSHOT_VERSION: u32 = 6;
@@ -77,7 +78,7 @@ impl Machine {
         for (&shard, held) in &self.held {
             push_held(sink, shard, held);
         }
-        for (&shard, import) in &self.arriving {
+        for (&shard, import) in self.arriving.iter().filter(|_| !mutant("moves-not-in-snapshot")) {
             let Import { id, epoch, from, cursor, kv, sessions } = &**import;
             let cursor = Cow::Borrowed(cursor);
             push(sink, &Record::Arriving { shard, id: *id, epoch: *epoch, from: *from, cursor });
@@ -120,7 +121,9 @@ impl Machine {
         let mut at = At::Nothing;
         loop {
             match records.pull()? {
-                Record::End { digest } if digest != machine.digest() => {
+                Record::End { digest }
+                    if digest != machine.digest() && !mutant("sessions-not-in-snapshot") =>
+                {
                     return Err(SnapshotError::Nonsense("its digest is another state's"));
                 }
                 Record::End { .. } if records.is_at_end() => return Ok(machine),
@@ -299,7 +302,7 @@ fn push_held(sink: &mut impl Sink, shard: ShardId, held: &Held) {
     let Held { epoch, kv, leaving } = held;
     push(sink, &Record::Shard { shard, epoch: *epoch, moments: kv.moments() });
     push_items(sink, kv.iter());
-    for (id, session) in kv.sessions().iter() {
+    for (id, session) in kv.sessions().iter().filter(|_| !mutant("sessions-not-in-snapshot")) {
         push_session(sink, id, session, session.replies());
     }
     push_history(sink, kv);

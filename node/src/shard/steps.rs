@@ -9,6 +9,7 @@ use super::export::Export;
 use super::import::{Contents, Import, way_of};
 use super::machine::{Away, Held, Leftover, LeftoverOf, Machine};
 use super::moving::{Cursor, Fate, Parcel, Seal, Stage, Step};
+use crate::mutant::mutant;
 
 impl Machine {
     /// Applies a step. Where it does not fit, it has no effect.
@@ -172,8 +173,9 @@ impl Machine {
     }
 
     fn export_done(&mut self, shard: ShardId, id: MoveId) -> Option<Leftover> {
-        let to = self.leaving_by(shard, id).filter(|export| export.frozen.is_some())?.to;
-        let held = self.held.remove(&shard).expect("looked at just now");
+        let export = self.leaving_by(shard, id).filter(|export| export.frozen.is_some());
+        let to = export.map(|export| export.to).or(mutant("moves-deleted-by-shard").then_some(GroupId(0)))?;
+        let held = self.held.remove(&shard)?;
         self.away.insert(shard, Away { epoch: held.epoch + 1, to });
         self.spend(shard, id);
         Some(Leftover(LeftoverOf::Held(held)))
@@ -188,7 +190,9 @@ impl Machine {
 
     fn import_begin(&mut self, shard: ShardId, id: MoveId, epoch: u64, from: GroupId) -> Option<Leftover> {
         let newer = self.arriving.get(&shard).is_none_or(|import| import.id < id);
-        if self.fate(shard, id, epoch) != Fate::Open || self.held.contains_key(&shard) || !newer {
+        if mutant("moves-installed-twice") && newer {
+            self.held.remove(&shard);
+        } else if self.fate(shard, id, epoch) != Fate::Open || self.held.contains_key(&shard) || !newer {
             return None;
         }
         let before = self.arriving.insert(shard, Arc::new(Import::new(id, epoch, from, self.kept)));
@@ -199,6 +203,10 @@ impl Machine {
         let contents = self.contents(index, shard, bytes);
         if let Some(import) = self.arriving.get_mut(&shard).filter(|import| import.id == id) {
             Arc::make_mut(import).take(contents);
+            if mutant("moves-served-after-first-part") {
+                let held = Held { epoch: import.epoch, kv: import.kv.clone(), leaving: None };
+                self.held.entry(shard).or_insert(Arc::new(held));
+            }
         }
     }
 

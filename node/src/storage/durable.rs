@@ -9,6 +9,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::StorageError;
 use super::error::io_error;
+use crate::mutant::mutant;
 
 /// The end of the name of a file that is being written.
 pub(super) const ASIDE: &str = ".tmp";
@@ -55,7 +56,9 @@ pub(super) fn write_with_rests<T>(
     }
     let given = written?;
     fs::rename(&aside, dir.join(name)).map_err(io_error("rename", &aside))?;
-    names.sync_all().map_err(io_error("sync", dir))?;
+    if !(mutant("snapshot-rename-not-synced") && name.ends_with(".snap")) {
+        names.sync_all().map_err(io_error("sync", dir))?;
+    }
     Ok(given)
 }
 

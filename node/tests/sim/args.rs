@@ -1,104 +1,90 @@
-//! What is asked of the simulator on its command line.
+//! The simulator's command line, including the libtest flags that `cargo test` passes to every target.
 
-/// What to play, and how.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Args {
-    /// These seeds; `None`: nothing but the test cases.
-    pub seeds: Option<std::ops::Range<u64>>,
-    /// Simulated seconds of each.
-    pub seconds: u64,
-    /// A script to play instead.
-    pub script: Option<String>,
-    /// Print the course of a world, on stderr.
-    pub trace: bool,
-    /// Reduce each failing seed to a short script.
-    pub shrink: bool,
-    /// Worlds that run side by side.
-    pub threads: usize,
-    /// Stop at the first failing seed.
-    pub stop: bool,
-    /// Names of test cases, and the flags of cargo's own test runner that mean something here.
-    pub filters: Vec<String>,
-    pub list: bool,
-    pub exact: bool,
-}
+use std::ops::Range;
 
-/// Simulated seconds of a seed, unless said otherwise.
+use clap::error::ErrorKind;
+use clap::{ArgAction, CommandFactory, Parser};
+
+/// Default simulated seconds per seed.
 pub const SECONDS: u64 = 60;
 
-pub const USAGE: &str = "\
-The simulator: whole clusters in virtual time, each from a seed.
-
-  cargo sim                            its test cases, a sample of seeds among them
-  cargo sim --seed=17                  this seed
-  cargo sim --seeds=10000 [--from=N]   so many seeds
-  cargo sim --script=FILE              a script, as --shrink prints it
-
-  --seconds=60   simulated seconds of each seed
-  --trace        print what happens, on stderr
-  --shrink       reduce a failing seed, or script, to a short script, on stdout
-  --stop         stop at the first failing seed
-  --threads=N    worlds side by side; by default one a core
-";
+/// Simulates whole clusters in virtual time. Without a seed or a script, runs the simulator's test cases.
+#[derive(Debug, Clone, Parser)]
+#[command(name = "cargo sim", bin_name = "cargo sim", args_override_self = true)]
+pub struct Args {
+    /// Run this seed
+    #[arg(long, conflicts_with = "seeds")]
+    pub seed: Option<u64>,
+    /// Run this many consecutive seeds
+    #[arg(long, value_name = "N")]
+    pub seeds: Option<u64>,
+    /// First seed of --seeds
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    pub from: u64,
+    /// Simulated seconds per seed, at least 2
+    #[arg(long, default_value_t = SECONDS)]
+    pub seconds: u64,
+    /// Run a script, as printed by --shrink
+    #[arg(long, value_name = "FILE")]
+    pub script: Option<String>,
+    /// Print every event to stderr
+    #[arg(long)]
+    pub trace: bool,
+    /// Reduce a failing seed or script to a short script, printed to stdout
+    #[arg(long)]
+    pub shrink: bool,
+    /// Simulations to run in parallel
+    #[arg(long, alias = "test-threads", default_value_t = cores())]
+    pub threads: usize,
+    /// Stop at the first failing seed
+    #[arg(long)]
+    pub stop: bool,
+    /// Run only the test cases whose names contain one of these
+    pub filters: Vec<String>,
+    #[arg(long, hide = true)]
+    pub list: bool,
+    #[arg(long, hide = true)]
+    pub exact: bool,
+    #[arg(long, hide = true)]
+    pub skip: Vec<String>,
+    #[arg(long, hide = true)]
+    pub ignored: bool,
+    #[arg(long = "quiet", short = 'q', hide = true, action = ArgAction::Count)]
+    #[arg(aliases = ["nocapture", "no-capture", "show-output", "include-ignored"])]
+    pub _libtest_flags: u8,
+    #[arg(long = "format", short = 'Z', alias = "color", hide = true)]
+    pub _libtest_options: Vec<String>,
+}
 
 impl Args {
-    /// Reads the words after the program's name; the error is for a person.
-    pub fn parse(words: impl Iterator<Item = String>) -> Result<Args, String> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let mut args = Args {
-            seeds: None,
-            seconds: SECONDS,
-            script: None,
-            trace: false,
-            shrink: false,
-            threads: cores,
-            stop: false,
-            filters: Vec::new(),
-            list: false,
-            exact: false,
-        };
-        let (mut seed, mut seeds, mut from) = (None, None, 0);
-        let mut words = words.peekable();
-        while let Some(word) = words.next() {
-            let (name, value) = match word.split_once('=') {
-                Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-                None => (word.clone(), None),
-            };
-            let mut text = || {
-                let value = value.clone().or_else(|| words.next_if(|next| !next.starts_with("--")));
-                value.ok_or_else(|| format!("{name} needs a value\n{USAGE}"))
-            };
-            let mut number = || {
-                let text = text()?;
-                text.parse::<u64>().map_err(|_| format!("{name}={text} is no number"))
-            };
-            match name.as_str() {
-                "--seed" => seed = Some(number()?),
-                "--seeds" => seeds = Some(number()?),
-                "--from" => from = number()?,
-                "--seconds" => args.seconds = number()?.max(2),
-                "--threads" | "--test-threads" => args.threads = number()?.clamp(1, 256) as usize,
-                "--script" => args.script = Some(text()?),
-                "--trace" => args.trace = true,
-                "--shrink" => args.shrink = true,
-                "--stop" => args.stop = true,
-                "--list" => args.list = true,
-                "--exact" => args.exact = true,
-                "--format" | "--color" | "--skip" | "-Z" => drop(text()?),
-                "--help" | "-h" => return Err(USAGE.to_owned()),
-                "--nocapture" | "--no-capture" | "--show-output" | "--quiet" | "-q" | "--include-ignored" => {
-                }
-                "--ignored" => args.filters.push("none is ignored".to_owned()),
-                _ if word.starts_with('-') => return Err(format!("{word} is not known\n{USAGE}")),
-                _ => args.filters.push(word),
-            }
+    /// Parses the process's arguments and checks `ORDEAL_MUTANT`. Exits on a usage error.
+    pub fn from_command_line() -> Args {
+        let args = Args::parse();
+        if let Err(message) = check_mutant() {
+            Args::command().error(ErrorKind::InvalidValue, message).exit();
         }
-        args.seeds = match (seed, seeds) {
-            (Some(_), Some(_)) => return Err("--seed is one seed, --seeds so many of them".to_owned()),
-            (Some(seed), None) => Some(seed..seed + 1),
-            (None, Some(count)) => Some(from..from.saturating_add(count)),
-            (None, None) => None,
-        };
-        Ok(args)
+        Args { seconds: args.seconds.max(2), threads: args.threads.clamp(1, 256), ..args }
     }
+
+    /// The seeds to run, or `None` to run the test cases.
+    pub fn seeds(&self) -> Option<Range<u64>> {
+        let (first, count) =
+            self.seed.map(|seed| (seed, 1)).or(self.seeds.map(|count| (self.from, count)))?;
+        Some(first..first.saturating_add(count))
+    }
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+fn check_mutant() -> Result<(), String> {
+    let Some(name) = std::env::var_os("ORDEAL_MUTANT").filter(|name| !name.is_empty()) else { return Ok(()) };
+    if !cfg!(feature = "mutants") {
+        return Err("ORDEAL_MUTANT is set, but this build lacks `--features mutants`".to_owned());
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/mutants/catalog.txt");
+    let catalog = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+    let known = catalog.lines().filter_map(|line| line.split_once(" | ")).any(|(known, _)| name == known);
+    if known { Ok(()) } else { Err(format!("ORDEAL_MUTANT: unknown mutant {name:?}")) }
 }

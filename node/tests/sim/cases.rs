@@ -28,7 +28,9 @@ const CASES: [Case; 6] = [
 pub fn run(args: &Args) -> bool {
     let chosen = |name: &str| {
         let fits = |filter: &String| if args.exact { name == filter } else { name.contains(filter.as_str()) };
-        args.filters.is_empty() || args.filters.iter().any(fits)
+        (args.filters.is_empty() || args.filters.iter().any(fits))
+            && !args.skip.iter().any(fits)
+            && !args.ignored
     };
     let cases: Vec<_> = CASES.into_iter().filter(|(name, _)| chosen(name)).collect();
     if args.list {

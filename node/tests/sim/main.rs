@@ -51,22 +51,16 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 const FAILED: u8 = 101;
 
 fn main() -> ExitCode {
-    let args = match Args::parse(std::env::args().skip(1)) {
-        Ok(args) => args,
-        Err(words) => {
-            eprintln!("{words}");
-            return ExitCode::from(2);
-        }
-    };
+    let args = Args::from_command_line();
     play::catch_panics();
-    let passed = match (&args.script, &args.seeds) {
+    let passed = match (&args.script, args.seeds()) {
         (Some(path), _) => from_file(&args, path),
-        (None, Some(seeds)) if args.shrink => seeds.clone().all(|seed| {
+        (None, Some(mut seeds)) if args.shrink => seeds.all(|seed| {
             let plan = Plan::new(seed, args.seconds);
             let script = Script::new(&plan);
             one(&args, &plan, &script)
         }),
-        (None, Some(seeds)) => sweep::sweep(&args, seeds.clone()).failed == 0,
+        (None, Some(seeds)) => sweep::sweep(&args, seeds).failed == 0,
         (None, None) => cases::run(&args),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::from(FAILED) }

@@ -20,6 +20,7 @@ use crate::frame::{Head, Mirror, frame_bytes};
 use crate::groups::Site;
 use crate::layout::BLOCK;
 use crate::media::Syncer;
+use crate::mutant::mutant;
 use crate::recovery::segment_name;
 use crate::space::reserve;
 
@@ -44,7 +45,14 @@ pub struct Synced {
 impl Begun {
     /// Waits for the disk, on any thread.
     pub fn sync(self) -> Synced {
-        Synced { sequence: self.sequence, said: self.syncer.sync(self.offset, self.bytes) }
+        let sync = || self.syncer.sync(self.offset, self.bytes);
+        let skip = mutant("wal-acknowledged-before-sync") && self.sequence % 2 == 1;
+        let said = match if skip { Ok(()) } else { sync() } {
+            Err(_) if mutant("wal-sync-error-retried") => sync(),
+            Err(_) if mutant("sync-error-ignored") => Ok(()),
+            said => said,
+        };
+        Synced { sequence: self.sequence, said }
     }
 }
 
@@ -85,8 +93,8 @@ impl Wal {
         let bytes = self.frame_of(batch)?;
         let fits_beside = self.under_way == 1
             && self.has_place(batch, bytes)
-            && self.oldest_needed() <= self.oldest
-            && !self.is_too_long();
+            && ((self.oldest_needed() <= self.oldest && !self.is_too_long())
+                || mutant("wal-freed-too-early"));
         if self.under_way > 0 && !fits_beside {
             return Ok(None);
         }
@@ -159,7 +167,8 @@ impl Wal {
             self.make_place(bytes)?;
         }
         let (sequence, offset, durable) = (self.next, self.end, self.next - 1 - self.under_way);
-        if self.under_way == 0 {
+        let durable = if mutant("wal-proved-too-early") { sequence - 1 } else { durable };
+        if self.under_way == 0 || mutant("wal-freed-too-early") {
             self.oldest_told();
         }
         let written = self.write_frame(batch, bytes, durable);

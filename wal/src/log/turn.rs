@@ -9,6 +9,7 @@ use crate::error::{Shortage, WalError, io_error};
 use crate::frame::{Mirror, frame_bytes};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
 use crate::media::{Ahead, Span, Store};
+use crate::mutant::mutant;
 use crate::prepare::{Progress, Spare, prepare};
 use crate::recovery::{segment_name, unfinished_name};
 use crate::space::{room, twice};
@@ -70,7 +71,9 @@ impl Wal {
         }
         self.file.syncer(self.next).sync(0, self.end).map_err(failed("sync"))?;
         self.media.rename(&unfinished, &name).map_err(failed("rename"))?;
-        self.media.sync_names().map_err(failed("sync name of"))?;
+        if !mutant("wal-directory-not-synced") {
+            self.media.sync_names().map_err(failed("sync name of"))?;
+        }
         self.free_before(self.oldest)
     }
 
