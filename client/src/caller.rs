@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use rand::SeedableRng;
 use rand_pcg::Pcg32;
 
+use crate::classify::{Disposition, classify};
 use crate::config::ClientConfig;
-use crate::course::{Aim, Course, Next, Stop, answers, is_for_leader};
+use crate::course::{Aim, Course, Next, Stop};
 use crate::error::LinkError;
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
 use crate::router::{Place, Router};
-use crate::wire::{ClusterId, GroupId, NodeId, Owner, RefusalReason, Reply, Request, RequestBody, ShardId};
+use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId};
 
 /// Open connections, one a node: more than any sensible cluster has nodes, far fewer than a process may have files.
 const LINKS_MAX: usize = 32;
@@ -98,7 +99,18 @@ impl Caller {
         let link = self.links.get_mut(&node).expect("linked just now");
         let place = Place { address: link.address.clone(), node: Some(node) };
         let error = match link.call(request, group, timeout, course.deadline) {
-            Ok(answer) => return self.judge(course, aim, &request.body, node, answer.reply),
+            Ok(answer) => {
+                let group = (aim != Aim::Anyone).then_some(group);
+                return match classify(&mut self.router, course, group, &request.body, node, answer.reply) {
+                    Disposition::Answer(reply) => Ok(Ok((node, reply))),
+                    Disposition::Retry(next) => Ok(Err(next)),
+                    Disposition::Reconnect(next) => {
+                        self.links.remove(&node);
+                        Ok(Err(next))
+                    }
+                    Disposition::Stop(stop) => Err(stop),
+                };
+            }
             Err(CallError::NotSent(error)) => error,
             Err(CallError::Lost(error)) => {
                 course.may_be_received |= !mutant("timeout-reported-as-failure");
@@ -108,75 +120,6 @@ impl Caller {
         self.links.remove(&node);
         self.give_up_on(course, &place, &error);
         Ok(Err(Next::Pause))
-    }
-
-    /// What an answer means.
-    fn judge(
-        &mut self,
-        course: &mut Course,
-        aim: Aim,
-        asked: &RequestBody,
-        node: NodeId,
-        reply: Reply,
-    ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
-        match reply {
-            Reply::Refused(reason) => {
-                course.may_be_received &= !mutant("last-refusal-reported");
-                course.note(node, &reason.to_string());
-                self.refused(aim, node, reason).map(Err)
-            }
-            Reply::Unknown => {
-                course.note(node, "took it, and cannot tell what came of it");
-                course.may_be_received = true;
-                Ok(Err(Next::Pause))
-            }
-            reply if answers(&reply, asked) => {
-                if aim != Aim::Anyone && is_for_leader(asked) {
-                    self.router.leads(self.group(aim), node);
-                }
-                Ok(Ok((node, reply)))
-            }
-            _ => {
-                course.note(node, "breaks the protocol: the answer does not fit the request");
-                course.may_be_received = true;
-                self.links.remove(&node);
-                Ok(Err(Next::Pause))
-            }
-        }
-    }
-
-    fn refused(&mut self, aim: Aim, node: NodeId, reason: RefusalReason) -> Result<Next, Stop> {
-        match reason {
-            RefusalReason::NotLeader { group, leader } => {
-                if group != self.group(aim) && aim != Aim::Anyone {
-                    // It knows of another owner of the shard: hear the whole map at the next handshake.
-                    self.links.remove(&node);
-                }
-                let follow = self.router.hinted(node, group, leader.as_ref());
-                Ok(if follow { Next::Follow } else { Next::Pause })
-            }
-            RefusalReason::Busy
-            | RefusalReason::DiskFull
-            | RefusalReason::WindowFull { .. }
-            | RefusalReason::MembersBusy
-            | RefusalReason::Frozen { .. } => Ok(Next::Pause),
-            // The map is out of date, or the node is going: the next handshake tells the news.
-            RefusalReason::Moved { shard, epoch, group } => {
-                let news = self.router.moved(shard, Owner { group, epoch });
-                Ok(if news { Next::Follow } else { Next::Pause })
-            }
-            RefusalReason::WrongGroup { .. } | RefusalReason::Stopping => {
-                self.links.remove(&node);
-                self.router.forget_leader(self.group(aim));
-                Ok(Next::Pause)
-            }
-            reason @ (RefusalReason::SessionUnknown | RefusalReason::SequencePast) => {
-                Err(Stop::SessionLost { node, reason })
-            }
-            reason @ (RefusalReason::TooLong { .. }
-            | RefusalReason::Unfit(_)
-            | RefusalReason::Compacted { .. }) => Err(Stop::Refused { node, reason }),
-        }
     }
 
     fn group(&self, aim: Aim) -> GroupId {

@@ -8,7 +8,7 @@ use rand::RngExt;
 use rand_pcg::Pcg32;
 
 use crate::error::{ClientError, LinkError, Tries};
-use crate::wire::{GroupId, NodeId, ReadLevel, RefusalReason, Reply, RequestBody, ShardId, WriteOp};
+use crate::wire::{GroupId, NodeId, RefusalReason, RequestBody, ShardId, WriteOp};
 
 /// The first pause: about one heartbeat of a quick cluster, or a few syncs.
 const PAUSE_FIRST: Duration = Duration::from_millis(5);
@@ -249,32 +249,5 @@ fn is_change(body: &RequestBody) -> bool {
         | RequestBody::Configuration { .. }
         | RequestBody::Watch { .. }
         | RequestBody::Changes { .. } => false,
-    }
-}
-
-/// Whether only a leader answers this.
-pub(crate) fn is_for_leader(body: &RequestBody) -> bool {
-    !matches!(body, RequestBody::Read { level: ReadLevel::Follower | ReadLevel::Stale, .. })
-}
-
-/// Whether this reply is an answer to that request.
-pub(crate) fn answers(reply: &Reply, asked: &RequestBody) -> bool {
-    match reply {
-        Reply::Status(_) => matches!(asked, RequestBody::Status),
-        Reply::SessionOpened(_) => matches!(asked, RequestBody::OpenSession { .. }),
-        Reply::Value(_) => matches!(asked, RequestBody::Read { .. }),
-        Reply::Written { .. } => {
-            matches!(asked, RequestBody::Write { op, .. } if !matches!(op, WriteOp::Txn(_)))
-        }
-        Reply::CasFailed { .. } => matches!(asked, RequestBody::Write { op: WriteOp::Cas { .. }, .. }),
-        Reply::Txn { .. } => matches!(asked, RequestBody::Write { op: WriteOp::Txn(_), .. }),
-        Reply::Members { .. } => matches!(asked, RequestBody::ChangeMembers { .. }),
-        Reply::Transferring { .. } => matches!(asked, RequestBody::Transfer { .. }),
-        Reply::Configuration(_) => {
-            matches!(asked, RequestBody::Configuration { .. } | RequestBody::Watch { .. })
-        }
-        Reply::Changes { .. } => matches!(asked, RequestBody::Changes { .. }),
-        Reply::Decided(_) => matches!(asked, RequestBody::Admin { .. }),
-        Reply::Refused(_) | Reply::Unknown => false,
     }
 }

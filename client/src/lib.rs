@@ -18,6 +18,7 @@
 
 mod admin;
 mod caller;
+mod classify;
 pub mod cli;
 mod client;
 mod config;

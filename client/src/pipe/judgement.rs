@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use super::core::Core;
 use super::links::LinkId;
 use super::ops::{OpId, Stage};
-use crate::course::{Aim, Next, Stop, answers, is_for_leader};
+use crate::classify::{Disposition, classify};
+use crate::course::{Aim, Next, Stop};
 use crate::error::LinkError;
-use crate::wire::{GroupId, NodeId, Owner, RefusalReason, Reply, SessionId, ShardId};
+use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId};
 
 /// Who waits behind others on a link that answers waits for so many times what an attempt gets, and only then asks again.
 const BUSY_TIMES: u32 = 4;
@@ -15,68 +16,17 @@ const BUSY_TIMES: u32 = 4;
 impl Core {
     /// What an answer means.
     pub(super) fn judge(&mut self, id: OpId, link: LinkId, node: NodeId, reply: Reply) {
+        let group = self.ops.expect(id).shard.map(|shard| self.group(Aim::Leader(shard)));
         let op = self.ops.expect(id);
-        match reply {
-            Reply::Refused(reason) => {
-                op.course.note(node, &reason.to_string());
-                self.refused(id, link, node, reason);
-            }
-            Reply::Unknown => {
-                op.course.note(node, "took it, and cannot tell what came of it");
-                op.course.may_be_received = true;
-                self.next(id, Next::Pause);
-            }
-            reply if answers(&reply, &op.body) => {
-                if let (Some(shard), true) = (op.shard, is_for_leader(&op.body)) {
-                    self.router.leads(self.group(Aim::Leader(shard)), node);
-                }
-                self.finish(id, Ok((node, reply)));
-            }
-            _ => {
-                op.course.note(node, "breaks the protocol: the answer does not fit the request");
-                op.course.may_be_received = true;
+        match classify(&mut self.router, &mut op.course, group, &op.body, node, reply) {
+            Disposition::Answer(reply) => self.finish(id, Ok((node, reply))),
+            Disposition::Retry(next) => self.next(id, next),
+            Disposition::Reconnect(next) => {
                 self.retire(link);
-                self.next(id, Next::Pause);
+                self.next(id, next);
             }
-        }
-    }
-
-    fn refused(&mut self, id: OpId, link: LinkId, node: NodeId, reason: RefusalReason) {
-        let group = self.ops.expect(id).shard.map_or(GroupId(0), |shard| self.group(Aim::Leader(shard)));
-        match reason {
-            RefusalReason::NotLeader { group: other, leader } => {
-                if other != group {
-                    // It knows of another owner of the shard: hear the whole map at the next handshake.
-                    self.retire(link);
-                }
-                let follow = self.router.hinted(node, other, leader.as_ref());
-                self.next(id, if follow { Next::Follow } else { Next::Pause });
-            }
-            RefusalReason::Busy
-            | RefusalReason::DiskFull
-            | RefusalReason::WindowFull { .. }
-            | RefusalReason::MembersBusy
-            | RefusalReason::Frozen { .. } => {
-                self.next(id, Next::Pause);
-            }
-            // The map is out of date, or the node is going: the next handshake tells the news.
-            RefusalReason::Moved { shard, epoch, group } => {
-                let news = self.router.moved(shard, Owner { group, epoch });
-                self.next(id, if news { Next::Follow } else { Next::Pause });
-            }
-            RefusalReason::WrongGroup { .. } | RefusalReason::Stopping => {
-                self.retire(link);
-                self.router.forget_leader(group);
-                self.next(id, Next::Pause);
-            }
-            RefusalReason::SessionUnknown | RefusalReason::SequencePast => {
-                self.session_lost(id, node, reason);
-            }
-            reason @ (RefusalReason::TooLong { .. }
-            | RefusalReason::Unfit(_)
-            | RefusalReason::Compacted { .. }) => {
-                self.stop(id, Stop::Refused { node, reason });
-            }
+            Disposition::Stop(Stop::SessionLost { node, reason }) => self.session_lost(id, node, reason),
+            Disposition::Stop(stop) => self.stop(id, stop),
         }
     }
 
