@@ -29,6 +29,8 @@ pub(crate) struct Caller {
     attempt_timeout: Duration,
     jitter: Pcg32,
     next_id: u64,
+    /// See [`Client::pin`](crate::Client::pin).
+    pub(crate) pinned: Option<NodeId>,
 }
 
 impl Caller {
@@ -39,6 +41,7 @@ impl Caller {
             attempt_timeout: config.attempt_timeout,
             jitter: Pcg32::seed_from_u64(config.seed),
             next_id: 1,
+            pinned: None,
             router: Router::new(config),
         }
     }
@@ -64,6 +67,11 @@ impl Caller {
         body: RequestBody,
     ) -> Result<(NodeId, Reply), Stop> {
         let mut request = Request { id: 0, epoch: 0, body };
+        if let (Some(node), RequestBody::Read { .. } | RequestBody::Write { .. }) =
+            (self.pinned, &request.body)
+        {
+            return self.ask_once(course, aim, node, &mut request);
+        }
         loop {
             let next = match self.attempt(course, aim, &mut request)? {
                 Ok(answer) => return Ok(answer),
@@ -74,6 +82,23 @@ impl Caller {
                 Next::Follow | Next::Pause => self.pause(course)?,
             }
         }
+    }
+
+    /// The single attempt of a pinned client, which may use all of the remaining time.
+    fn ask_once(
+        &mut self,
+        course: &mut Course,
+        aim: Aim,
+        node: NodeId,
+        request: &mut Request,
+    ) -> Result<(NodeId, Reply), Stop> {
+        let Some(place) = self.router.place_of(node) else {
+            course.note(node, "address unknown");
+            return Err(Stop::OutOfTime);
+        };
+        self.link_within(course, &place, Duration::MAX)?.ok_or(Stop::OutOfTime)?;
+        let timeout = course.left(Instant::now()).ok_or(Stop::OutOfTime)?;
+        self.call(course, aim, node, request, timeout)?.map_err(|_retry| Stop::OutOfTime)
     }
 
     /// One attempt at one node.
@@ -88,8 +113,20 @@ impl Caller {
         if aim == Aim::Anyone && course.insists() && self.router.would_rather_than(node, Instant::now()) {
             return Ok(Err(Next::Follow));
         }
-        let group = self.group(aim);
         let timeout = course.patience(Instant::now(), self.attempt_timeout, &request.body)?;
+        self.call(course, aim, node, request, timeout)
+    }
+
+    /// Sends `request` on the open connection to `node` and classifies the result.
+    fn call(
+        &mut self,
+        course: &mut Course,
+        aim: Aim,
+        node: NodeId,
+        request: &mut Request,
+        timeout: Duration,
+    ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
+        let group = self.group(aim);
         request.epoch = match aim {
             Aim::Leader(shard) => self.router.epoch(shard),
             Aim::Group(_) | Aim::Anyone => 0,
@@ -153,6 +190,15 @@ impl Caller {
     /// Makes sure that a connection to this place is open; says to which node, or `None` when the attempt failed.
     fn link(&mut self, course: &mut Course, place: &Place) -> Result<Option<NodeId>, Stop> {
         let attempt = course.attempt_time(self.attempt_timeout);
+        self.link_within(course, place, attempt)
+    }
+
+    fn link_within(
+        &mut self,
+        course: &mut Course,
+        place: &Place,
+        attempt: Duration,
+    ) -> Result<Option<NodeId>, Stop> {
         let timeout = course.left(Instant::now()).ok_or(Stop::OutOfTime)?.min(attempt);
         course.attempt();
         if let Some(node) = place.node.filter(|node| self.links.contains_key(node)) {

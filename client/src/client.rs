@@ -177,6 +177,15 @@ impl Client {
         self.deadline = deadline;
     }
 
+    /// Sends all further reads, writes and transactions to `node` only, in order to observe that node.
+    ///
+    /// Each gets one attempt, which may take the whole deadline. A refusal or a failed connection attempt
+    /// fails at once, and a write whose reply is lost is unknown. Fetching the shard map and opening a session
+    /// still use any node.
+    pub fn pin(&mut self, node: NodeId) {
+        self.caller.pinned = Some(node);
+    }
+
     fn read(&mut self, course: &mut Course, key: &[u8], level: ReadLevel) -> Result<(NodeId, Reply), Stop> {
         let shard = self.caller.shard(course, key)?;
         let router = &self.caller.router;

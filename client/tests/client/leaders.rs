@@ -264,3 +264,25 @@ fn nobody_there_is_surely_not_done_within_the_deadline() {
     assert!(matches!(&error, ClientError::Unavailable(tries) if tries.attempts > 1), "{error}");
     assert!(error.to_string().contains("cannot connect"), "{error}");
 }
+
+#[test]
+fn a_pinned_client_makes_one_attempt_at_its_node() {
+    let all: [_; 2] = seats();
+    let members = members(&all);
+    let (leader_id, address) = members[0].clone();
+    let [leader, pinned] = all;
+    let leader = leader.start(&members, |_| Act::Behave);
+    let script = on_write(move |count, _| match count {
+        1 => hint(Some((leader_id, &address))),
+        2 => Act::HangUp,
+        _ => Act::Behave,
+    });
+    let pinned = pinned.start(&members, script);
+    let mut client = client(&[leader.address()], LONG_MS);
+    client.pin(pinned.node());
+    assert!(!client.put(b"k", b"1").expect_err("refused").may_have_happened());
+    assert!(client.put(b"k", b"2").expect_err("no reply").may_have_happened());
+    assert_eq!(client.put(b"k", b"3").expect("answered").node, pinned.node());
+    assert_eq!(client.get(b"k", ReadLevel::Linearizable).expect("answered").node, pinned.node());
+    assert_eq!((leader.writes().len(), pinned.writes().len()), (0, 3));
+}
