@@ -262,7 +262,7 @@ fn flags_out_of_bounds_are_refused_and_the_bounds_are_named() {
         (&["--reads", "NaN"], "0.0 to 1.0"),
         (&["--time", "99ms"], "100ms to 1h"),
         (&["--time", "61m"], "100ms to 1h"),
-        (&["--time", "5"], "like 500ms"),
+        (&["--time", "5"], "with its unit"),
         (&["--operations", "0"], "1..="),
         (&["--time", "1s", "--operations", "5"], "cannot be used with"),
         (&["--distribution", "normal"], "uniform"),
