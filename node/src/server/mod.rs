@@ -272,6 +272,9 @@ impl Server {
             self.losses.tell(&self.engine.status(0, 0), now);
         }
         while let Some(done) = self.snapshots.news()? {
+            if let Input::SnapshotRestored(_) = &done {
+                info!("installed a snapshot from the leader");
+            }
             self.engine.handle(done);
         }
         self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.came);
