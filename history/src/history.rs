@@ -205,6 +205,13 @@ impl HistoryBuilder {
         Ok(())
     }
 
+    /// Replaces the key and the call of a pending operation.
+    pub(crate) fn amend(&mut self, op: OpId, key: Arc<str>, call: Call) {
+        if let Some(at) = self.place(op) {
+            (self.operations[at].key, self.operations[at].call) = (key, call);
+        }
+    }
+
     /// Where an operation stands: mostly no id was left out, and so where its id says.
     fn place(&self, op: OpId) -> Option<usize> {
         let first = self.operations.first()?.id;

@@ -17,6 +17,11 @@ pub struct OpId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId(pub u32);
 
+impl ClientId {
+    /// The pseudo-client that writes the initial value of each key. Prints `init`.
+    pub const INITIAL: ClientId = ClientId(u32::MAX);
+}
+
 impl fmt::Display for OpId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "#{}", self.0)
@@ -25,7 +30,7 @@ impl fmt::Display for OpId {
 
 impl fmt::Display for ClientId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{}", self.0)
+        if *self == ClientId::INITIAL { f.write_str("init") } else { write!(f, "c{}", self.0) }
     }
 }
 

@@ -7,16 +7,20 @@
 
 mod analysis;
 pub(crate) mod decide;
+mod etcd;
 pub(crate) mod explain;
 mod fast;
 pub(crate) mod guarantees;
 pub mod isolation;
 pub mod objects;
 pub mod online;
+mod pipeline;
 mod problem;
 mod program_order;
 pub mod report;
+mod search;
 pub mod spill;
+mod transactions;
 mod verify;
 mod versions;
 pub(crate) mod witness;
@@ -32,6 +36,7 @@ use rayon::prelude::*;
 
 pub use analysis::Analysis;
 pub use explain::proof::Proof;
+pub use pipeline::{CheckError, Checked, Pipeline};
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
 use crate::check::problem::at_the_end;

@@ -1,38 +1,29 @@
-//! Histories of things that are no key of a store: a set, a counter, a queue, a lock, a bank, a store of keys that transactions
-//! tie together. One thing a file, in the maps
-//! of Jepsen (`history.edn`, or the same as JSON), judged by the search with the models of [`crate::models`].
+//! Checks the models that are neither plain keys nor dependency graphs: sets, counters, queues, locks, banks, guarded
+//! transactions and etcd. Each independent key is one object, and is searched separately.
 //!
-//! | thing | operations and their values |
-//! | --- | --- |
-//! | set | `:add x`, `:remove x`, `:read` answered by a vector or a set of all elements |
-//! | counter | `:add n`, `:read` answered by the sum |
-//! | queue | `:enqueue x`, `:dequeue` answered by the element, or by nil: it was empty |
-//! | lock | `:acquire`, answered by a fencing token if it is an integer; `:release`; the process is who holds it |
-//! | bank | `:transfer {:from 0, :to 1, :amount 5}`, `:read` answered by `{0 15, 1 5}`; accounts count from 0 |
-//! | txn | `:txn` with reads and writes of several keys at one moment, with compares or without: see `txns`; each group of keys that transactions tie is judged for itself |
-//!
-//! What failed (`:fail`) did not happen, whatever its reason, as in Jepsen's own checkers: so a dequeue that failed because the
-//! queue was empty says nothing here.
+//! An operation that failed did not happen, whatever the reason, as in Jepsen's own checkers.
 
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
-use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
 
-use crate::check::Budget;
-use crate::check::report::{Counts, Verdict};
-use crate::display::moment;
-use crate::formats::jepsen::operations::{Deed, deeds};
-use crate::formats::jepsen::txn;
-use crate::formats::{Form, Format, FormatError};
-use crate::linear::{Core, Decision, Entry, Limit, Limits, Model, decide, replay, smallest_core};
-use crate::models::{
-    Bank, BankOp, BankRet, Counter, CounterOp, CounterRet, Lock, LockOp, LockRet, Queue, QueueOp, QueueRet,
-    Set, SetOp, SetRet, Store, tied,
-};
+use rayon::prelude::*;
 
-/// What a history is of.
+use super::report::{Counts, Verdict};
+use super::search::{Found, search};
+use super::{Analysis, Budget, CheckError, Pipeline, etcd};
+use crate::formats::jepsen::line::Function;
+use crate::formats::jepsen::objects as decode;
+use crate::formats::jepsen::operations::Op;
+use crate::formats::jepsen::txn::{self, TxnDecoder};
+use crate::formats::{self, Caveats, Form, Format, FormatError, Input, Place};
+use crate::linear::{Entry, Limits, Model};
+use crate::models::draining::Draining;
+use crate::models::versioned::Versioned;
+use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, tied};
+
+/// The models of [`judge_object`]. [`ModelKind`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Object {
     /// A set, empty at first.
@@ -105,7 +96,7 @@ pub struct ObjectReport {
     pub elapsed_ms: u64,
 }
 
-/// Judges a file.
+/// Checks a file with default options. [`Pipeline`] offers more models and options.
 ///
 /// # Errors
 /// [`FormatError`], when it is missing, damaged, or has operations that such a thing has not.
@@ -115,317 +106,244 @@ pub fn judge_object(
     object: &Object,
     budget: &Budget,
 ) -> Result<ObjectReport, FormatError> {
-    let deeds = deeds(path, format)?;
-    let judge = Judge { path, deeds: &deeds, object, budget };
-    match object {
-        Object::Set => judge.report(&Set::default(), set),
-        Object::Counter => judge.report(&Counter::default(), counter),
-        Object::Queue => judge.report(&Queue::default(), queue),
-        Object::Lock => judge.report(&Lock::default(), lock),
-        Object::Txn => judge.report_groups(&Store::default(), txn::txn, |trace| match unfounded(trace) {
-            Some(at) => Err(format!(
-                "unknown: no answer had told the version that it compares with: {}",
-                tell(&deeds[at])
-            )),
-            None => Ok(tied(trace.iter().map(|entry| &entry.op))),
-        }),
-        Object::Bank(balances) => judge.report(&Bank(balances.clone()), |deed| bank(deed, balances.len())),
-    }
+    let model = match object {
+        Object::Set => ModelKind::Set,
+        Object::Counter => ModelKind::Counter,
+        Object::Queue => ModelKind::Queue,
+        Object::Lock => ModelKind::Lock,
+        Object::Txn => ModelKind::Txn,
+        Object::Bank(balances) => ModelKind::Bank(balances.clone()),
+    };
+    let pipeline = Pipeline { budget: *budget, ..Pipeline::new(Input::new(path, format), Some(model))? };
+    let Analysis { verdict, counts, sentence, explanation, elapsed_ms, .. } =
+        pipeline.analyze().map_err(|error| match error {
+            CheckError::Format(error) => error,
+            error => pipeline.input.invalid(Place::START, error.to_string()),
+        })?;
+    let counts = Counts { operations: counts.operations - counts.failed, failed: 0, ..counts };
+    Ok(ObjectReport { verdict, counts, sentence, core: explanation, elapsed_ms })
 }
 
-fn unfounded(trace: &[EntryOf<Store<String, String>>]) -> Option<usize> {
-    txn::unfounded(
-        trace.iter().map(|Entry { op, called, returned }| {
-            (op, *called, returned.as_ref().map(|(ns, ret)| (*ns, ret)))
-        }),
-    )
+/// The operations of a file that did not fail, ready to be checked.
+#[derive(Clone, Copy)]
+pub(super) struct Objects<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) ops: &'a [Op],
+    pub(super) caveats: &'a Caveats,
+    pub(super) limits: Limits<'a>,
 }
 
-/// Steps of all searches for one core: some seconds.
-const CORE_STEPS_MAX: u64 = 5_000_000;
+/// The result for one object; `None` if it is valid.
+type Problem = Result<Option<Analysis>, CheckError>;
 
-/// Operations of a core that are told.
-const TOLD_MAX: usize = 20;
+/// The entries of a trace, and the operation behind each.
+type Traced<'a, O, R> = (Vec<Entry<O, R>>, Vec<&'a Op>);
 
-struct Judge<'a> {
-    path: &'a Path,
-    deeds: &'a [Deed],
-    object: &'a Object,
-    budget: &'a Budget,
-}
-
-type EntryOf<M> = Entry<<M as Model>::Op, <M as Model>::Ret>;
-
-impl Judge<'_> {
-    fn report<M: Model>(
-        &self,
-        initial: &M,
-        mean: impl Fn(&Deed) -> Result<Meant<M>, String>,
-    ) -> Result<ObjectReport, FormatError> {
-        self.report_groups(initial, mean, |trace| Ok(vec![(0..trace.len()).collect()]))
-    }
-
-    /// Of operations in groups that have nothing to do with each other, or with why nothing can be said.
-    fn report_groups<M: Model>(
-        &self,
-        initial: &M,
-        mean: impl Fn(&Deed) -> Result<Meant<M>, String>,
-        groups: impl Fn(&[EntryOf<M>]) -> Result<Vec<Vec<usize>>, String>,
-    ) -> Result<ObjectReport, FormatError> {
-        let start = Instant::now();
-        let entries = self.deeds.iter().map(|deed| {
-            let entry = mean(deed).map(|(op, ret)| Entry {
-                op,
-                called: deed.called_ns,
-                returned: deed.returned.as_ref().map(|(ns, _)| *ns).zip(ret),
-            });
-            entry.map_err(|detail| FormatError::Damaged {
-                path: self.path.to_owned(),
-                place: deed.place,
-                detail: format!("{}: {detail}", self.object),
-                hint: "`ordeal check --help` says which operations each model has",
-            })
-        });
-        let trace: Vec<EntryOf<M>> = entries.collect::<Result<_, _>>()?;
-        let stop = AtomicBool::new(false);
-        // A time too long to add is no limit; a year is none either.
-        let time = self.budget.time.min(Duration::from_secs(365 * 24 * 3600));
-        let limits = Limits {
-            steps: u64::MAX,
-            deadline: start + time,
-            memory_bytes: self.budget.memory_bytes,
-            stop: &stop,
-        };
-        let (verdict, sentence, core) = match groups(&trace) {
-            Err(sentence) => (Verdict::Unknown, sentence, Vec::new()),
-            Ok(groups) if groups.len() == 1 => self.verdict(initial, &trace, &limits),
-            Ok(groups) => self.of_groups(initial, &trace, &groups, &limits),
-        };
-        let ok = self.deeds.iter().filter(|deed| deed.returned.is_some()).count();
-        let counts = Counts { operations: trace.len(), ok, unknown: trace.len() - ok, ..Counts::default() };
-        let elapsed_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Ok(ObjectReport { verdict, counts, sentence, core, elapsed_ms })
-    }
-
-    /// The worst of the verdicts on the groups.
-    fn of_groups<M: Model>(
-        &self,
-        initial: &M,
-        trace: &[EntryOf<M>],
-        groups: &[Vec<usize>],
-        limits: &Limits<'_>,
-    ) -> (Verdict, String, Vec<String>) {
-        let mut unknown = None;
-        for group in groups {
-            let few: Vec<EntryOf<M>> = group.iter().map(|&at| trace[at].clone()).collect();
-            let deeds: Vec<Deed> = group.iter().map(|&at| self.deeds[at].clone()).collect();
-            let told = Judge { deeds: &deeds, ..*self }.verdict(initial, &few, limits);
-            match told.0 {
-                Verdict::Valid => {}
-                Verdict::Invalid => return told,
-                Verdict::Unknown => unknown = unknown.or(Some(told)),
-            }
+impl<'a> Objects<'a> {
+    pub(super) fn check(&self) -> Result<Analysis, CheckError> {
+        let model = &self.pipeline.model;
+        let mut objects: BTreeMap<Option<String>, Vec<&Op>> = BTreeMap::new();
+        for op in self.ops {
+            objects.entry(op.key.as_ref().map(Form::to_value)).or_default().push(op);
         }
-        unknown.unwrap_or_else(|| {
-            let (count, object) = (trace.len(), self.object);
-            let sentence = format!("valid: {count} operations on a {object} are linearizable");
-            (Verdict::Valid, sentence, Vec::new())
-        })
+        if !self.pipeline.keys.is_empty() && !matches!(model, ModelKind::Txn | ModelKind::Etcd) {
+            self.pipeline.require_keys(objects.keys().flatten().cloned())?;
+            objects.retain(|key, _| key.as_ref().is_some_and(|key| self.pipeline.selects(key)));
+        }
+        let mut shared = *self;
+        shared.limits.memory_bytes /= rayon::current_num_threads().min(objects.len()).max(1);
+        let mut warnings = Vec::new();
+        let problems: Vec<Problem> = match model {
+            ModelKind::Etcd => objects.values().map(|ops| self.etcd(ops, &mut warnings)).collect(),
+            _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).collect(),
+        };
+        let operations = objects.values().map(Vec::len).sum();
+        let ok = objects.values().flatten().filter(|op| op.ok().is_some()).count();
+        let valid = || {
+            Analysis::new(
+                Verdict::Valid,
+                &format!("{operations} operations are linearizable under the {model} model"),
+            )
+        };
+        let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
+        Ok(Analysis { counts, keys: objects.len(), warnings, ..worst(problems)?.unwrap_or_else(valid) })
     }
 
-    fn verdict<M: Model>(
-        &self,
-        initial: &M,
-        trace: &[EntryOf<M>],
-        limits: &Limits<'_>,
-    ) -> (Verdict, String, Vec<String>) {
-        let (object, count) = (self.object, trace.len());
-        match decide(initial, trace, limits).0 {
-            Decision::Order(order) => match replay(initial, trace, &order) {
-                Ok(()) => {
-                    let sentence = format!("valid: {count} operations on a {object} are linearizable");
-                    (Verdict::Valid, sentence, Vec::new())
-                }
-                Err(detail) => {
-                    let what = format!("unknown: the order that was found cannot be replayed: {detail}");
-                    (Verdict::Unknown, what, Vec::new())
-                }
-            },
-            Decision::NoOrder(stuck) => {
-                let culprit = stuck.culprit.map_or_else(String::new, |at| tell(&self.deeds[at]));
-                let sentence = format!(
-                    "invalid: no order of the {count} operations on a {object} explains that {culprit}"
-                );
-                let limits = Limits { steps: CORE_STEPS_MAX, ..*limits };
-                // A compare with a version means nothing where the answer that told it is forgotten.
-                let is_told = *self.object != Object::Txn;
-                let core =
-                    is_told.then(|| smallest_core(initial, trace, &limits)).flatten().unwrap_or_default();
-                (Verdict::Invalid, sentence, self.told(&core))
+    /// Returns the result of the first read, as the candidate for an initial value.
+    pub(super) fn initial_candidates(&self) -> Vec<String> {
+        let seen = |op: &'a Op| match (op.function, &self.pipeline.model) {
+            (Function::Txn, _) => {
+                Some(txn::micro_ops(op).ok()?.flatten().find(|micro| micro.function == Function::Read)?.value)
             }
-            Decision::GaveUp(limit, stuck) => {
-                let why = match limit {
-                    Limit::Time | Limit::Steps => "time",
-                    Limit::Memory => "memory",
-                    Limit::Stopped => "patience of the caller",
+            (Function::Read, ModelKind::VersionedRegister) => Some(op.ok()?.pair()?.1),
+            (Function::Read, _) => op.ok(),
+            _ => None,
+        };
+        let first = self.ops.iter().filter(|op| op.ok().is_some()).find_map(seen);
+        Vec::from_iter(first.filter(|form| !form.is_nil()).map(Form::to_string))
+    }
+
+    fn object(&self, ops: &[&'a Op]) -> Problem {
+        let (model, initial) = (&self.pipeline.model, &self.pipeline.input.initial_form());
+        let invalid = |detail| {
+            CheckError::Options(format!(
+                "--initial: {detail}\nhint: docs/checking.md lists the initial values of each model"
+            ))
+        };
+        match model {
+            ModelKind::Set => self.simple(
+                &Set(decode::elements(initial).map_err(invalid)?.into_iter().collect()),
+                ops,
+                decode::set,
+            ),
+            ModelKind::Counter if initial.is_nil() => self.simple(&Counter(0), ops, decode::counter),
+            ModelKind::Counter => {
+                self.simple(&Counter(decode::integer(initial).map_err(invalid)?), ops, decode::counter)
+            }
+            ModelKind::Queue => self.queue(decode::elements(initial).map_err(invalid)?, ops),
+            ModelKind::Lock | ModelKind::Mutex => {
+                let is_mutex = *model == ModelKind::Mutex;
+                let holder = match initial {
+                    Form::Nil | Form::Bool(false) => None,
+                    Form::Bool(true) if is_mutex => Some(0),
+                    _ => {
+                        return Err(invalid("a lock starts free, and a mutex takes true or false".to_owned()));
+                    }
                 };
-                let (placed, due) = (stuck.returns, trace.iter().filter(|entry| entry.returned.is_some()));
-                let sentence =
-                    format!("unknown: the {why} ended with {placed} of {} operations in order", due.count());
-                (Verdict::Unknown, sentence, Vec::new())
+                self.simple(&Lock { holder, token: 0 }, ops, |op| decode::lock(op, is_mutex))
             }
-        }
-    }
-
-    fn told(&self, core: &Core) -> Vec<String> {
-        let answered = core.answered.iter().map(|&at| self.deeds[at].clone());
-        let open = core.open.iter().map(|&at| Deed { returned: None, ..self.deeds[at].clone() });
-        // Of many that may have happened their number says enough.
-        let is_short = core.answered.len() + core.open.len() <= TOLD_MAX;
-        let mut all: Vec<Deed> = answered.chain(open.filter(|_| is_short)).collect();
-        all.sort_by_key(|deed| deed.called_ns);
-        let hidden = all.len().saturating_sub(TOLD_MAX);
-        let mut told: Vec<String> = all.iter().take(TOLD_MAX).map(tell).collect();
-        told.extend((hidden > 0).then(|| format!("… and {hidden} more")));
-        told.extend(
-            (!is_short).then(|| format!("beside {} that may have happened, or not", core.open.len())),
-        );
-        told
-    }
-}
-
-/// `process 3 called :dequeue at 1.200 s and was answered 5 at 1.210 s`.
-fn tell(deed: &Deed) -> String {
-    let asked = if deed.asked == Form::Nil { String::new() } else { format!(" {}", deed.asked) };
-    let came = match &deed.returned {
-        None => "may have done it at any later time".to_owned(),
-        Some((ns, Form::Nil)) => format!("was answered at {}", moment(*ns)),
-        Some((ns, form)) => format!("was answered {form} at {}", moment(*ns)),
-    };
-    format!("process {} called :{}{asked} at {} and {came}", deed.process, deed.f, moment(deed.called_ns))
-}
-
-/// What a deed asks, and the answer that it got, if it got one.
-type Meant<M> = (<M as Model>::Op, Option<<M as Model>::Ret>);
-
-fn no_such(deed: &Deed) -> String {
-    format!(":{} {} is no operation of it", deed.f, deed.asked)
-}
-
-fn whole(form: &Form) -> Option<i64> {
-    match form {
-        Form::Int(number) => Some(*number),
-        _ => None,
-    }
-}
-
-fn set(deed: &Deed) -> Result<Meant<Set<String>>, String> {
-    let done = deed.returned.as_ref().map(|_| SetRet::Done);
-    Ok(match deed.f.as_str() {
-        "add" => (SetOp::Add(deed.asked.to_value()), done),
-        "remove" => (SetOp::Remove(deed.asked.to_value()), done),
-        "read" => {
-            let seen = deed.returned.as_ref().map(|(_, form)| match form {
-                Form::Vector(parts) | Form::List(parts) | Form::Set(parts) => {
-                    let mut all: Vec<String> = parts.iter().map(Form::to_value).collect();
-                    all.sort();
-                    Ok(SetRet::All(all))
+            ModelKind::Bank(balances) => {
+                let balances = match initial {
+                    Form::Nil => Ok(balances.clone()),
+                    Form::Map(accounts) => decode::balances(initial, accounts.len()),
+                    _ => decode::balances(initial, 0),
+                };
+                let bank = Bank(balances.map_err(invalid)?);
+                if bank.0.is_empty()
+                    || bank.0.iter().try_fold(1, |sum: u64, balance| sum.checked_add(*balance)).is_none()
+                {
+                    let message = "a bank needs initial balances that are not negative and whose sum fits 64 bits\nhint: write them as in --model bank=10,10,10";
+                    return Err(CheckError::Options(message.to_owned()));
                 }
-                Form::Nil => Ok(SetRet::All(Vec::new())),
-                _ => Err(format!("a read of {form}, expected all elements")),
-            });
-            (SetOp::Read, seen.transpose()?)
+                self.simple(&bank, ops, |op| decode::bank(op, bank.0.len()))
+            }
+            ModelKind::VersionedRegister => {
+                // If the store assigns the versions and starts at 1, they count the writes.
+                let version = |form: &Form| form.pair()?.0.integer();
+                let writes = || ops.iter().filter(|op| op.function != Function::Read);
+                let counts_writes = writes().all(|op| version(&op.argument).is_none())
+                    && writes().filter_map(|op| version(&op.result)).min() == Some(1);
+                self.simple(
+                    &Versioned::new(txn::plain(initial), counts_writes),
+                    ops,
+                    decode::versioned_register,
+                )
+            }
+            _ => self.transactions(initial, ops),
         }
-        _ => return Err(no_such(deed)),
-    })
+    }
+
+    fn simple<M: Model>(
+        &self,
+        initial: &M,
+        ops: &[&'a Op],
+        decode: impl Fn(&Op) -> Result<decode::Typed<M>, String>,
+    ) -> Problem {
+        let (trace, ops) = self.trace(ops, |op| Ok([decode(op)?]))?;
+        Ok(search(initial, &trace, &self.limits, true).problem(&ops, self.caveats))
+    }
+
+    fn queue(&self, initial: Vec<crate::Value>, ops: &[&'a Op]) -> Problem {
+        let added = initial.len() + ops.iter().filter(|op| op.function == Function::Enqueue).count();
+        let removed = ops.iter().map(|op| match op.function {
+            Function::Dequeue => usize::from(!op.result.is_nil()),
+            Function::Drain => op.result.parts().map_or(0, <[Form]>::len),
+            _ => 0,
+        });
+        let unaccounted = added.saturating_sub(removed.sum());
+        let (trace, ops) = self.trace(ops, |op| decode::queue(op, unaccounted))?;
+        Ok(search(&Draining::new(initial), &trace, &self.limits, true).problem(&ops, self.caveats))
+    }
+
+    fn etcd(&self, ops: &[&'a Op], warnings: &mut Vec<String>) -> Problem {
+        if self.pipeline.input.initial.is_some() {
+            return Err(CheckError::Options(
+                "the etcd model starts with an empty store\nhint: leave out --initial".to_owned(),
+            ));
+        }
+        let (trace, ops) = self.trace(ops, |op| Ok([formats::etcd::decode(op)?]))?;
+        Ok(etcd::check(&trace, &self.limits, warnings).problem(&ops, self.caveats))
+    }
+
+    /// Searches each group of keys that transactions tie together.
+    fn transactions(&self, initial: &Form, ops: &[&'a Op]) -> Problem {
+        let decoder = TxnDecoder::new(ops);
+        let (trace, ops) = self.trace(ops, |op| Ok([decoder.decode(op)?]))?;
+        let entries = trace.iter().map(|entry| {
+            (&entry.op, entry.called, entry.returned.as_ref().map(|(time_ns, ret)| (*time_ns, ret)))
+        });
+        if let Some(at) = txn::unfounded(entries) {
+            let reason = format!("#{} compares with a version that no earlier reply returned", ops[at].id);
+            return Ok(Found::Unknown(reason).problem(&ops, self.caveats));
+        }
+        let initial_of = |key: &str| match initial {
+            Form::Map(values) => decoder.value(
+                key,
+                &values
+                    .iter()
+                    .find(|(name, _)| txn::key_name(ops[0], name) == key || name.name() == Some(key))?
+                    .1,
+            ),
+            value => decoder.value(key, value),
+        };
+        worst(tied(trace.iter().map(|entry| &entry.op)).into_iter().map(|group| {
+            let (trace, ops): (Vec<_>, Vec<_>) =
+                group.into_iter().map(|at| (trace[at].clone(), ops[at])).unzip();
+            let keys = trace.iter().flat_map(|entry| entry.op.keys());
+            let then = keys.filter_map(|key| Some(TxnOp::Put(key.clone(), initial_of(key)?))).collect();
+            let store = Store::default()
+                .step(&Txn { compares: Vec::new(), then, or_else: Vec::new() }, None)
+                .unwrap_or_default();
+            // Minimizing forgets replies, and a version means nothing without the reply that returned it.
+            let may_minimize = trace.iter().all(|entry| entry.op.versions().next().is_none());
+            Ok(search(&store, &trace, &self.limits, may_minimize).problem(&ops, self.caveats))
+        }))
+    }
+
+    fn trace<O, R, Steps: IntoIterator<Item = (O, Option<R>)>>(
+        &self,
+        ops: &[&'a Op],
+        decode: impl Fn(&Op) -> Result<Steps, String>,
+    ) -> Result<Traced<'a, O, R>, FormatError> {
+        let (mut traced, mut idle_since_ns) = (Traced::default(), HashMap::new());
+        for &op in ops {
+            // An operation without an invocation began after the previous one of its process.
+            let previous_ns = op
+                .returned_ns
+                .filter(|_| !op.process.is_nil())
+                .and_then(|time_ns| idle_since_ns.insert(op.client, time_ns.saturating_add(1)));
+            let called = op.invoked_ns.or(previous_ns).unwrap_or(0);
+            let steps = decode(op).map_err(|detail| {
+                self.pipeline.input.invalid(op.place, format!("{}: {detail}", self.pipeline.model))
+            })?;
+            traced.extend(
+                steps
+                    .into_iter()
+                    .map(|(step, ret)| (Entry { op: step, called, returned: op.returned_ns.zip(ret) }, op)),
+            );
+        }
+        Ok(traced)
+    }
 }
 
-fn counter(deed: &Deed) -> Result<Meant<Counter>, String> {
-    Ok(match deed.f.as_str() {
-        "add" => {
-            let amount = whole(&deed.asked).ok_or_else(|| no_such(deed))?;
-            (CounterOp::Add(amount), deed.returned.as_ref().map(|_| CounterRet::Done))
+/// Returns the first invalid result, or else the first unknown one.
+fn worst(problems: impl IntoIterator<Item = Problem>) -> Problem {
+    let mut unknown = None;
+    for problem in problems {
+        match problem? {
+            Some(analysis) if analysis.verdict == Verdict::Invalid => return Ok(Some(analysis)),
+            analysis => unknown = unknown.or(analysis),
         }
-        "read" => {
-            let sum = deed.returned.as_ref().map(|(_, form)| {
-                whole(form).map(CounterRet::Sum).ok_or_else(|| format!("a read of {form}, expected a number"))
-            });
-            (CounterOp::Read, sum.transpose()?)
-        }
-        _ => return Err(no_such(deed)),
-    })
-}
-
-fn queue(deed: &Deed) -> Result<Meant<Queue<String>>, String> {
-    Ok(match deed.f.as_str() {
-        "enqueue" => {
-            let done = deed.returned.as_ref().map(|_| QueueRet::Done);
-            (QueueOp::Enqueue(deed.asked.to_value()), done)
-        }
-        "dequeue" => {
-            let taken = deed.returned.as_ref().map(|(_, form)| match form {
-                Form::Nil => QueueRet::Taken(None),
-                form => QueueRet::Taken(Some(form.to_value())),
-            });
-            (QueueOp::Dequeue, taken)
-        }
-        _ => return Err(no_such(deed)),
-    })
-}
-
-fn lock(deed: &Deed) -> Result<Meant<Lock>, String> {
-    let client = u32::try_from(deed.process).map_err(|_| format!("process {}", deed.process))?;
-    Ok(match deed.f.as_str() {
-        "acquire" => {
-            let granted = deed.returned.as_ref().map(|(_, form)| match whole(form) {
-                Some(token) => u64::try_from(token)
-                    .map(LockRet::Granted)
-                    .map_err(|_| format!("a token of {token}, expected none or a whole number")),
-                None => Ok(LockRet::Done),
-            });
-            (LockOp::Acquire(client), granted.transpose()?)
-        }
-        "release" => (LockOp::Release(client), deed.returned.as_ref().map(|_| LockRet::Done)),
-        _ => return Err(no_such(deed)),
-    })
-}
-
-fn bank(deed: &Deed, accounts: usize) -> Result<Meant<Bank>, String> {
-    let entries = |form: &Form| match form {
-        Form::Map(entries) => Some(entries.clone()),
-        _ => None,
-    };
-    Ok(match deed.f.as_str() {
-        "transfer" => {
-            let parts = entries(&deed.asked).ok_or_else(|| no_such(deed))?;
-            let part = |name: &str| {
-                let form = parts.iter().find(|(key, _)| key.name() == Some(name)).map(|(_, form)| form);
-                form.and_then(whole).and_then(|number| u64::try_from(number).ok())
-            };
-            let all = part("from").zip(part("to")).zip(part("amount"));
-            let ((from, to), amount) = all.ok_or_else(|| no_such(deed))?;
-            let account = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-            let op = BankOp::Transfer { from: account(from), to: account(to), amount };
-            (op, deed.returned.as_ref().map(|_| BankRet::Done))
-        }
-        "read" => {
-            let seen = deed.returned.as_ref().map(|(_, form)| {
-                let wrong = || format!("a read of {form}, expected a map of {accounts} accounts from 0");
-                let mut balances = vec![0; accounts];
-                for (account, balance) in entries(form).ok_or_else(wrong)? {
-                    let number = whole(&account)
-                        .or_else(|| account.name().and_then(|name| name.parse().ok()))
-                        .and_then(|number| usize::try_from(number).ok());
-                    let place = number.and_then(|number| balances.get_mut(number)).ok_or_else(wrong)?;
-                    // A balance below zero is one that such a bank never shows.
-                    *place = whole(&balance)
-                        .map(|balance| u64::try_from(balance).unwrap_or(u64::MAX))
-                        .ok_or_else(wrong)?;
-                }
-                Ok::<_, String>(BankRet::Balances(balances))
-            });
-            (BankOp::Read, seen.transpose()?)
-        }
-        _ => return Err(no_such(deed)),
-    })
+    }
+    Ok(unknown)
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::formats::jsonl::Header;
-use crate::formats::{BinaryWriter, Format, FormatError, Reader, Record, io_error};
+use crate::formats::{BinaryWriter, Caveats, Format, FormatError, Input, Reader, Record, io_error};
 use crate::history::{Client, History, HistoryError, Tags, tag_of};
 use crate::linear::fast_hash::{FastHasher, FastMap};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Operation, Outcome, Value};
@@ -43,6 +43,8 @@ pub struct Parts {
     pub operations: usize,
     /// What a reader of the verdict should know.
     pub warnings: Vec<String>,
+    /// The differences between the parts and the file.
+    pub caveats: Caveats,
 }
 
 /// What to divide, and how.
@@ -63,17 +65,7 @@ pub struct Division<'a> {
 /// # Errors
 /// [`FormatError`], when the file cannot be read.
 pub fn bytes_in_memory(path: &Path, format: Option<Format>) -> Result<usize, FormatError> {
-    if path.is_dir() {
-        let history = crate::formats::history_in(path);
-        return history.map_or(Ok(0), |history| bytes_in_memory(&history, format));
-    }
-    let bytes = std::fs::metadata(path).map_err(|error| io_error(path, error))?.len();
-    let is_compact = match format {
-        Some(format) => format == Format::Binary,
-        None => Reader::open(path, None)?.format() == Format::Binary,
-    };
-    let factor = if is_compact { 18 } else { 3 };
-    Ok(usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(factor))
+    Input::new(path, format).bytes_in_memory()
 }
 
 impl Parts {
@@ -83,14 +75,41 @@ impl Parts {
     /// [`FormatError`] of the file, as reading it into memory would give it; or of the parts, when they cannot be written.
     pub fn of(division: Division<'_>) -> Result<Parts, FormatError> {
         let Division { path, format, part_bytes, look } = division;
+        Parts::of_input(&Input::new(path, format), part_bytes, look)
+    }
+
+    /// Like [`Parts::of`], with the options of an [`Input`]. `look` may see a call more than once.
+    ///
+    /// # Errors
+    /// See [`Parts::of`].
+    pub fn of_input(
+        input: &Input,
+        part_bytes: usize,
+        look: &mut dyn FnMut(OpId, &str, &Call) -> bool,
+    ) -> Result<Parts, FormatError> {
+        input.retrying(|input| Parts::divide(input, part_bytes, look))
+    }
+
+    fn divide(
+        input: &Input,
+        part_bytes: usize,
+        look: &mut dyn FnMut(OpId, &str, &Call) -> bool,
+    ) -> Result<Parts, FormatError> {
+        let (path, format) = (&input.path, input.format);
         let temporary = std::env::temp_dir();
         remove_orphans(&temporary);
         let name = format!("{PREFIX}{}-", std::process::id());
         let dir = tempfile::Builder::new().prefix(&name).tempdir_in(&temporary);
         let dir = dir.map_err(|error| io_error(&temporary, error))?;
-        let mut parts = Parts { dir, files: Vec::new(), operations: 0, warnings: Vec::new() };
+        let mut parts = Parts {
+            dir,
+            files: Vec::new(),
+            operations: 0,
+            warnings: Vec::new(),
+            caveats: Caveats::default(),
+        };
         let count = bytes_in_memory(path, format)?.div_ceil(part_bytes.max(1)).saturating_mul(2);
-        let mut reader = Reader::open(path, format)?;
+        let mut reader = Reader::of(input)?;
         let mut gate = Gate::default();
         let mut files = Files::new(&parts.dir, 0, count)?;
         while let Some(record) = reader.next_record()? {
@@ -101,7 +120,7 @@ impl Parts {
             parts.operations += usize::from(matches!(event, Event::Invoke { .. }));
             files.push(part, event)?;
         }
-        parts.warnings = reader.warnings();
+        (parts.warnings, parts.caveats) = (reader.warnings(), reader.caveats());
         if parts.operations == 0 {
             parts.warnings.push(format!("{}: the history has no operations", path.display()));
         }

@@ -7,8 +7,58 @@ pub use timeline::{Row, Status, Timeline};
 
 use crate::operation::{Answer, Call, Operation, Value};
 
-/// `12.550 s`.
-pub(crate) fn moment(time_ns: u64) -> String {
+/// Escapes control characters and bidirectional overrides, so that text from a file cannot drive a terminal or
+/// forge a line of output.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        if char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            escaped += &format!("\\u{:04x}", u32::from(char));
+        } else {
+            escaped.push(char);
+        }
+    }
+    escaped
+}
+
+/// Quotes a text as one word for a shell, for use in a hint.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |char: char| char.is_alphanumeric() || "-_.:/,+@%=".contains(char);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else if printable(text) == text {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    } else {
+        format!("$'{}'", printable(&text.replace('\\', r"\\").replace('\'', r"\'")))
+    }
+}
+
+/// Returns the kind of a call as a noun.
+#[must_use]
+pub fn call_name(call: &Call) -> &'static str {
+    match call {
+        Call::Read => "read",
+        Call::Write(_) => "write",
+        Call::Append(_) => "append",
+        Call::Cas { .. } => "compare-and-set",
+        Call::Delete => "delete",
+        Call::Txn(_) => "transaction",
+    }
+}
+
+/// Cuts a text after `chars_max` characters and marks the cut.
+#[must_use]
+pub fn shortened(text: &str, chars_max: usize) -> String {
+    text.char_indices()
+        .nth(chars_max)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// Formats a time as `12.550 s`.
+#[must_use]
+pub fn moment(time_ns: u64) -> String {
     let ms = time_ns / 1_000_000;
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }

@@ -1,6 +1,11 @@
 //! A history in a model-independent form, for tables and drawings.
 
-use crate::formats::FaultNote;
+use super::shortened;
+use crate::formats::jepsen::operations::Op;
+use crate::formats::{FaultNote, Form, FormatError, Input, etcd};
+
+/// The most characters kept of an argument or a result.
+const CHARS_MAX: usize = 4_096;
 
 /// The operations and faults of a history, as text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,4 +52,68 @@ pub enum Status {
     Failed,
     /// It may take effect at any time after its invocation.
     Unknown,
+}
+
+impl Timeline {
+    /// Reads a history of any format and model. If `is_transactional`, every operation is a transaction.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged.
+    pub fn read(input: &Input, is_transactional: bool) -> Result<Timeline, FormatError> {
+        input.retrying(|input| {
+            let mut rows = Vec::new();
+            let remarks = input.scan(is_transactional, |op, line| {
+                let row = Row::of(op);
+                let error = line
+                    .other("error")
+                    .filter(|_| op.ok().is_none())
+                    .map(|error| shortened(&error.to_value(), CHARS_MAX));
+                rows.push(Row {
+                    result: error.unwrap_or(row.result),
+                    node: line.other("node").map(Form::to_value),
+                    ..row
+                });
+                Ok(())
+            })?;
+            for row in &mut rows {
+                row.invoked_ns = remarks.caveats.written_ns(row.invoked_ns);
+                row.returned_ns =
+                    row.returned_ns.map(|time_ns| remarks.caveats.written_ns(time_ns).max(row.invoked_ns));
+            }
+            rows.sort_by_key(|row| row.id);
+            Ok(Timeline { rows, faults: remarks.faults, warnings: remarks.warnings })
+        })
+    }
+}
+
+impl Row {
+    pub(crate) fn of(op: &Op) -> Row {
+        let (keys, function, argument, result) = if op.f.name() == Some("etcd")
+            && let Ok((request, response)) = etcd::decode(op)
+        {
+            let call = request.to_string();
+            let (function, argument) = call.split_once(' ').unwrap_or((&call, ""));
+            let keys = request.keys().into_iter().map(ToString::to_string).collect();
+            (keys, function.to_owned(), argument.to_owned(), response.map(|response| response.to_string()))
+        } else {
+            let function = op.f.name().map_or_else(|| op.f.to_string(), str::to_owned);
+            let argument = if op.argument.is_nil() { String::new() } else { op.argument.to_string() };
+            let result = op
+                .ok()
+                .filter(|result| op.function.has_result() || !(result.is_nil() || **result == op.argument));
+            (op.keys(), function, argument, result.map(Form::to_string))
+        };
+        Row {
+            id: op.id,
+            client: op.client,
+            keys,
+            function,
+            argument: shortened(&argument, CHARS_MAX),
+            result: shortened(&result.unwrap_or_default(), CHARS_MAX),
+            status: op.status,
+            invoked_ns: op.invoked_ns.or(op.returned_ns).unwrap_or_default(),
+            returned_ns: op.returned_ns,
+            node: None,
+        }
+    }
 }

@@ -1,109 +1,160 @@
-//! Which format a file has, by its first bytes. Names of files say nothing: every tool calls its file `history`.
+//! Undoes compression and text encodings, and detects the format from the structure of the first entries. File
+//! names are no help: every tool calls its file `history`.
 
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 
+use flate2::read::MultiGzDecoder;
+
 use super::Format;
 use super::binary::MAGIC;
-use super::error::{FormatError, io_error};
-use super::jepsen::text::LOG_PREFIX;
+use super::edn::parser::Syntax;
+use super::edn::stream::Forms;
+use super::error::{FormatError, ParseError, Place, excerpt, io_error};
+use super::jepsen::layout::Layout;
+use super::jepsen::{self, text};
 use super::jsonl::ReadError;
-use super::utf16::{Wide, is_wide};
+use super::utf16::{Utf16, has_mark};
 
-/// Bytes that are looked at: some ten operations, past any comment that a person puts on top.
-const START_BYTES: u64 = 16 << 10;
+/// The size of the sample: about 3,000 entries.
+const SAMPLE_BYTES: u64 = 256 << 10;
 
-/// What Notepad puts before a text in UTF-8.
-const MARK: &[u8] = "\u{feff}".as_bytes();
+const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// The whole of a file, its text in UTF-8 and without a mark, and its format: the one that is given, or the one that it begins like.
-pub(super) fn begin(
+/// A decoded stream, and the findings about its beginning.
+pub(super) struct Detected {
+    pub(super) stream: Box<dyn Read>,
+    pub(super) format: Format,
+    pub(super) layout: Layout,
+    pub(super) is_compressed: bool,
+}
+
+pub(super) fn detect(
     path: &Path,
     inner: impl Read + 'static,
-    format: Option<Format>,
-) -> Result<(Box<dyn Read>, Format), FormatError> {
-    let mut whole: Box<dyn Read> = Box::new(inner);
-    let mut start = start_of(&mut whole).map_err(|error| io_error(path, error))?;
-    if is_wide(&start) {
-        let wide = Wide::new(Cursor::new(start).chain(whole)).map_err(|error| io_error(path, error))?;
-        whole = Box::new(wide);
-        start = start_of(&mut whole).map_err(|error| io_error(path, error))?;
-    }
-    if start.starts_with(MARK) {
-        start.drain(..MARK.len());
-    }
-    if start.is_empty() {
+    given: Option<Format>,
+) -> Result<Detected, FormatError> {
+    let (sample, rest, is_compressed) = decode(Box::new(inner)).map_err(|error| io_error(path, error))?;
+    if sample.is_empty() {
         return Err(FormatError::Own(ReadError::Empty { path: path.to_owned() }));
     }
+    if let Some((detail, hint)) = unsupported(path, &sample) {
+        return Err(ParseError::at(Place::Byte(0), detail, hint).in_file(path));
+    }
     let unrecognised = |detail| FormatError::Unrecognised { path: path.to_owned(), detail };
-    let format = format.map_or_else(|| format_of(&start).map_err(unrecognised), Ok)?;
-    Ok((Box::new(Cursor::new(start).chain(whole)), format))
+    let format = given.map_or_else(|| format_of(&sample).map_err(unrecognised), Ok)?;
+    // A line of text that the end of the sample cuts short could still parse.
+    let is_cut =
+        matches!(format, Format::JepsenText | Format::JepsenLog) && sample.len() as u64 > SAMPLE_BYTES / 2;
+    let end = sample.iter().rposition(|&byte| is_cut && byte == b'\n').unwrap_or(sample.len());
+    let layout = if format.is_jepsen() {
+        Layout::of(&mut *jepsen::lines(&sample[..end], format))
+    } else {
+        Layout::default()
+    };
+    let format = match (given, format) {
+        (None, Format::Jepsen) if layout.is_porcupine() => Format::PorcupineKv,
+        (None, Format::Jepsen) if layout.is_versioned() => Format::JepsenVersions,
+        _ => format,
+    };
+    Ok(Detected { stream: Box::new(Cursor::new(sample).chain(rest)), format, layout, is_compressed })
 }
 
-/// The first bytes of a file.
-fn start_of(inner: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut start = Vec::new();
-    inner.by_ref().take(START_BYTES).read_to_end(&mut start)?;
-    Ok(start)
+/// Returns the decoded sample, the rest of the stream, and whether it was compressed.
+fn decode(mut rest: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>, bool)> {
+    let sample_of = |stream: &mut dyn Read| {
+        let mut sample = Vec::new();
+        stream.take(SAMPLE_BYTES).read_to_end(&mut sample).map(|_| sample)
+    };
+    let mut sample = sample_of(&mut rest)?;
+    let is_compressed = sample.starts_with(b"\x1f\x8b");
+    if is_compressed {
+        rest = Box::new(MultiGzDecoder::new(Cursor::new(sample).chain(rest)));
+        sample = sample_of(&mut rest)?;
+    }
+    if has_mark(&sample) {
+        rest = Box::new(Utf16::new(Cursor::new(sample).chain(rest))?);
+        sample = sample_of(&mut rest)?;
+    }
+    if sample.starts_with(UTF8_MARK) {
+        sample.drain(..UTF8_MARK.len());
+    }
+    Ok((sample, rest, is_compressed))
 }
 
-/// The format of a file that begins like this; an error says how it begins.
-fn format_of(start: &[u8]) -> Result<Format, String> {
-    if start.starts_with(&MAGIC[..start.len().min(MAGIC.len())]) && start[0] == MAGIC[0] {
+/// Names a file that is commonly mistaken for a history, with a hint.
+fn unsupported(path: &Path, sample: &[u8]) -> Option<(&'static str, &'static str)> {
+    const JEPSEN: &str = "use history.edn from the same directory";
+    const UNPACK: &str = "unpack it first; only a single file compressed with gzip is read directly";
+    let starts = |magic: &[u8]| sample.starts_with(magic);
+    Some(match () {
+        () if starts(b"JEPSEN") => ("this is Jepsen's binary test.jepsen, which Ordeal cannot read", JEPSEN),
+        () if path.ends_with("test.fressian") => {
+            ("this is Jepsen's binary test.fressian, which Ordeal cannot read", JEPSEN)
+        }
+        () if starts(b"PK\x03\x04") => ("this is a zip archive", UNPACK),
+        () if starts(b"\x28\xb5\x2f\xfd") => ("the file is compressed with zstd", UNPACK),
+        () if starts(b"\xfd7zXZ") => ("the file is compressed with xz", UNPACK),
+        () if starts(b"BZh") => ("the file is compressed with bzip2", UNPACK),
+        () if !starts(&MAGIC) && sample.get(256..262) == Some(b"\0ustar") => {
+            ("this is a tar archive", UNPACK)
+        }
+        () => return None,
+    })
+}
+
+fn format_of(sample: &[u8]) -> Result<Format, String> {
+    if sample.starts_with(&MAGIC[..sample.len().min(MAGIC.len())]) {
         return Ok(Format::Binary);
     }
-    let text = &*String::from_utf8_lossy(start);
-    let first_line = text.lines().next().unwrap_or_default();
-    if first_line.contains("\"ordeal-history\"") {
-        return Ok(Format::Ordeal);
+    if let Some(format) = json_format(sample) {
+        return Ok(format);
     }
-    let body = past_comments(text);
-    let body = past_comments(body.strip_prefix(['[', '(']).unwrap_or(body));
-    if body.starts_with('{') || body.starts_with('#') {
-        return Ok(of_map(body));
-    }
-    // An empty vector around no operations.
-    if body.starts_with([']', ')']) {
-        return Ok(Format::Jepsen);
-    }
-    let line = body.lines().next().unwrap_or_default();
-    if body.lines().take(20).any(|line| line.contains(LOG_PREFIX)) {
-        return Ok(Format::JepsenLog);
-    }
-    let mut words = line.split_whitespace().skip(1);
-    if words.next().is_some_and(|word| [":invoke", ":info", ":ok", ":fail"].contains(&word)) {
-        return Ok(Format::JepsenText);
-    }
-    Err(format!("no history that is known begins with `{}`", shown(line)))
-}
-
-/// The format of a file whose first form is this map.
-fn of_map(body: &str) -> Format {
-    let inside = body.trim_start_matches(|char: char| char != '{').trim_start_matches('{').trim_start();
-    if inside.starts_with('"') {
-        let is_etcd = body.contains("\"ClientId\"") || body.contains("\"Input\"");
-        return if is_etcd { Format::Etcd } else { Format::Elle };
-    }
-    let first = inside.split('}').next().unwrap_or_default();
-    match first.contains(":key ") {
-        true => Format::PorcupineKv,
-        // A read of a key, before anything is known of it. No other test asks for a pair.
-        false if body.contains(" [nil nil]]") => Format::JepsenVersions,
-        false => Format::Jepsen,
+    let text = &*String::from_utf8_lossy(sample);
+    let body = skip_comments(text);
+    let first_line = body.lines().next().unwrap_or_default();
+    let inside = skip_comments(body.strip_prefix(['[', '(']).unwrap_or(body));
+    if inside.strip_prefix('{').is_some_and(|map| map.trim_start().starts_with('"')) {
+        Ok(Format::Elle)
+    } else if inside.starts_with(['{', '#', ']', ')']) && !inside.starts_with("# ") {
+        Ok(Format::Jepsen)
+    } else if text::is_operation(first_line) {
+        Ok(Format::JepsenText)
+    } else if text.lines().any(text::is_log_line) {
+        Ok(Format::JepsenLog)
+    } else {
+        Err(format!("no known history format begins with `{}`", excerpt(first_line)))
     }
 }
 
-fn past_comments(mut text: &str) -> &str {
+/// Recognizes a JSON format by the top-level fields of the first object, even if the rest of it is damaged.
+fn json_format(sample: &[u8]) -> Option<Format> {
+    let mut names: Vec<Vec<u8>> = Vec::new();
+    let _damaged = Forms::new(sample, Syntax::Json).next_with(|parser| {
+        parser.fields(|name, parser| {
+            names.push(name.to_vec());
+            parser.form().map(drop)
+        })
+    });
+    let signs = [
+        ("ordeal-history", Format::Ordeal),
+        ("logger_name", Format::JepsenLog),
+        ("type", Format::Elle),
+        ("Input", Format::Etcd),
+        ("ClientId", Format::Etcd),
+        // Our format without its header, which its reader reports.
+        ("invoke", Format::Ordeal),
+    ];
+    signs
+        .into_iter()
+        .find(|(sign, _)| names.iter().any(|name| name == sign.as_bytes()))
+        .map(|(_, format)| format)
+}
+
+fn skip_comments(mut text: &str) -> &str {
     loop {
         text = text.trim_start_matches(|char: char| char.is_whitespace() || char == ',');
         let Some(comment) = text.strip_prefix(';') else { return text };
         text = comment.split_once('\n').map_or("", |(_, rest)| rest);
     }
-}
-
-/// The beginning of a line, for an error.
-pub(super) fn shown(line: &str) -> String {
-    let shown: String =
-        line.chars().take(40).map(|char| if char.is_control() { '?' } else { char }).collect();
-    if shown.len() < line.len() { format!("{shown}…") } else { shown }
 }

@@ -1,9 +1,10 @@
-//! What can be wrong with a file, and where.
+//! Errors in history files, with their positions.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::display::{printable, shortened};
 use crate::formats::jsonl::ReadError;
 use crate::history::HistoryError;
 
@@ -19,6 +20,10 @@ pub enum Place {
     },
     /// In a binary file: the byte, from 0.
     Byte(u64),
+}
+
+impl Place {
+    pub(crate) const START: Place = Place::Text { line: 1, column: 1 };
 }
 
 impl fmt::Display for Place {
@@ -121,10 +126,20 @@ impl ParseError {
         ParseError::Damaged { place, detail: detail.into(), hint }
     }
 
+    /// A well-formed entry that makes no sense.
+    pub(crate) fn invalid(place: Place, detail: impl Into<String>) -> Self {
+        ParseError::at(
+            place,
+            detail,
+            "docs/formats.md describes each format, and docs/checking.md each model",
+        )
+    }
+
     pub(crate) fn in_file(self, path: &Path) -> FormatError {
         match self {
             ParseError::Io(source) => io_error(path, source),
             ParseError::Damaged { place, detail, hint } => {
+                let detail = printable(&shortened(&detail, 400));
                 FormatError::Damaged { path: path.to_owned(), place, detail, hint }
             }
             ParseError::Own(error) => FormatError::Own(error),
@@ -137,7 +152,15 @@ pub(crate) fn io_error(path: &Path, source: io::Error) -> FormatError {
         io::ErrorKind::NotFound => "check the path",
         io::ErrorKind::PermissionDenied => "make the file readable for this user",
         io::ErrorKind::AlreadyExists => "remove it first, or choose another name",
-        _ => "check that it is a plain file on a healthy disk with room",
+        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            "the compressed data is truncated or corrupt: restore the file"
+        }
+        _ => "check that it is a regular file, and that the disk is healthy and not full",
     };
     FormatError::Io { path: path.to_owned(), source, hint }
+}
+
+/// Returns the start of a text, for a message.
+pub(crate) fn excerpt(text: &str) -> String {
+    printable(&shortened(text, 40))
 }

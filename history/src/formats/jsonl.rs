@@ -1,31 +1,7 @@
-//! Histories as files: JSON lines, one event a line, so that a person can write one by hand and a killed recorder
-//! leaves a readable prefix.
+//! Ordeal's own format: a header and then one JSON event per line. docs/formats.md specifies it.
 //!
-//! ```text
-//! {"ordeal-history":2,"model":"key-value","notes":{"seed":"7"}}
-//! {"invoke":{"op":0,"client":1,"key":"k1","time_ns":1000,"call":{"write":"a"}},"crc":"0a1b2c3d"}
-//! {"return":{"op":0,"time_ns":2500,"ok":"done","made":"1.42","node":"n3"},"crc":"4d3c2b1a"}
-//! {"invoke":{"op":1,"client":1,"key":"k1","time_ns":3000,"call":"read"}}
-//! {"return":{"op":1,"time_ns":3100,"ok":{"value":"a"}}}
-//! ```
-//!
-//! Calls are `"read"`, `{"write":"a"}`, `{"append":"a"}`, `{"cas":{"expected":"a","new":"b"}}`, `"delete"` and `{"txn":…}`. A return has
-//! one of `"ok"` (`{"value":"a"}`, `{"value":null}`, `"done"`, `"cas_done"`, `{"cas_failed":"a"}`, `"cas_failed_absent"`, `{"txn":…}`),
-//! `"failed"` and `"unknown"` (each with a reason). A transaction has the tag of its keys as its key (`{b3}`, so that `a0` is
-//! the key `{b3}a0`), and all compares must hold for `then`:
-//!
-//! ```text
-//! {"txn":{"compares":[{"key":"a0","test":{"is":"50"}},{"key":"a1","test":{"has_version":"1.42"}}],
-//!         "then":[{"put":["a0","45"]},{"append":["log","x"]},{"get":"a1"}],"else":[{"delete":"a2"}]}}
-//! {"txn":{"succeeded":true,"told":[{"made":"1.43"},{"made":"1.43"},{"value":["50","1.42"]}]}}
-//! ```
-//!
-//! A test is `is`, `is_not` (`null`: absent) or `has_version`; versions in answers may be `null`.
-//! A recorder ends each event with the CRC-32 of the line before
-//! `,"crc"`; lines written by hand need none.
-//!
-//! A last line without its line end that stops in the middle is what a killed recorder leaves: a warning, and the rest
-//! is judged. Any other damage is an error that names file, line and column.
+//! A killed recorder leaves a readable prefix: a torn last line is a warning. Any other damage is an error that
+//! names the file, line and column.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -35,6 +11,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::{ParseError, Place};
+use super::record::Record;
+use super::source::{Halt, Source};
+use crate::display::printable;
 use crate::history::{History, HistoryBuilder, HistoryError};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Outcome, Version, Versions};
 pub use crate::recorder::{RecordError, Recorder};
@@ -182,64 +162,102 @@ pub fn read_file(path: &Path) -> Result<Loaded, ReadError> {
         },
         source,
     };
-    let mut reader = BufReader::new(File::open(path).map_err(io_error)?);
-    let mut line = Vec::new();
-    next_line(&mut reader, &mut line).map_err(io_error)?;
-    if line.is_empty() {
-        return Err(ReadError::Empty { path: path.to_owned() });
-    }
-    let header = header_of(path, &line)?;
+    let position = |place| match place {
+        Place::Text { line, column } => (line, column),
+        Place::Byte(_) => (1, 1),
+    };
+    let read_error = |error| match error {
+        ParseError::Io(source) => io_error(source),
+        ParseError::Own(error) => error,
+        ParseError::Damaged { place, detail, hint } => {
+            let (line, column) = position(place);
+            ReadError::Damaged { path: path.to_owned(), line, column, detail, hint }
+        }
+    };
+    let mut events = Events::new(File::open(path).map_err(io_error)?, path).map_err(read_error)?;
     let mut builder = HistoryBuilder::default();
-    let mut warnings = Vec::new();
-    let mut number = 1;
-    loop {
-        next_line(&mut reader, &mut line).map_err(io_error)?;
+    events.collect(&mut builder, &mut Vec::new()).map_err(|halt| match halt {
+        Halt::Parse(error) => read_error(error),
+        Halt::Impossible(source) => {
+            ReadError::Impossible { path: path.to_owned(), line: events.number, source }
+        }
+    })?;
+    let history = builder.finish();
+    events.warnings.extend(history.operations.is_empty().then(|| "the history has no operations".to_owned()));
+    let warnings = events.warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect();
+    Ok(Loaded { header: events.header, history, warnings })
+}
+
+/// The events of a file.
+pub(super) struct Events<R> {
+    inner: BufReader<R>,
+    header: Header,
+    line: Vec<u8>,
+    number: usize,
+    warnings: Vec<String>,
+}
+
+impl<R: Read> Events<R> {
+    /// Reads the header. The path is only for error messages.
+    pub(super) fn new(inner: R, path: &Path) -> Result<Self, ParseError> {
+        let (mut inner, mut line, mut number) = (BufReader::new(inner), Vec::new(), 0);
+        while read_line(&mut inner, &mut line, &mut number)? && line.trim_ascii().is_empty() {}
         if line.is_empty() {
-            break;
+            return Err(ParseError::Own(ReadError::Empty { path: path.to_owned() }));
         }
-        number += 1;
-        if line.len() > LINE_BYTES_MAX {
-            return Err(too_long(path, number));
-        }
-        match parse_line(&line) {
-            Parsed::Blank => {}
-            Parsed::Torn => warnings.push(format!(
-                "{}: line {number}: the last record is torn ({} bytes without their line end), \
-                 the history before it is judged",
-                path.display(),
-                line.len()
-            )),
-            Parsed::Event(event) => builder.push(event).map_err(|source| ReadError::Impossible {
-                path: path.to_owned(),
-                line: number,
-                source,
-            })?,
-            Parsed::Damaged { column, detail, hint } => {
-                return Err(ReadError::Damaged { path: path.to_owned(), line: number, column, detail, hint });
+        let header = header_of(path, &line).map_err(ParseError::Own)?;
+        Ok(Events { inner, header, line, number, warnings: Vec::new() })
+    }
+}
+
+impl<R: Read> Source for Events<R> {
+    fn next(&mut self) -> Result<Option<Record>, ParseError> {
+        while read_line(&mut self.inner, &mut self.line, &mut self.number)? {
+            match parse_line(&self.line) {
+                Parsed::Blank => {}
+                Parsed::Torn => self.warnings.push(format!(
+                    "line {}: the last record is torn ({} bytes without a line end) and is ignored",
+                    self.number,
+                    self.line.len()
+                )),
+                Parsed::Event(event) => return Ok(Some(Record::Event(event))),
+                Parsed::Damaged { column, detail, hint } => {
+                    return Err(ParseError::at(Place::Text { line: self.number, column }, detail, hint));
+                }
             }
         }
+        Ok(None)
     }
-    let history = builder.finish();
-    if history.operations.is_empty() {
-        warnings.push(format!("{}: the history has no operations", path.display()));
+
+    fn place(&self) -> Place {
+        Place::Text { line: self.number, column: 1 }
     }
-    Ok(Loaded { header, history, warnings })
+
+    fn header(&self) -> Header {
+        self.header.clone()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.warnings.clone()
+    }
 }
 
-/// Reads a line with its line end; empty at the end of the file. Stops a byte beyond [`LINE_BYTES_MAX`].
-pub(crate) fn next_line(reader: &mut BufReader<impl io::Read>, line: &mut Vec<u8>) -> io::Result<()> {
+/// Reads and counts a line, with its line end. Returns `false` at the end of the file.
+pub(super) fn read_line(
+    reader: &mut impl BufRead,
+    line: &mut Vec<u8>,
+    number: &mut usize,
+) -> Result<bool, ParseError> {
     line.clear();
-    reader.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', line).map(drop)
-}
-
-fn too_long(path: &Path, line: usize) -> ReadError {
-    ReadError::Damaged {
-        path: path.to_owned(),
-        line,
-        column: LINE_BYTES_MAX,
-        detail: format!("the line is longer than {LINE_BYTES_MAX} bytes"),
-        hint: "one event a line, values of at most 1 MiB",
+    *number += 1;
+    if reader.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', line).map_err(ParseError::Io)?
+        > LINE_BYTES_MAX
+    {
+        let place = Place::Text { line: *number, column: LINE_BYTES_MAX };
+        let detail = format!("the line is longer than {LINE_BYTES_MAX} bytes");
+        return Err(ParseError::at(place, detail, "write one event per line, with values of at most 1 MiB"));
     }
+    Ok(!line.is_empty())
 }
 
 /// Just enough of a first line to tell another version from another format.
@@ -250,8 +268,11 @@ struct AnyHeader {
 }
 
 pub(crate) fn header_of(path: &Path, line: &[u8]) -> Result<Header, ReadError> {
-    let not_ours =
-        |column: usize, detail: String| ReadError::NotAHistory { path: path.to_owned(), column, detail };
+    let not_ours = |column: usize, detail: String| ReadError::NotAHistory {
+        path: path.to_owned(),
+        column,
+        detail: printable(&detail),
+    };
     let text = line.strip_suffix(b"\n").unwrap_or(line);
     let any: AnyHeader =
         serde_json::from_slice(text).map_err(|error| not_ours(error.column().max(1), words(&error)))?;
@@ -372,7 +393,7 @@ const CRC_TAIL_BYTES: usize = 18;
 
 pub(crate) fn parse_line(line: &[u8]) -> Parsed {
     let (text, is_whole) = match line.strip_suffix(b"\n") {
-        Some(text) => (text, true),
+        Some(text) => (text.trim_ascii_end(), true),
         // A power failure can leave a tail of zeros where the rest of the record was to be.
         None => (line.strip_suffix(b"\0").map_or(line, trim_zeros), false),
     };
@@ -408,7 +429,7 @@ pub(crate) fn parse_line(line: &[u8]) -> Parsed {
     }
     match event_of(parsed) {
         Ok(event) => Parsed::Event(event),
-        Err(detail) => damaged(1, detail.to_owned(), "see the head of history/src/file.rs for the format"),
+        Err(detail) => damaged(1, detail.to_owned(), "docs/formats.md specifies the format"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where records come from: one trait for all formats.
+//! The interface that the readers of all formats share.
 
 use super::error::{ParseError, Place};
 use super::jsonl::Header;
@@ -22,10 +22,7 @@ pub(crate) trait Source {
     fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
         // Not in `formats`: here the loop knows whose `next` it calls.
         while let Some(record) = self.next().map_err(Halt::Parse)? {
-            match record {
-                Record::Event(event) => builder.push(event).map_err(Halt::Impossible)?,
-                Record::Fault(note) => faults.push(note),
-            }
+            record.add_to(builder, faults)?;
         }
         Ok(())
     }
@@ -41,5 +38,50 @@ pub(crate) trait Source {
     /// What a reader of the history should know; complete at the end.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Returns the differences between the records and the file. Complete only at the end.
+    fn caveats(&self) -> Caveats {
+        Caveats::default()
+    }
+}
+
+impl Record {
+    #[inline]
+    pub(super) fn add_to(
+        self,
+        builder: &mut HistoryBuilder,
+        faults: &mut Vec<FaultNote>,
+    ) -> Result<(), Halt> {
+        match self {
+            Record::Event(event) => builder.push(event).map_err(Halt::Impossible)?,
+            Record::Fault(note) => faults.push(note),
+        }
+        Ok(())
+    }
+}
+
+/// The ways in which a history in memory differs from its file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Caveats {
+    /// Parts of the file that were left out although they could change the verdict.
+    pub(crate) omitted: Vec<String>,
+    /// Pairs of an adjusted time and the time in the file, by ascending adjusted time.
+    pub(crate) written_times: Vec<(u64, u64)>,
+    /// Whether each key starts with a write of its initial value that is not in the file.
+    pub(crate) has_initial_writes: bool,
+}
+
+impl Caveats {
+    /// Returns the timestamp in the file for a time that may have been adjusted to follow the order of the lines.
+    #[must_use]
+    pub fn written_ns(&self, time_ns: u64) -> u64 {
+        let found = self.written_times.binary_search_by_key(&time_ns, |times| times.0);
+        found.map_or(time_ns, |at| self.written_times[at].1)
+    }
+
+    /// Returns the reason why the file cannot be called valid even if the history is.
+    pub(crate) fn incompleteness(&self) -> Option<String> {
+        (!self.omitted.is_empty()).then(|| format!("the check is incomplete: {}", self.omitted.join("; ")))
     }
 }

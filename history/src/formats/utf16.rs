@@ -6,7 +6,7 @@ use std::io::{self, Read};
 const PIECE_BYTES: usize = 16 << 10;
 
 /// Whether a file begins like one in UTF-16.
-pub(super) fn is_wide(start: &[u8]) -> bool {
+pub(super) fn has_mark(start: &[u8]) -> bool {
     start.starts_with(&LITTLE) || start.starts_with(&BIG)
 }
 
@@ -14,7 +14,7 @@ const LITTLE: [u8; 2] = [0xff, 0xfe];
 const BIG: [u8; 2] = [0xfe, 0xff];
 
 /// Gives a stream in UTF-16 as UTF-8. What is no text there becomes `\u{fffd}`.
-pub(super) struct Wide<R> {
+pub(super) struct Utf16<R> {
     inner: R,
     /// Bytes that are not taken yet: half a unit, or half a pair.
     left: Vec<u8>,
@@ -23,12 +23,12 @@ pub(super) struct Wide<R> {
     at: usize,
 }
 
-impl<R: Read> Wide<R> {
+impl<R: Read> Utf16<R> {
     /// Of a stream from its byte-order mark on.
     pub(super) fn new(mut inner: R) -> io::Result<Self> {
         let mut mark = [0; 2];
         inner.read_exact(&mut mark)?;
-        Ok(Wide { inner, left: Vec::new(), is_big: mark == BIG, text: Vec::new(), at: 0 })
+        Ok(Utf16 { inner, left: Vec::new(), is_big: mark == BIG, text: Vec::new(), at: 0 })
     }
 
     /// Takes the next piece; nothing at the end.
@@ -59,7 +59,7 @@ impl<R: Read> Wide<R> {
     }
 }
 
-impl<R: Read> Read for Wide<R> {
+impl<R: Read> Read for Utf16<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.at == self.text.len() {
             self.advance()?;
@@ -77,7 +77,7 @@ mod tests {
 
     fn read(bytes: &[u8]) -> String {
         let mut text = String::new();
-        Wide::new(bytes).expect("a mark").read_to_string(&mut text).expect("UTF-8");
+        Utf16::new(bytes).expect("a mark").read_to_string(&mut text).expect("UTF-8");
         text
     }
 

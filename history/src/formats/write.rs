@@ -1,4 +1,4 @@
-//! Where records go: one writer for all formats that can be written.
+//! One writer for all writable formats.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
@@ -8,6 +8,7 @@ use super::Format;
 use super::binary::write::BinaryWriter;
 use super::error::{FormatError, io_error};
 use super::jepsen::export::{Export, Shape};
+use super::jepsen::line::Line;
 use super::jepsen::order::InOrder;
 use super::jsonl::{Header, line_of};
 use super::record::Record;
@@ -17,6 +18,7 @@ pub struct Writer {
     path: PathBuf,
     target: Target,
     left_out: usize,
+    lines: usize,
 }
 
 enum Target {
@@ -49,7 +51,7 @@ impl Writer {
                 return Err(FormatError::Unwritable { path: path.to_owned(), detail });
             }
         };
-        Ok(Writer { path: path.to_owned(), target, left_out: 0 })
+        Ok(Writer { path: path.to_owned(), target, left_out: 0, lines: 0 })
     }
 
     /// Adds a record.
@@ -67,11 +69,31 @@ impl Writer {
                 }
             },
             Target::Binary(writer) => writer.push(&record),
-            Target::Foreign { file, order, export } => {
+            Target::Foreign { order, .. } => {
                 let ready = order.push(record).map_err(|detail| unwritable(&self.path, detail))?;
-                write_all(&self.path, file, export, ready)
+                self.export(&ready)
             }
         }
+    }
+
+    fn export(&mut self, records: &[Record]) -> Result<(), FormatError> {
+        for record in records {
+            let Target::Foreign { export, .. } = &mut self.target else { break };
+            let line = export.line(record).map_err(|detail| unwritable(&self.path, detail))?;
+            self.push_line(line)?;
+        }
+        Ok(())
+    }
+
+    /// Adds an entry of any model to a file in one of Jepsen's formats.
+    pub(super) fn push_line(&mut self, line: Line) -> Result<(), FormatError> {
+        let Target::Foreign { file, export, .. } = &mut self.target else {
+            let detail = "this format holds only keys and transactions; jepsen and elle hold every model";
+            return Err(unwritable(&self.path, detail.to_owned()));
+        };
+        let text = export.shape.print(line, self.lines).map_err(|detail| unwritable(&self.path, detail))?;
+        self.lines += 1;
+        file.write_all(text.as_bytes()).map_err(|error| io_error(&self.path, error))
     }
 
     /// Writes the rest and brings it to the disk. Returns what could not be said in this format.
@@ -79,6 +101,10 @@ impl Writer {
     /// # Errors
     /// [`FormatError`].
     pub fn finish(mut self) -> Result<Vec<String>, FormatError> {
+        if let Target::Foreign { order, .. } = &mut self.target {
+            let rest = order.rest();
+            self.export(&rest)?;
+        }
         let io = |error| io_error(&self.path, error);
         match &mut self.target {
             Target::Own(file) => {
@@ -86,8 +112,8 @@ impl Writer {
                 file.get_ref().sync_all().map_err(io)?;
             }
             Target::Binary(writer) => writer.sync()?,
-            Target::Foreign { file, order, export } => {
-                write_all(&self.path, file, export, order.rest())?;
+            Target::Foreign { file, export, .. } => {
+                file.write_all(export.shape.end(self.lines).as_bytes()).map_err(io)?;
                 file.flush().map_err(io)?;
                 file.get_ref().sync_all().map_err(io)?;
             }
@@ -105,17 +131,4 @@ fn unwritable(path: &Path, detail: String) -> FormatError {
 fn create(path: &Path) -> Result<BufWriter<File>, FormatError> {
     let open = OpenOptions::new().write(true).create_new(true).open(path);
     open.map(BufWriter::new).map_err(|error| io_error(path, error))
-}
-
-fn write_all(
-    path: &Path,
-    file: &mut BufWriter<File>,
-    export: &mut Export,
-    records: Vec<Record>,
-) -> Result<(), FormatError> {
-    for record in records {
-        let line = export.line(&record).map_err(|detail| unwritable(path, detail))?;
-        file.write_all(line.as_bytes()).map_err(|error| io_error(path, error))?;
-    }
-    Ok(())
 }

@@ -3,7 +3,10 @@
 
 mod bank;
 mod counter;
+pub(crate) mod draining;
+pub(crate) mod etcd;
 pub mod key;
+mod kind;
 mod list;
 mod lock;
 mod queue;
@@ -11,12 +14,14 @@ mod register;
 mod set;
 mod store;
 pub mod tagged;
+pub(crate) mod versioned;
 
 /// What the models are, for whoever plays one.
 pub use stateright::semantics::SequentialSpec;
 
 pub use bank::{Bank, BankOp, BankRet};
 pub use counter::{Counter, CounterOp, CounterRet};
+pub use kind::ModelKind;
 pub use list::{List, ListOp, ListRet};
 pub use lock::{Lock, LockOp, LockRet};
 pub use queue::{Queue, QueueOp, QueueRet};

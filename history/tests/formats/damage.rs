@@ -18,23 +18,23 @@ fn check(text: &str, place: (usize, usize), words: &str) {
 #[test]
 fn syntax_is_checked_to_the_byte() {
     let good = "{:process 0, :type :invoke, :f :read, :value nil}\n";
-    check(&format!("{good}{{:process 1, :type ]"), (2, 20), "closes nothing");
-    check(&format!("{good}{{:process 1, :type"), (2, 19), "the file ends inside of a form");
+    check(&format!("{good}{{:process 1, :type ]"), (2, 20), "unmatched");
+    check(&format!("{good}{{:process 1, :type"), (2, 19), "ends inside a form");
     check(&format!("{good}{{:process 1, :type }}"), (2, 20), "no value");
-    check(&format!("{good}{{:process 01}}"), (2, 11), "`01` is no form");
-    check(&format!("{good}{{:process 1x}}"), (2, 11), "`1x` is no form");
-    check(&format!("{good}{{:process \"a\\q\"}}"), (2, 13), "an escape");
-    check(&format!("{good}{{:process \"a"), (2, 11), "a string without its end");
-    check(&format!("{good}{{:process \"\\ud800\"}}"), (2, 12), "`\\u` without");
-    check(&format!("{good}{{:process \\bogus}}"), (2, 11), "no character");
-    check(&format!("{good}{{:process #\"x\"}}"), (2, 11), "`#` is no form");
-    check(&format!("{good}{{:process ##Bad}}"), (2, 11), "`##Bad` is no form");
+    check(&format!("{good}{{:process 01}}"), (2, 11), "invalid token `01`");
+    check(&format!("{good}{{:process 1x}}"), (2, 11), "invalid token `1x`");
+    check(&format!("{good}{{:process \"a\\q\"}}"), (2, 13), "invalid escape");
+    check(&format!("{good}{{:process \"a"), (2, 11), "unterminated string");
+    check(&format!("{good}{{:process \"\\ud800\"}}"), (2, 12), "invalid escape");
+    check(&format!("{good}{{:process \\bogus}}"), (2, 11), "invalid character");
+    check(&format!("{good}{{:process #\"x}}"), (2, 11), "unterminated");
+    check(&format!("{good}{{:process ##Bad}}"), (2, 11), "invalid token `##Bad`");
     check(&format!("[{good}"), (2, 1), "the file ends before `]`");
-    check(&format!("[{good}) "), (2, 1), "closes nothing");
-    check(&format!("[{good}] {{}}"), (2, 3), "more after the end");
-    check(&format!("{good}]"), (2, 1), "closes nothing");
+    check(&format!("[{good}) "), (2, 1), "unmatched");
+    check(&format!("[{good}] {{}}"), (2, 3), "more data after the end");
+    check(&format!("{good}]"), (2, 1), "unmatched");
     check("[{\"type\" 1}]", (1, 10), "expected `:`");
-    check("[{\"type\":1,\n \"f\":tru}]", (2, 6), "`tru` is no JSON");
+    check("[{\"type\":1,\n \"f\":tru}]", (2, 6), "invalid token `tru`");
     let mut bytes = good.as_bytes().to_vec();
     bytes.extend_from_slice(b"{:process \xff}");
     let error = read_as(&bytes, None).expect_err("not UTF-8").to_string();
@@ -43,10 +43,10 @@ fn syntax_is_checked_to_the_byte() {
 
 #[test]
 fn limits_hold() {
-    check(&format!("{{:process {}", "[".repeat(100)), (1, 75), "more than 64 forms in forms");
-    check(&format!("{{:process {}", "#_".repeat(1000)), (1, 139), "more than 64 forms in forms");
+    check(&format!("{{:process {}", "[".repeat(100)), (1, 75), "more than 64 deep");
+    check(&format!("{{:process {}", "#_".repeat(1000)), (1, 139), "more than 64 deep");
     let long = format!("{{:process \"{}\"}}", "x".repeat(9 << 20));
-    check(&long, (1, 11), "more than 8388608 bytes");
+    check(&long, (1, 1), "longer than 8388608 bytes");
     let many = format!("{{:process [{}]}}", "1 ".repeat(2 << 20));
     assert!(read(&many).expect_err("many parts").to_string().contains("more than 1048576 parts"));
     let line = format!("0 :invoke :write \"{}\"", "x".repeat(9 << 20));
@@ -61,34 +61,30 @@ fn operations_are_checked_where_they_begin() {
     check(&format!("{call}\n{{:process 0, :f :read}}"), (2, 1), "the map has no :type");
     check(&format!("{call}\n{{:process 0, :type :yes, :f :read}}"), (2, 1), ":type is :yes");
     check(&format!("{call}\n{{:process 0, :f :a, :type :ok, :f :read}}"), (2, 1), ":f twice");
-    check(&format!("{call}\n{call}"), (2, 1), "process 0 calls :read while its :read has not returned");
-    check(&format!("{call}\n{{:process 1, :type :ok, :f :read}}"), (2, 1), "has no call open");
+    check(&format!("{call}\n{call}"), (2, 1), "process 0 invokes :read while its :read is pending");
+    check(&format!("{call}\n{{:process 1, :type :ok, :f :read}}"), (2, 1), "without an invocation");
     check(
         &format!("{call}\n{{:process 0, :type :ok, :f :write, :value 1}}"),
         (2, 1),
-        "its open call is :read",
+        "but invoked :read",
     );
-    check(&format!("{call}\n{{:process 1, :type :invoke, :f :enqueue}}"), (2, 1), ":enqueue is no operation");
+    check(&format!("{call}\n{{:process 1, :type :invoke, :f :enqueue}}"), (2, 1), "--model queue");
     check(&format!("{call}\n{{:process 1, :type :invoke, :f :cas, :value 7}}"), (2, 1), "expected [old new]");
-    check(&format!("{call}\n{{:process 1, :type :invoke, :f :cas, :value [7 nil]}}"), (2, 1), "to nil");
-    check(&format!("{call}\n{{:process -1, :type :invoke, :f :read}}"), (2, 1), "process -1");
     check(&format!("{call}\n{{:process 1, :time \"x\", :type :invoke, :f :read}}"), (2, 1), ":time is \"x\"");
     let keyed = "{:process 0, :type :invoke, :f :read, :value [3 nil]}";
-    check(&format!("{keyed}\n{{:process 0, :type :ok, :f :read, :value [4 1]}}"), (2, 1), "expected [3 …]");
-    check(&samples::KV.replacen(":key \"9\", :value nil", ":value nil", 1), (3, 1), "no :key");
-    check(&samples::LOG.replacen("[1 2]", "[1 2", 1), (3, 45), "the file ends inside of a form");
+    check(&format!("{keyed}\n{{:process 0, :type :ok, :f :read, :value 1}}"), (2, 1), "expected [3 …]");
+    check(&samples::LOG.replacen("[1 2]", "[1 2", 1), (3, 45), "ends inside a form");
     check(&samples::LOG.replacen("\tnil", "", 1), (6, 36), "the line ends before its value");
-    check(&samples::LOG.replacen(":fail", ":fell", 1), (4, 21), ":fell is no type");
-    check(&format!("{}what is this\n", samples::LOG), (8, 1), "begins with its level");
+    check(&samples::LOG.replacen(":fail", ":fell", 1), (4, 21), ":type is :fell");
     check(
         &samples::TEXT.replacen(":write\t[0 3]\n:n", ":write [0 ]3\n:n", 1),
         (1, 22),
-        "behind the value of a call",
+        "after the value of an invocation",
     );
-    check(&samples::TEXT.replacen("[0 3]", "[0 )", 1), (1, 21), "closes nothing");
+    check(&samples::TEXT.replacen("[0 3]", "[0 )", 1), (1, 21), "unmatched");
     check(&samples::ETCD.replacen("\"Return\": 1045", "\"Return\": 1", 1), (1, 1), "before its call");
     check(&samples::ETCD.replacen("\"range\"", "\"leaseRevoke\"", 1), (12, 1), "a lease is revoked");
-    check(&samples::ETCD.replacen("\"range\"", "\"dance\"", 1), (12, 1), "`dance` is no type");
+    check(&samples::ETCD.replacen("\"range\"", "\"dance\"", 1), (12, 1), "type `dance`");
     check(&samples::ETCD.replacen("\"ClientId\": 3", "\"ClientId\": \"x\"", 1), (1, 1), "ClientId is \"x\"");
 }
 

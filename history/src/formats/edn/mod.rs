@@ -1,5 +1,5 @@
-//! EDN and JSON: values and a streaming parser.
+//! EDN and JSON: one value type, and a streaming parser that reports positions.
 
-mod cursor;
 pub(crate) mod parser;
+pub(crate) mod stream;
 pub(crate) mod value;

@@ -1,473 +1,532 @@
-//! A total reader of EDN and of JSON: any bytes give forms or an error with line and column, never a panic.
+//! Parses JSON, EDN and the rest of what Clojure prints (`#object[…]`, `#:ns{…}`, `#"regex"`, `#'var`, `#<…>`).
 //!
-//! A file is a stream of forms, or one vector (or list) around all of them; either way they are handed out one by one.
-//! Nothing is unbounded: [`DEPTH_MAX`], [`FORM_BYTES_MAX`], [`FORM_PARTS_MAX`].
+//! Any input yields a form or an error with line and column, never a panic. Depth and size are bounded.
 
-use std::io::Read;
+use std::borrow::Cow;
 
-use crate::formats::edn::cursor::Cursor;
-use crate::formats::edn::value::Form;
-use crate::formats::error::{ParseError, Place};
+use super::value::Form;
+use crate::formats::error::{ParseError, Place, excerpt};
 
-/// Forms in forms. The deepest that is known, an exception as data in `:error`, is some ten deep; each level costs stack.
-pub(crate) const DEPTH_MAX: usize = 64;
+/// The nesting limit, which bounds the stack. An exception printed as data is about ten levels deep.
+const DEPTH_MAX: usize = 64;
 
-/// Bytes of one form, as of one line of our own format: [`crate::formats::jsonl::LINE_BYTES_MAX`].
-pub(crate) const FORM_BYTES_MAX: u64 = 8 << 20;
+/// The most elements in one top-level form, over all levels.
+const PARTS_MAX: usize = 1 << 20;
 
-/// Parts of one form, all levels together: a million of them take some 60 MB.
-pub(crate) const FORM_PARTS_MAX: usize = 1 << 20;
+/// The error is boxed to keep the results on the hot path small.
+pub(crate) type Parsed<T> = Result<T, Box<ParseError>>;
 
-/// Which of the two languages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flavour {
+pub(crate) enum Syntax {
     Edn,
     Json,
 }
 
-/// What is around the forms.
-#[derive(Debug, Clone, Copy)]
-enum Around {
-    /// Nothing has been read yet.
-    Unknown,
-    /// Nothing: they stand one after the other until the end.
-    Nothing,
-    /// A vector or list that ends with this byte.
-    Until(u8),
-    /// The vector or list is closed: nothing may follow.
-    Closed,
+/// An offset in a buffer, with its line.
+#[derive(Clone, Copy)]
+pub(crate) struct Position {
+    pub(crate) at: usize,
+    line: usize,
+    /// Wraps below zero when the line began before the buffer.
+    line_start: usize,
 }
 
-/// Forms of a stream, one after the other.
-pub(crate) struct Forms<R> {
-    cursor: Cursor<R>,
-    flavour: Flavour,
-    around: Around,
+impl Position {
+    pub(super) const START: Position = Position::in_line(1, 0);
+
+    /// A position in a buffer that holds only the given line.
+    pub(crate) const fn in_line(line: usize, at: usize) -> Position {
+        Position { at, line, line_start: 0 }
+    }
+
+    /// Accounts for the removal of all bytes before the position.
+    pub(super) fn rebase(&mut self) {
+        self.line_start = self.line_start.wrapping_sub(self.at);
+        self.at = 0;
+    }
+}
+
+/// A recursive-descent parser over a slice.
+pub(crate) struct Parser<'a> {
+    bytes: &'a [u8],
+    syntax: Syntax,
+    pub(crate) position: Position,
+    depth: usize,
     parts: usize,
-    form_start: u64,
+    is_lenient: bool,
 }
 
-/// What comes next inside of a vector, list, map or set.
-enum Next {
-    Form(Form),
-    Close,
-}
-
-const SYNTAX_HINT: &str = "restore the file, or remove what is damaged";
-
-impl<R: Read> Forms<R> {
-    pub(crate) fn new(inner: R, flavour: Flavour) -> Self {
-        let cursor = Cursor::new(inner, usize::MAX);
-        Forms { cursor, flavour, around: Around::Unknown, parts: 0, form_start: 0 }
+impl<'a> Parser<'a> {
+    pub(crate) fn new(bytes: &'a [u8], syntax: Syntax) -> Self {
+        Parser::resume(bytes, syntax, Position::START)
     }
 
-    /// The next form and where it begins; `None` at the end.
-    pub(crate) fn next_form(&mut self) -> Result<Option<(Form, Place)>, ParseError> {
+    pub(crate) fn resume(bytes: &'a [u8], syntax: Syntax, position: Position) -> Self {
+        Parser { bytes, syntax, position, depth: 0, parts: 0, is_lenient: false }
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        let Position { at, line, line_start } = self.position;
+        Place::Text { line, column: at.wrapping_sub(line_start) + 1 }
+    }
+
+    /// Returns an error at the current position.
+    pub(crate) fn error(&self, detail: impl Into<String>) -> Box<ParseError> {
+        error_at(self.place(), detail)
+    }
+
+    /// Skips whitespace, commas, comments and discarded forms, and returns the next byte.
+    #[inline]
+    pub(crate) fn peek(&mut self) -> Parsed<Option<u8>> {
         loop {
-            (self.form_start, self.parts) = (self.cursor.offset(), 0);
-            self.skip_blank()?;
-            (self.form_start, self.parts) = (self.cursor.offset(), 0);
-            let place = self.cursor.place();
-            let Some(byte) = self.cursor.peek()? else {
-                return match self.around {
-                    Around::Until(close) => {
-                        Err(self.wrong(place, format!("the file ends before `{}`", close as char)))
-                    }
-                    Around::Unknown | Around::Nothing | Around::Closed => Ok(None),
-                };
+            match self.byte() {
+                Some(b' ' | b',' | b'\t' | b'\r' | b'\x0c') => self.position.at += 1,
+                Some(b'\n') => drop(self.take()),
+                Some(b';' | b'#') if self.skip_comment()? => {}
+                byte => return Ok(byte),
+            }
+        }
+    }
+
+    /// Parses one form.
+    #[inline]
+    pub(crate) fn form(&mut self) -> Parsed<Form> {
+        match self.peek()? {
+            Some(b'0'..=b'9') if let Some(number) = self.small_integer() => Ok(Form::Int(number)),
+            Some(byte) => self.form_at(byte),
+            None => Err(self.error("the input ends inside a form")),
+        }
+    }
+
+    /// Parses a form that cannot affect a verdict, such as an error. Malformed tokens are kept as symbols.
+    pub(crate) fn lenient_form(&mut self) -> Parsed<Form> {
+        self.is_lenient = true;
+        let form = self.form();
+        self.is_lenient = false;
+        form
+    }
+
+    /// Parses a map or record without building it: `field` gets each name and parses its value. Returns `false`
+    /// if the next form is of another kind.
+    #[inline]
+    pub(crate) fn fields(&mut self, mut field: impl FnMut(&[u8], &mut Self) -> Parsed<()>) -> Parsed<bool> {
+        if self.peek()? == Some(b'#') && self.rest().get(1).is_some_and(u8::is_ascii_alphabetic) {
+            self.token();
+        }
+        if self.peek()? != Some(b'{') {
+            return self.form().map(|_| false);
+        }
+        self.position.at += 1;
+        while !self.closes(b'}')? {
+            let owned;
+            let name = match (self.byte(), self.syntax) {
+                (Some(b':'), Syntax::Edn) => &self.token()[1..],
+                (Some(b'"'), _) if let Some(name) = self.plain_string() => name,
+                _ => {
+                    owned = self.form()?;
+                    owned.name().unwrap_or_default().as_bytes()
+                }
             };
-            match (self.around, byte) {
-                (Around::Unknown, b'[' | b'(') => {
-                    self.cursor.next()?;
-                    self.around = Around::Until(if byte == b'[' { b']' } else { b')' });
-                }
-                (Around::Until(close), byte) if close == byte => {
-                    self.cursor.next()?;
-                    self.around = Around::Closed;
-                }
-                (Around::Closed, _) => {
-                    return Err(
-                        self.wrong(place, "more after the end of the vector around the history".to_owned())
-                    );
-                }
-                (Around::Unknown | Around::Nothing | Around::Until(_), _) => {
-                    let is_first = matches!(self.around, Around::Unknown);
-                    if let Some(form) = self.form_or_discard(place)? {
-                        if is_first {
-                            self.around = Around::Nothing;
-                        }
-                        return Ok(Some((form, place)));
-                    }
-                }
+            self.before_value()?;
+            field(name, self)?;
+        }
+        Ok(true)
+    }
+
+    fn rest(&self) -> &'a [u8] {
+        &self.bytes[self.position.at..]
+    }
+
+    fn byte(&self) -> Option<u8> {
+        self.bytes.get(self.position.at).copied()
+    }
+
+    fn take(&mut self) -> Option<u8> {
+        let byte = self.byte()?;
+        self.position.at += 1;
+        if byte == b'\n' {
+            self.position.line += 1;
+            self.position.line_start = self.position.at;
+        }
+        Some(byte)
+    }
+
+    /// Takes bytes up to the first that `is_end` accepts. It must accept a line end.
+    #[inline]
+    fn take_until(&mut self, is_end: impl Fn(u8) -> bool) -> &'a [u8] {
+        let rest = self.rest();
+        let length = rest.iter().position(|&byte| is_end(byte)).unwrap_or(rest.len());
+        self.position.at += length;
+        &rest[..length]
+    }
+
+    #[inline]
+    fn token(&mut self) -> &'a [u8] {
+        let delimiters = &DELIMITERS[self.syntax as usize];
+        self.take_until(|byte| delimiters[usize::from(byte)])
+    }
+
+    #[cold]
+    fn skip_comment(&mut self) -> Parsed<bool> {
+        match (self.syntax, self.rest()) {
+            (Syntax::Edn, [b';', ..]) => _ = self.take_until(|byte| byte == b'\n'),
+            (Syntax::Edn, [b'#', b'_', ..]) => _ = self.nested(2, Self::form)?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// The fast path for the most common token.
+    #[inline]
+    fn small_integer(&mut self) -> Option<i64> {
+        let (rest, mut number) = (self.rest(), 0_u64);
+        for (length, &byte) in rest.iter().take(20).enumerate() {
+            if !byte.is_ascii_digit() {
+                let is_plain =
+                    DELIMITERS[self.syntax as usize][usize::from(byte)] && (length == 1 || rest[0] != b'0');
+                let number = i64::try_from(number).ok().filter(|_| is_plain)?;
+                self.position.at += length;
+                return Some(number);
             }
+            number = number.wrapping_mul(10).wrapping_add(u64::from(byte - b'0'));
+        }
+        None
+    }
+
+    fn form_at(&mut self, byte: u8) -> Parsed<Form> {
+        match (byte, self.syntax) {
+            (b'[', _) => self.sequence(b']').map(Form::Vector),
+            (b'(', Syntax::Edn) => self.sequence(b')').map(Form::Vector),
+            (b'{', _) => self.map().map(Form::Map),
+            (b']' | b')' | b'}', _) => Err(self.error(format!("unmatched `{}`", byte as char))),
+            (b'"', _) => self.string().map(Form::Text),
+            (b'#', Syntax::Edn) => self.nested(0, Self::dispatch),
+            (b'^', Syntax::Edn) => self.nested(1, |parser| parser.form().and_then(|_metadata| parser.form())),
+            (b'\\', Syntax::Edn) => self.character().map(Form::Char),
+            _ => self.atom(),
         }
     }
 
-    /// Bytes that were taken from the stream so far.
-    pub(crate) fn taken(&self) -> u64 {
-        self.cursor.offset()
-    }
-
-    /// A form, or nothing where `#_` threw one away.
-    fn form_or_discard(&mut self, place: Place) -> Result<Option<Form>, ParseError> {
-        match self.next(0, b'\0')? {
-            Some(Next::Form(form)) => Ok(Some(form)),
-            Some(Next::Close) => {
-                Err(self.wrong(place, "a closing bracket without its opening one".to_owned()))
-            }
-            None => Ok(None),
+    /// Skips `prefix` bytes and runs `parse` one level deeper.
+    #[inline]
+    fn nested<T>(&mut self, prefix: usize, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        if self.depth == DEPTH_MAX {
+            return Err(self.error(format!("forms are nested more than {DEPTH_MAX} deep")));
         }
+        self.position.at += prefix;
+        self.depth += 1;
+        let parsed = parse(self);
+        self.depth -= 1;
+        parsed
     }
 
-    fn wrong(&self, place: Place, detail: String) -> ParseError {
-        ParseError::at(place, detail, SYNTAX_HINT)
-    }
-
-    /// Whitespace, commas and comments.
-    fn skip_blank(&mut self) -> Result<(), ParseError> {
-        let is_blank = |byte: u8| matches!(byte, b'\n' | b' ' | b'\t' | b'\r' | b'\x0c' | b',');
-        let mut in_comment = false;
-        while let Some(byte) = self.cursor.peek()? {
-            match byte {
-                b'\n' if in_comment => in_comment = false,
-                _ if in_comment => self.cursor.take_run(None, |byte| byte != b'\n'),
-                _ if is_blank(byte) => self.cursor.take_run(None, is_blank),
-                b';' if self.flavour == Flavour::Edn => in_comment = true,
-                // The mark of UTF-8 that some editors put before the first byte.
-                0xef if self.cursor.offset() == 0 => return self.skip_mark(),
-                _ => return Ok(()),
-            }
-        }
-        Ok(())
-    }
-
-    fn skip_mark(&mut self) -> Result<(), ParseError> {
-        let place = self.cursor.place();
-        for expected in [0xef, 0xbb, 0xbf] {
-            if self.cursor.next()? != Some(expected) {
-                return Err(self.wrong(place, "a byte that begins no form".to_owned()));
-            }
-        }
-        self.skip_blank()
-    }
-
-    /// What comes next at this depth; `None`: something was thrown away.
-    fn next(&mut self, depth: usize, close: u8) -> Result<Option<Next>, ParseError> {
-        self.skip_blank()?;
-        let place = self.cursor.place();
-        if depth > DEPTH_MAX {
-            return Err(self.wrong(place, format!("more than {DEPTH_MAX} forms in forms")));
+    /// Takes the closing bracket if it comes next, and counts an element otherwise.
+    #[inline]
+    fn closes(&mut self, close: u8) -> Parsed<bool> {
+        if self.peek()? == Some(close) {
+            self.position.at += 1;
+            return Ok(true);
         }
         self.parts += 1;
-        if self.parts > FORM_PARTS_MAX {
-            return Err(self.wrong(place, format!("one form of more than {FORM_PARTS_MAX} parts")));
+        if self.parts > PARTS_MAX {
+            return Err(self.error(format!("a form has more than {PARTS_MAX} parts")));
         }
-        self.within_bytes(place)?;
-        let Some(byte) = self.cursor.peek()? else {
-            return Err(self.wrong(place, "the file ends inside of a form".to_owned()));
-        };
-        let form = match (byte, self.flavour) {
-            (b']' | b')' | b'}', _) if byte == close => {
-                self.cursor.next()?;
-                return Ok(Some(Next::Close));
-            }
-            (b']' | b')' | b'}', _) => {
-                return Err(self.wrong(place, format!("`{}`, which closes nothing here", byte as char)));
-            }
-            (b'[', _) => Form::Vector(self.many(depth, b']')?),
-            (b'{', _) => Form::Map(self.map(depth)?),
-            (b'"', _) => Form::Text(self.text()?),
-            (b'(', Flavour::Edn) => Form::List(self.many(depth, b')')?),
-            (b'#', Flavour::Edn) => return self.hash(depth, place),
-            (b'\\', Flavour::Edn) => Form::Char(self.char(place)?),
-            (_, Flavour::Edn) => edn_word(&self.word()?).map_err(|detail| self.wrong(place, detail))?,
-            (_, Flavour::Json) => json_word(&self.word()?).map_err(|detail| self.wrong(place, detail))?,
-        };
-        Ok(Some(Next::Form(form)))
+        Ok(false)
     }
 
-    fn within_bytes(&self, place: Place) -> Result<(), ParseError> {
-        if self.cursor.offset() - self.form_start > FORM_BYTES_MAX {
-            return Err(self.wrong(place, format!("one form of more than {FORM_BYTES_MAX} bytes")));
-        }
-        Ok(())
-    }
-
-    fn many(&mut self, depth: usize, close: u8) -> Result<Vec<Form>, ParseError> {
-        self.cursor.next()?;
-        let mut parts = Vec::new();
-        loop {
-            match self.next(depth + 1, close)? {
-                Some(Next::Form(form)) => parts.push(form),
-                Some(Next::Close) => return Ok(parts),
-                None => {}
+    fn sequence(&mut self, close: u8) -> Parsed<Vec<Form>> {
+        self.nested(1, |parser| {
+            let mut parts = Vec::with_capacity(4);
+            while !parser.closes(close)? {
+                parts.push(parser.form()?);
             }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Vec<(Form, Form)>, ParseError> {
-        self.cursor.next()?;
-        let mut entries = Vec::new();
-        let mut key = None;
-        loop {
-            if self.flavour == Flavour::Json && key.is_some() {
-                self.skip_blank()?;
-                let place = self.cursor.place();
-                if self.cursor.next()? != Some(b':') {
-                    return Err(self.wrong(place, "expected `:` after the name in an object".to_owned()));
-                }
-            }
-            self.skip_blank()?;
-            let place = self.cursor.place();
-            match (self.next(depth + 1, b'}')?, key.take()) {
-                (Some(Next::Form(form)), None) => key = Some(form),
-                (Some(Next::Form(form)), Some(key)) => entries.push((key, form)),
-                (Some(Next::Close), None) => return Ok(entries),
-                (Some(Next::Close), Some(key)) => {
-                    return Err(self.wrong(place, format!("a map in which {key} has no value")));
-                }
-                (None, before) => key = before,
-            }
-        }
-    }
-
-    /// After `#`: a set, a thrown-away form, a symbolic number, a tag.
-    fn hash(&mut self, depth: usize, place: Place) -> Result<Option<Next>, ParseError> {
-        self.cursor.next()?;
-        let form = match self.cursor.peek()? {
-            Some(b'{') => Form::Set(self.many(depth, b'}')?),
-            Some(b'_') => {
-                self.cursor.next()?;
-                self.one(depth + 1, place)?;
-                return Ok(None);
-            }
-            Some(b'#') => {
-                let word = self.word()?;
-                match word.as_str() {
-                    "#Inf" | "#-Inf" | "#NaN" => Form::Number(format!("#{word}")),
-                    _ => return Err(self.wrong(place, format!("`#{word}` is no form"))),
-                }
-            }
-            _ => {
-                let tag = self.word()?;
-                if !tag.starts_with(|char: char| char.is_alphabetic()) {
-                    return Err(self.wrong(place, format!("`#{tag}` is no form")));
-                }
-                Form::Tagged(tag, Box::new(self.one(depth + 1, place)?))
-            }
-        };
-        Ok(Some(Next::Form(form)))
-    }
-
-    /// One form, past any that are thrown away.
-    fn one(&mut self, depth: usize, place: Place) -> Result<Form, ParseError> {
-        loop {
-            match self.next(depth, b'\0')? {
-                Some(Next::Form(form)) => return Ok(form),
-                Some(Next::Close) => return Err(self.wrong(place, "a tag without a form".to_owned())),
-                None => {}
-            }
-        }
-    }
-
-    /// Bytes up to the next blank or bracket.
-    fn word(&mut self) -> Result<String, ParseError> {
-        let place = self.cursor.place();
-        let is_edn = self.flavour == Flavour::Edn;
-        let belongs = |byte: u8| match byte {
-            b' ' | b'\t' | b'\n' | b'\r' | b'\x0c' | b',' => false,
-            b'[' | b']' | b'(' | b')' | b'{' | b'}' | b'"' => false,
-            b';' => !is_edn,
-            b':' => is_edn,
-            _ => true,
-        };
-        let mut bytes = Vec::new();
-        while self.cursor.peek()?.is_some_and(belongs) {
-            self.cursor.take_run(Some(&mut bytes), belongs);
-            self.within_bytes(place)?;
-        }
-        self.utf8(bytes, place)
-    }
-
-    fn utf8(&self, bytes: Vec<u8>, place: Place) -> Result<String, ParseError> {
-        String::from_utf8(bytes).map_err(|_| self.wrong(place, "the text is not UTF-8".to_owned()))
-    }
-
-    /// A string, from its quote to its quote.
-    fn text(&mut self) -> Result<String, ParseError> {
-        let start = self.cursor.place();
-        self.cursor.next()?;
-        let mut bytes = Vec::new();
-        loop {
-            let place = self.cursor.place();
-            self.within_bytes(start)?;
-            match self.cursor.next()? {
-                None => return Err(self.wrong(start, "a string without its end".to_owned())),
-                Some(b'"') => return self.utf8(bytes, start),
-                Some(b'\\') => {
-                    let char = self.escaped(place)?;
-                    bytes.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
-                }
-                Some(byte) => {
-                    bytes.push(byte);
-                    self.cursor.take_run(Some(&mut bytes), |byte| byte != b'"' && byte != b'\\');
-                }
-            }
-        }
-    }
-
-    fn escaped(&mut self, place: Place) -> Result<char, ParseError> {
-        Ok(match self.cursor.next()? {
-            Some(b'n') => '\n',
-            Some(b't') => '\t',
-            Some(b'r') => '\r',
-            Some(b'b') => '\u{8}',
-            Some(b'f') => '\u{c}',
-            Some(b'"') => '"',
-            Some(b'\\') => '\\',
-            Some(b'/') if self.flavour == Flavour::Json => '/',
-            Some(b'u') => self.unicode(place)?,
-            _ => return Err(self.wrong(place, "an escape that is not known".to_owned())),
+            Ok(parts)
         })
     }
 
-    /// Four hexadecimal digits, and four more where they are the first half of a pair.
-    fn unicode(&mut self, place: Place) -> Result<char, ParseError> {
-        let unknown = |reader: &Self| reader.wrong(place, "`\\u` without a character".to_owned());
-        let mut unit = self.hex4(place)?;
-        if (0xd800..0xdc00).contains(&unit) {
-            if self.cursor.next()? != Some(b'\\') || self.cursor.next()? != Some(b'u') {
-                return Err(unknown(self));
+    fn map(&mut self) -> Parsed<Vec<(Form, Form)>> {
+        self.nested(1, |parser| {
+            let mut entries = Vec::new();
+            while !parser.closes(b'}')? {
+                let key = parser.form()?;
+                // A keyword with a space in it, or `...` for omitted entries, leaves an odd number of forms.
+                if parser.is_lenient && parser.peek()? == Some(b'}') {
+                    entries.push((key, Form::Nil));
+                    continue;
+                }
+                parser.before_value()?;
+                entries.push((key, parser.form()?));
             }
-            let low = self.hex4(place)?;
-            if !(0xdc00..0xe000).contains(&low) {
-                return Err(unknown(self));
+            Ok(entries)
+        })
+    }
+
+    #[inline]
+    fn before_value(&mut self) -> Parsed<()> {
+        match (self.peek()?, self.syntax) {
+            (Some(b':'), Syntax::Json) => self.position.at += 1,
+            (_, Syntax::Json) => return Err(self.error("expected `:` after the name in an object")),
+            (Some(b'}'), Syntax::Edn) => return Err(self.error("the last key of the map has no value")),
+            (_, Syntax::Edn) => {}
+        }
+        Ok(())
+    }
+
+    /// Parses a form that starts with `#`.
+    fn dispatch(&mut self) -> Parsed<Form> {
+        match self.rest().get(1) {
+            Some(b'{') => {
+                self.position.at += 1;
+                self.sequence(b'}').map(Form::Set)
             }
-            unit = 0x10000 + ((unit - 0xd800) << 10) + (low - 0xdc00);
+            Some(b'"') => self.verbatim(b'"', b'"'),
+            Some(b'<') => self.verbatim(b'<', b'>'),
+            Some(b':') => {
+                let namespace = String::from_utf8_lossy(&self.token()[2..]);
+                let Form::Map(mut entries) = self.form()? else {
+                    return Err(self.error("expected a map after `#:`"));
+                };
+                for (key, _) in &mut entries {
+                    match key {
+                        Form::Keyword(name) => qualify(name.to_mut(), &namespace),
+                        Form::Symbol(name) => qualify(name, &namespace),
+                        _ => {}
+                    }
+                }
+                Ok(Form::Map(entries))
+            }
+            Some(b'a'..=b'z' | b'A'..=b'Z' | b'=' | 0x80..) => {
+                let tag = String::from_utf8_lossy(&self.token()[1..]).into();
+                Ok(Form::Tagged(tag, Box::new(self.form()?)))
+            }
+            _ => self.atom(),
         }
-        char::from_u32(unit).ok_or_else(|| unknown(self))
     }
 
-    fn hex4(&mut self, place: Place) -> Result<u32, ParseError> {
-        let mut unit = 0;
-        for _ in 0..4 {
-            let digit = self.cursor.next()?.and_then(|byte| (byte as char).to_digit(16));
-            unit =
-                unit * 16 + digit.ok_or_else(|| self.wrong(place, "`\\u` without four digits".to_owned()))?;
+    /// Keeps a regular expression, or an object as old versions of Clojure print it, as a symbol.
+    fn verbatim(&mut self, open: u8, close: u8) -> Parsed<Form> {
+        let (place, start, mut depth) = (self.place(), self.position.at, 1_usize);
+        self.position.at += 2;
+        while depth > 0 {
+            match self.take() {
+                None => return Err(error_at(place, format!("unterminated `#{}`", open as char))),
+                Some(b'\\') => _ = self.take(),
+                Some(b'-') if self.byte() == Some(b'>') => _ = self.take(),
+                Some(byte) if byte == close => depth -= 1,
+                Some(byte) if byte == open => depth += 1,
+                Some(_) => {}
+            }
         }
-        Ok(unit)
+        Ok(Form::Symbol(String::from_utf8_lossy(&self.bytes[start..self.position.at]).into_owned()))
     }
 
-    /// A character: `\a`, `\newline`, `\u0041`, and also `\(`.
-    fn char(&mut self, place: Place) -> Result<char, ParseError> {
-        self.cursor.next()?;
-        let Some(first) = self.cursor.next()? else {
-            return Err(self.wrong(place, "`\\` without a character".to_owned()));
-        };
-        let mut bytes = vec![first];
-        bytes.extend_from_slice(self.rest_of_char(first)?.as_slice());
-        let word = self.utf8(bytes, place)?;
-        let mut chars = word.chars();
-        let char = match (chars.next(), word.as_str()) {
-            (_, "newline") => Some('\n'),
-            (_, "return") => Some('\r'),
-            (_, "space") => Some(' '),
-            (_, "tab") => Some('\t'),
-            (_, "formfeed") => Some('\u{c}'),
-            (_, "backspace") => Some('\u{8}'),
-            (char, _) if chars.as_str().is_empty() => char,
-            (Some('u'), word) => u32::from_str_radix(&word[1..], 16).ok().and_then(char::from_u32),
-            _ => None,
-        };
-        char.ok_or_else(|| self.wrong(place, format!("`\\{word}` is no character")))
+    fn atom(&mut self) -> Parsed<Form> {
+        let (place, token) = (self.place(), self.token());
+        match (token, self.syntax) {
+            ([b':', name @ ..], _) if let Some(name) = common_name(name) => Ok(Form::keyword(name)),
+            (b"nil", Syntax::Edn) | (b"null", Syntax::Json) => Ok(Form::Nil),
+            (b"true", _) => Ok(Form::Bool(true)),
+            (b"false", _) => Ok(Form::Bool(false)),
+            _ => {
+                let word = self.utf8(token, place)?;
+                match word_form(&word, self.syntax) {
+                    Some(form) => Ok(form),
+                    None if self.is_lenient && !word.is_empty() => Ok(Form::Symbol(word)),
+                    None => Err(error_at(place, format!("invalid token `{}`", excerpt(&word)))),
+                }
+            }
+        }
     }
 
-    /// What belongs to a character after its first byte: the rest of its name, or of its encoding.
-    fn rest_of_char(&mut self, first: u8) -> Result<Vec<u8>, ParseError> {
+    fn utf8(&self, bytes: &[u8], place: Place) -> Parsed<String> {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Ok(text.to_owned()),
+            Err(_) if self.is_lenient => Ok(String::from_utf8_lossy(bytes).into_owned()),
+            Err(_) => Err(error_at(place, "the text is not UTF-8")),
+        }
+    }
+
+    /// Takes a string that has no escape and no line end.
+    fn plain_string(&mut self) -> Option<&'a [u8]> {
+        let rest = &self.rest()[1..];
+        let length = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | b'\n'))?;
+        (rest[length] == b'"').then(|| {
+            self.position.at += length + 2;
+            &rest[..length]
+        })
+    }
+
+    fn string(&mut self) -> Parsed<String> {
+        let start = self.place();
+        if let Some(bytes) = self.plain_string() {
+            return self.utf8(bytes, start);
+        }
+        self.position.at += 1;
         let mut bytes = Vec::new();
-        while let Some(byte) = self.cursor.peek()? {
-            let belongs = match first {
-                _ if first.is_ascii_alphanumeric() => byte.is_ascii_alphanumeric(),
-                0x80.. => byte & 0xc0 == 0x80,
-                _ => false,
-            };
-            // The longest name is `backspace`.
-            if !belongs || bytes.len() > 16 {
-                break;
+        loop {
+            let place = self.place();
+            match self.take() {
+                None => return Err(error_at(start, "unterminated string")),
+                Some(b'"') => return self.utf8(&bytes, start),
+                Some(b'\\') => {
+                    let char = self.escape().or(self.is_lenient.then_some(char::REPLACEMENT_CHARACTER));
+                    let char = char.ok_or_else(|| error_at(place, "invalid escape sequence"))?;
+                    bytes.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
+                }
+                Some(byte) => bytes.push(byte),
             }
-            bytes.push(byte);
-            self.cursor.next()?;
         }
-        Ok(bytes)
     }
-}
 
-impl<'a> Forms<&'a [u8]> {
-    /// Reads a text that is one form: a vector is that form, and not around several.
-    pub(crate) fn of_one_text(text: &'a [u8], flavour: Flavour) -> Self {
-        let cursor = Cursor::new(text, text.len());
-        Forms { cursor, flavour, around: Around::Nothing, parts: 0, form_start: 0 }
+    fn escape(&mut self) -> Option<char> {
+        Some(match self.take()? {
+            b'n' => '\n',
+            b't' => '\t',
+            b'r' => '\r',
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            byte @ (b'"' | b'\\' | b'/') => byte as char,
+            b'u' => {
+                let mut units = [self.code_unit()?, 0];
+                if (0xd800..0xdc00).contains(&units[0]) && self.rest().starts_with(b"\\u") {
+                    self.position.at += 2;
+                    units[1] = self.code_unit()?;
+                }
+                char::decode_utf16(units).next()?.ok()?
+            }
+            _ => return None,
+        })
     }
-}
 
-fn edn_word(word: &str) -> Result<Form, String> {
-    let unknown = || format!("`{}` is no form", shortened(word));
-    match word {
-        "nil" => return Ok(Form::Nil),
-        "true" => return Ok(Form::Bool(true)),
-        "false" => return Ok(Form::Bool(false)),
-        _ => {}
+    fn code_unit(&mut self) -> Option<u16> {
+        let unit = u16::from_str_radix(std::str::from_utf8(self.rest().get(..4)?).ok()?, 16).ok()?;
+        self.position.at += 4;
+        Some(unit)
     }
-    if let Some(name) = word.strip_prefix(':') {
-        return if name.is_empty() || name == ":" {
-            Err(unknown())
-        } else {
-            Ok(Form::Keyword(name.to_owned()))
+
+    /// Parses `\a`, `\newline`, `\u0041` or `\(`.
+    fn character(&mut self) -> Parsed<char> {
+        let place = self.place();
+        self.position.at += 1;
+        let start = self.position.at;
+        match self.take() {
+            Some(0x80..) => _ = self.take_until(|byte| byte & 0xc0 != 0x80),
+            Some(first) if first.is_ascii_alphanumeric() => {
+                _ = self.take_until(|byte| !byte.is_ascii_alphanumeric());
+            }
+            _ => {}
+        }
+        let word = self.utf8(&self.bytes[start..self.position.at], place)?;
+        let char = match word.as_str() {
+            "newline" => Some('\n'),
+            "return" => Some('\r'),
+            "space" => Some(' '),
+            "tab" => Some('\t'),
+            "formfeed" => Some('\u{c}'),
+            "backspace" => Some('\u{8}'),
+            _ => word
+                .parse()
+                .ok()
+                .or_else(|| char::from_u32(u32::from_str_radix(word.strip_prefix('u')?, 16).ok()?)),
         };
+        char.ok_or_else(|| error_at(place, format!("invalid character `\\{}`", excerpt(&word))))
     }
-    if begins_a_number(word) {
-        return number(word).ok_or_else(unknown);
-    }
-    let begins_a_symbol = |char: char| char.is_alphabetic() || "._*+!-?$%&=<>/|'~@^`".contains(char);
-    if word.starts_with(begins_a_symbol) { Ok(Form::Symbol(word.to_owned())) } else { Err(unknown()) }
 }
 
-fn json_word(word: &str) -> Result<Form, String> {
-    match word {
-        "null" => Ok(Form::Nil),
-        "true" => Ok(Form::Bool(true)),
-        "false" => Ok(Form::Bool(false)),
-        _ if begins_a_number(word) => {
-            number(word).ok_or_else(|| format!("`{}` is no number", shortened(word)))
+/// The bytes that end a token, for each syntax.
+static DELIMITERS: [[bool; 256]; 2] = [delimiters(b';'), delimiters(b':')];
+
+const fn delimiters(extra: u8) -> [bool; 256] {
+    let (mut table, mut bytes) = ([false; 256], b" \t\n\r\x0c,[](){}\"".as_slice());
+    table[extra as usize] = true;
+    while let [byte, rest @ ..] = bytes {
+        table[*byte as usize] = true;
+        bytes = rest;
+    }
+    table
+}
+
+#[cold]
+fn error_at(place: Place, detail: impl Into<String>) -> Box<ParseError> {
+    Box::new(ParseError::at(place, detail, "restore the file, or remove the damaged part"))
+}
+
+/// The keywords on almost every line of a history, which are worth not allocating.
+#[inline]
+fn common_name(name: &[u8]) -> Option<&'static str> {
+    Some(match name {
+        b"invoke" => "invoke",
+        b"ok" => "ok",
+        b"read" => "read",
+        b"write" => "write",
+        b"cas" => "cas",
+        b"txn" => "txn",
+        b"append" => "append",
+        b"r" => "r",
+        b"w" => "w",
+        _ => return None,
+    })
+}
+
+fn qualify(name: &mut String, namespace: &str) {
+    if let Some(bare) = name.strip_prefix("_/") {
+        *name = bare.to_owned();
+    } else if !name.contains('/') {
+        *name = format!("{namespace}/{name}");
+    }
+}
+
+fn word_form(word: &str, syntax: Syntax) -> Option<Form> {
+    if word.trim_start_matches(['+', '-']).starts_with(|char: char| char.is_ascii_digit()) {
+        return number(word, syntax);
+    }
+    match (word, syntax) {
+        ("##Inf" | "##-Inf" | "##NaN", Syntax::Edn) => Some(Form::Number(word.to_owned())),
+        ("Infinity" | "-Infinity" | "NaN", Syntax::Json) => {
+            Some(Form::Number(format!("##{}", word.trim_end_matches("inity"))))
         }
-        _ => Err(format!("`{}` is no JSON", shortened(word))),
+        (_, Syntax::Json) | (":" | "::", _) => None,
+        _ if let Some(name) = word.strip_prefix(':') => Some(Form::Keyword(Cow::Owned(name.to_owned()))),
+        _ => {
+            let starts_symbol = |char: char| char.is_alphabetic() || "._*+!-?$%&=<>/|'~@`".contains(char);
+            (word.starts_with(starts_symbol) || word.starts_with("#'")).then(|| Form::Symbol(word.to_owned()))
+        }
     }
 }
 
-fn shortened(word: &str) -> String {
-    if word.is_empty() { "…".to_owned() } else { word.chars().take(40).collect() }
-}
-
-fn begins_a_number(word: &str) -> bool {
-    word.trim_start_matches(['+', '-']).starts_with(|char: char| char.is_ascii_digit())
-}
-
-/// `12`, `-3`, `12N`, `1.5`, `1e9`, `2.5M`, `1/2`; nothing else.
-fn number(word: &str) -> Option<Form> {
-    let unsigned = word.strip_prefix(['+', '-']).unwrap_or(word);
-    let integer = unsigned.strip_suffix('N').unwrap_or(unsigned);
+/// Parses `12`, `12N`, `0x1f`, `2r101`, `1/2`, `1.5e9` or `2.5M`. Equal numbers get the same spelling.
+fn number(word: &str, syntax: Syntax) -> Option<Form> {
+    let (sign, unsigned) = match word.strip_prefix('-') {
+        Some(unsigned) => ("-", unsigned),
+        None => ("", word.strip_prefix('+').unwrap_or(word)),
+    };
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if is_digits(integer) {
-        // Clojure reads `010` as 8: nobody who wrote it knows which was meant.
-        if integer.len() > 1 && integer.starts_with('0') {
-            return None;
-        }
-        let signed = word.strip_suffix('N').unwrap_or(word);
-        return Some(signed.parse().map_or_else(|_| Form::Number(word.to_owned()), Form::Int));
+    let integer = |digits: &str| {
+        let text = format!("{sign}{digits}");
+        text.parse().map_or(Form::Number(text), Form::Int)
+    };
+    let digits = unsigned.strip_suffix('N').unwrap_or(unsigned);
+    if is_digits(digits) {
+        // Clojure reads `010` as 8, but its author may have meant 10.
+        return (digits == "0" || !digits.starts_with('0')).then(|| integer(digits));
     }
-    let is_ratio = integer.split_once('/').is_some_and(|(over, under)| is_digits(over) && is_digits(under));
-    let decimal = unsigned.strip_suffix('M').unwrap_or(unsigned);
-    let is_decimal = decimal.bytes().all(|byte| byte.is_ascii_digit() || b".eE+-".contains(&byte))
-        && decimal.parse::<f64>().is_ok();
-    (is_ratio || is_decimal).then(|| Form::Number(word.to_owned()))
+    let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")).map(|digits| ("16", digits));
+    if let Some((radix, digits)) = hex.or_else(|| unsigned.split_once(['r', 'R'])) {
+        let radix = radix.parse().ok().filter(|radix| (2..=36).contains(radix))?;
+        return Some(integer(&u128::from_str_radix(digits, radix).ok()?.to_string()));
+    }
+    if let Some((over, under)) = unsigned.split_once('/') {
+        return (is_digits(over) && is_digits(under)).then(|| Form::Number(format!("{sign}{unsigned}")));
+    }
+    let exact = unsigned.strip_suffix('M');
+    let value = exact.unwrap_or(unsigned).parse::<f64>().ok().filter(|value| value.is_sign_positive())?;
+    Some(match exact {
+        Some(exact) if exact.contains('.') && !exact.contains(['e', 'E']) => {
+            Form::Number(format!("{sign}{}M", exact.trim_end_matches('0').trim_end_matches('.')))
+        }
+        // JSON has one number type, so `1.0` is `1`. In EDN they differ.
+        None if syntax == Syntax::Json && value.fract() == 0.0 => integer(&value.to_string()),
+        None if value.is_finite() => Form::Number(format!("{sign}{value:?}")),
+        _ => Form::Number(format!("{sign}{unsigned}")),
+    })
 }

@@ -1,122 +1,126 @@
-//! A form: any value of EDN, of which JSON is a part; and how keys and values of a history are written as forms.
+//! EDN values, of which JSON is a subset, and their mapping to the text keys and values of a history.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write};
 
-use crate::formats::edn::parser::{Flavour, Forms};
+use super::parser::{Parser, Syntax};
 
-/// A value of EDN.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An EDN value. `{}` prints it in file order, and `{:#}` in canonical order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub enum Form {
     /// `nil`, in JSON `null`.
+    #[default]
     Nil,
     /// `true` or `false`.
     Bool(bool),
     /// An integer of 64 bits.
     Int(i64),
-    /// Any other number, as it was written: a long integer, a decimal, a ratio.
+    /// Any other number, in canonical spelling: a long integer, a decimal, a ratio.
     Number(String),
     /// A character.
     Char(char),
     /// A string.
     Text(String),
     /// A keyword, without its colon.
-    Keyword(String),
+    Keyword(Cow<'static, str>),
     /// A symbol.
     Symbol(String),
-    /// `( … )`.
-    List(Vec<Form>),
-    /// `[ … ]`.
+    /// `[ … ]` or `( … )`, which are equal in EDN.
     Vector(Vec<Form>),
     /// `{ … }`, in the order of the file.
     Map(Vec<(Form, Form)>),
     /// `#{ … }`, in the order of the file.
     Set(Vec<Form>),
     /// `#tag form`.
-    Tagged(String, Box<Form>),
+    Tagged(Box<str>, Box<Form>),
 }
 
 impl Form {
-    /// The form without tags around it.
-    #[must_use]
-    pub fn untagged(self) -> Form {
-        match self {
-            Form::Tagged(_, form) => form.untagged(),
-            form => form,
-        }
+    pub(crate) const fn keyword(name: &'static str) -> Form {
+        Form::Keyword(Cow::Borrowed(name))
     }
 
-    /// The name of a keyword, or the text of a string, as JSON has no keywords.
-    #[must_use]
-    pub fn name(&self) -> Option<&str> {
+    /// Parses a text that holds exactly one form.
+    pub(crate) fn parse(text: &str, syntax: Syntax) -> Option<Form> {
+        let mut parser = Parser::new(text.as_bytes(), syntax);
+        let form = parser.form().ok()?;
+        parser.peek().ok()?.is_none().then_some(form)
+    }
+
+    pub(crate) fn is_nil(&self) -> bool {
+        matches!(self, Form::Nil)
+    }
+
+    pub(crate) fn integer(&self) -> Option<i64> {
+        if let Form::Int(number) = self { Some(*number) } else { None }
+    }
+
+    /// Returns the name of a keyword, or the text of a string, since JSON has no keywords.
+    pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Form::Keyword(name) | Form::Text(name) => Some(name),
+            Form::Keyword(name) => Some(name),
+            Form::Text(name) => Some(name),
             _ => None,
         }
     }
 
-    /// The two parts of a vector or list of two.
-    #[must_use]
-    pub fn pair(&self) -> Option<(&Form, &Form)> {
+    pub(crate) fn parts(&self) -> Option<&[Form]> {
+        if let Form::Vector(parts) = self { Some(parts) } else { None }
+    }
+
+    pub(crate) fn pair(&self) -> Option<(&Form, &Form)> {
+        if let [first, second] = self.parts()? { Some((first, second)) } else { None }
+    }
+
+    /// Replaces a pair by its second element, and returns the first.
+    pub(crate) fn split_pair(&mut self) -> Option<Form> {
+        let Form::Vector(parts) = self else { return None };
+        let (second, first) = (parts.pop()?, parts.pop());
+        *self = second;
+        first
+    }
+
+    /// Returns a field of a map or record, or `nil`.
+    pub(crate) fn get(&self, name: &str) -> &Form {
         match self {
-            Form::Vector(parts) | Form::List(parts) => match parts.as_slice() {
-                [first, second] => Some((first, second)),
-                _ => None,
-            },
-            _ => None,
+            Form::Tagged(_, form) => form.get(name),
+            Form::Map(entries) => entries
+                .iter()
+                .find(|(key, _)| key.name() == Some(name))
+                .map_or(&Form::Nil, |(_, value)| value),
+            _ => &Form::Nil,
         }
     }
 
-    /// The parts of a vector or list.
-    #[must_use]
-    pub fn parts(&self) -> Option<&[Form]> {
+    /// Compares structurally: the order within sets and maps does not count.
+    pub(crate) fn equals(&self, other: &Form) -> bool {
+        self == other || self.to_value() == other.to_value()
+    }
+
+    /// Returns the text that stands for the form in a history. A string stands for itself, and keeps its quotes only if
+    /// it could be taken for another form. All else is canonical EDN, so that equal forms have equal texts.
+    pub(crate) fn to_value(&self) -> String {
         match self {
-            Form::Vector(parts) | Form::List(parts) => Some(parts),
-            _ => None,
+            Form::Text(text) if !looks_like_a_form(text) || Form::of_value(text) == *self => text.clone(),
+            form => format!("{form:#}"),
         }
     }
 
-    /// The text that stands for this form in a history: a string is itself, all else is written as EDN. Different forms
-    /// have different texts, but for symbols, which are written like strings: a string that would be taken for another
-    /// form keeps its quotes.
-    #[must_use]
-    pub fn to_value(&self) -> String {
-        match self {
-            Form::Text(text) if Form::of_value(text) == *self => text.clone(),
-            form => form.to_string(),
-        }
+    /// The inverse of [`Form::to_value`].
+    pub(crate) fn of_value(text: &str) -> Form {
+        let form = looks_like_a_form(text).then(|| Form::parse(text, Syntax::Edn)).flatten();
+        let form =
+            form.filter(|form| !matches!(form, Form::Nil | Form::Symbol(_)) && form.to_value() == text);
+        form.unwrap_or_else(|| Form::Text(text.to_owned()))
     }
 
-    /// The form that a text of a history stands for: the reverse of [`Form::to_value`].
-    #[must_use]
-    pub fn of_value(text: &str) -> Form {
-        let read = looks_like_a_form(text).then(|| sole_form(text)).flatten();
-        match read {
-            Some(Form::Text(inner)) if Form::Text(inner.clone()).to_value() == text => Form::Text(inner),
-            Some(
-                form @ (Form::Bool(_)
-                | Form::Int(_)
-                | Form::Number(_)
-                | Form::Char(_)
-                | Form::Keyword(_)
-                | Form::List(_)
-                | Form::Vector(_)
-                | Form::Map(_)
-                | Form::Set(_)
-                | Form::Tagged(..)),
-            ) if form.to_string() == text => form,
-            _ => Form::Text(text.to_owned()),
-        }
-    }
-}
-
-impl Form {
-    /// The form that a text is, or the text as a string where it is none.
+    /// Parses a text, or keeps it as a string if it is not a form.
     pub(crate) fn of_text(text: &str) -> Form {
-        sole_form(text).filter(|form| form.to_string() == text).unwrap_or_else(|| Form::Text(text.to_owned()))
+        Form::parse(text, Syntax::Edn).unwrap_or_else(|| Form::Text(text.to_owned()))
     }
 }
 
-/// Whether it is worth reading: most values are words or numbers.
+/// A cheap test that spares plain words the parser.
 fn looks_like_a_form(text: &str) -> bool {
     match text.as_bytes().first() {
         Some(b'0'..=b'9' | b'-' | b'+' | b'"' | b':' | b'[' | b'(' | b'{' | b'#' | b'\\') => true,
@@ -124,14 +128,16 @@ fn looks_like_a_form(text: &str) -> bool {
     }
 }
 
-fn sole_form(text: &str) -> Option<Form> {
-    let mut forms = Forms::of_one_text(text.as_bytes(), Flavour::Edn);
-    let (form, _) = forms.next_form().ok()??;
-    forms.next_form().ok()?.is_none().then_some(form)
-}
-
 impl fmt::Display for Form {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_canonical = f.alternate();
+        let text = |form: &Form| if is_canonical { format!("{form:#}") } else { form.to_string() };
+        let ordered = |mut texts: Vec<String>| {
+            if is_canonical {
+                texts.sort_unstable();
+            }
+            texts
+        };
         match self {
             Form::Nil => f.write_str("nil"),
             Form::Bool(value) => write!(f, "{value}"),
@@ -140,27 +146,15 @@ impl fmt::Display for Form {
             Form::Char(char) => write_char(f, *char),
             Form::Text(text) => write_text(f, text),
             Form::Keyword(name) => write!(f, ":{name}"),
-            Form::List(parts) => write_parts(f, "(", parts, ")"),
-            Form::Vector(parts) => write_parts(f, "[", parts, "]"),
-            Form::Set(parts) => write_parts(f, "#{", parts, "}"),
+            Form::Vector(parts) => write!(f, "[{}]", Vec::from_iter(parts.iter().map(text)).join(" ")),
+            Form::Set(parts) => write!(f, "#{{{}}}", ordered(parts.iter().map(text).collect()).join(" ")),
             Form::Map(entries) => {
-                f.write_str("{")?;
-                for (at, (key, value)) in entries.iter().enumerate() {
-                    write!(f, "{}{key} {value}", if at == 0 { "" } else { ", " })?;
-                }
-                f.write_str("}")
+                let entries = entries.iter().map(|(key, value)| format!("{} {}", text(key), text(value)));
+                write!(f, "{{{}}}", ordered(entries.collect()).join(", "))
             }
-            Form::Tagged(tag, form) => write!(f, "#{tag} {form}"),
+            Form::Tagged(tag, form) => write!(f, "#{tag} {}", text(form)),
         }
     }
-}
-
-fn write_parts(f: &mut fmt::Formatter<'_>, open: &str, parts: &[Form], close: &str) -> fmt::Result {
-    f.write_str(open)?;
-    for (at, part) in parts.iter().enumerate() {
-        write!(f, "{}{part}", if at == 0 { "" } else { " " })?;
-    }
-    f.write_str(close)
 }
 
 fn write_char(f: &mut fmt::Formatter<'_>, char: char) -> fmt::Result {
@@ -199,12 +193,17 @@ impl fmt::Display for Json<'_> {
             Form::Nil => f.write_str("null"),
             Form::Bool(value) => write!(f, "{value}"),
             Form::Int(value) => write!(f, "{value}"),
-            Form::Text(text) | Form::Number(text) | Form::Symbol(text) | Form::Keyword(text) => {
-                write_text(f, text)
-            }
+            Form::Number(text) if text.parse::<serde_json::Number>().is_ok() => f.write_str(text),
+            Form::Keyword(name) => write_text(f, name),
+            Form::Text(text) | Form::Number(text) | Form::Symbol(text) => write_text(f, text),
             Form::Char(char) => write_text(f, char.encode_utf8(&mut [0; 4])),
             Form::Tagged(_, form) => write!(f, "{}", Json(form)),
-            Form::List(parts) | Form::Vector(parts) | Form::Set(parts) => {
+            Form::Set(parts) => {
+                let mut parts = parts.clone();
+                parts.sort_by_cached_key(Form::to_value);
+                Json(&Form::Vector(parts)).fmt(f)
+            }
+            Form::Vector(parts) => {
                 f.write_str("[")?;
                 for (at, part) in parts.iter().enumerate() {
                     write!(f, "{}{}", if at == 0 { "" } else { "," }, Json(part))?;

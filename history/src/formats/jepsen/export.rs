@@ -1,21 +1,19 @@
-//! Records as lines of Jepsen's formats: `history.edn`, `history.txt`, and the JSON of elle-cli.
+//! Turns records into Jepsen's entries, and prints entries as `history.edn`, `history.txt` or elle-cli's JSON.
 //!
-//! Every value is `[key value]`, but for the key [`SOLE_KEY`] of histories that name none. After an operation whose outcome
-//! nobody knows a client goes on as a new process, as Jepsen demands; `:ordeal/client` then says who it is. What a failed
-//! compare-and-set found and the versions that a server claimed are fields of ours, which others pass over. So a file that
-//! is read back is the history that was written.
+//! Values are `[key value]`, except on [`SOLE_KEY`]. After an unknown outcome a client continues as a new process, as
+//! Jepsen requires. Extra `:ordeal/…` fields make the file read back as the same history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::formats::Format;
-use crate::formats::edn::value::{Form, Json};
-use crate::formats::jepsen::export_txn;
-use crate::formats::jepsen::pairing::{
-    CLIENT_FIELD, FOUND_FIELD, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD, SOLE_KEY,
+use super::export_txn::TxnExport;
+use super::line::{
+    CLIENT_FIELD, EXACT_FIELD, FOUND_FIELD, ID_FIELD, Kind, Line, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD,
 };
-use crate::formats::record::{FaultNote, Record};
-use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value, Version};
+use super::order::InOrder;
+use crate::formats::edn::value::{Form, Json};
+use crate::formats::{FaultNote, Format, Record, SOLE_KEY};
+use crate::operation::{Answer, Call, ClientId, Event, OpId, Outcome, Value};
 
 /// How a line looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +24,53 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
+    /// Prints the entry at position `index`. elle-cli reads exactly one JSON value, so the entries form an array.
+    pub(crate) fn print(self, line: Line, index: usize) -> Result<String, String> {
+        let kind = Form::keyword(line.kind.name());
+        if self == Shape::Text {
+            let error = line
+                .other("error")
+                .map(|error| format!("\t{}", error.to_value().replace(char::is_control, " ")));
+            let value = line
+                .other("key")
+                .map_or_else(|| line.value().to_string(), |key| format!("[{key} {}]", line.value()));
+            return Ok(format!(
+                "{}\t{kind}\t{}\t{value}{}\n",
+                line.process,
+                line.f,
+                error.unwrap_or_default()
+            ));
+        }
+        let integer = |number: u64| {
+            i64::try_from(number).map(Form::Int).map_err(|_| format!("a time of {number} ns is too large"))
+        };
+        let fields = [
+            ("index", Some(integer(index as u64)?)),
+            ("time", line.time_ns.map(integer).transpose()?),
+            ("type", Some(kind)),
+            ("process", Some(line.process).filter(|process| !process.is_nil())),
+            ("f", Some(line.f)),
+            ("value", line.value),
+        ];
+        let fields = fields.into_iter().filter_map(|(name, form)| Some((Form::keyword(name), form?)));
+        let others = line.others.into_iter().map(|(name, form)| (as_keyword(Form::Text(name)), form));
+        let map = Form::Map(fields.chain(others).collect());
+        Ok(match (self, index) {
+            (Shape::Json, 0) => format!("[{}", Json(&map)),
+            (Shape::Json, _) => format!(",\n{}", Json(&map)),
+            _ => format!("{map}\n"),
+        })
+    }
+
+    /// Returns the end of a file of `count` entries.
+    pub(crate) fn end(self, count: usize) -> &'static str {
+        match (self, count) {
+            (Shape::Json | Shape::Edn, 0) => "[]\n",
+            (Shape::Json, _) => "]\n",
+            _ => "",
+        }
+    }
+
     /// The shape of a format that is written as lines.
     pub(crate) fn of(format: Format) -> Option<Shape> {
         match format {
@@ -42,111 +87,155 @@ impl Shape {
     }
 }
 
-/// The first process of clients that went on under another: more clients than a harness has.
-const FRESH_PROCESS: i64 = 1 << 20;
-
-/// Writes lines. It holds the open operations, and which process each client is.
-pub(crate) struct Export {
-    shape: Shape,
-    index: i64,
-    open: HashMap<OpId, Open>,
-    processes: BTreeMap<ClientId, i64>,
-    next_fresh: i64,
+/// Turns a JSON string into the keyword that it stands for, if it can be one.
+pub(crate) fn as_keyword(form: Form) -> Form {
+    let is_plain = |char: char| char.is_alphanumeric() || "-_/?!.".contains(char);
+    match form {
+        Form::Text(name) if !name.is_empty() && name.chars().all(is_plain) => Form::Keyword(name.into()),
+        form => form,
+    }
 }
 
-struct Open {
+/// Presents the records of one of our own files as entries, so that every model can read them.
+pub(crate) fn lines_of(mut records: Vec<Record>) -> Result<Vec<Line>, String> {
+    records.sort_by_key(Record::time_ns);
+    let (mut order, mut export, mut lines) = (InOrder::default(), Export::new(Shape::Edn), Vec::new());
+    let mut add = |record: Record| -> Result<(), String> {
+        let line = export.line(&record)?;
+        lines.push(match record {
+            Record::Event(Event::Invoke { op, .. }) => line.with(ID_FIELD, Form::Int(op.0.cast_signed())),
+            _ => line,
+        });
+        Ok(())
+    };
+    for record in records {
+        order.push(record)?.into_iter().try_for_each(&mut add)?;
+    }
+    order.rest().into_iter().try_for_each(add)?;
+    Ok(lines)
+}
+
+/// The first process number for clients that continue after an unknown outcome.
+const FRESH_PROCESS: i64 = 1 << 20;
+
+/// Turns records into entries. It holds only the pending operations and each client's process.
+pub(crate) struct Export {
+    pub(crate) shape: Shape,
+    pending: HashMap<OpId, Pending>,
+    processes: BTreeMap<ClientId, i64>,
+    next_fresh: i64,
+    /// Whether an operation without a key, and one with a key, have been written.
+    has_written: [bool; 2],
+    txns: TxnExport,
+}
+
+struct Pending {
     client: ClientId,
-    process: i64,
     key: Arc<str>,
     call: Call,
     is_keyed: bool,
+    invocation: Line,
 }
-
-type Fields = Vec<(&'static str, Form)>;
 
 impl Export {
     pub(crate) fn new(shape: Shape) -> Self {
-        let (open, processes) = (HashMap::new(), BTreeMap::new());
-        Export { shape, index: 0, open, processes, next_fresh: FRESH_PROCESS }
+        let (pending, processes, txns) = Default::default();
+        Export { shape, pending, processes, next_fresh: FRESH_PROCESS, has_written: [false; 2], txns }
     }
 
-    /// The line of the next record, with its line end.
-    pub(crate) fn line(&mut self, record: &Record) -> Result<String, String> {
-        let (time_ns, fields) = match record {
-            Record::Event(Event::Invoke { op, client, key, call, time_ns }) => {
-                (*time_ns, self.invoke(*op, *client, key, call))
+    pub(crate) fn line(&mut self, record: &Record) -> Result<Line, String> {
+        let line = match record {
+            Record::Event(Event::Invoke { op, client, key, call, .. }) => {
+                self.invoke(*op, *client, key, call)
             }
-            Record::Event(Event::Return { op, time_ns, outcome, node }) => {
-                (*time_ns, self.returned(*op, outcome, node.as_deref())?)
+            Record::Event(Event::Return { op, outcome, node, .. }) => {
+                let line = self.complete(*op, outcome)?;
+                node.iter().fold(line, |line, node| line.with("node", Form::Text(node.to_string())))
             }
-            Record::Fault(note) => (note.time_ns, fault(note)),
+            Record::Fault(note) => fault_line(note),
         };
-        let time_ns = i64::try_from(time_ns).map_err(|_| format!("a time of {time_ns} ns"))?;
-        let line = match self.shape {
-            Shape::Edn | Shape::Json => {
-                let mut all: Fields = vec![("index", Form::Int(self.index)), ("time", Form::Int(time_ns))];
-                all.extend(fields);
-                let entries = all.into_iter().map(|(name, form)| (Form::Keyword(name.to_owned()), form));
-                let map = Form::Map(entries.collect());
-                if self.shape == Shape::Edn { format!("{map}\n") } else { format!("{}\n", Json(&map)) }
+        Ok(Line { time_ns: Some(record.time_ns()), ..line })
+    }
+
+    fn invoke(&mut self, op: OpId, client: ClientId, key: &Arc<str>, call: &Call) -> Line {
+        let own = i64::from(client.0);
+        let process = *self
+            .processes
+            .entry(client)
+            .or_insert_with(|| if own < FRESH_PROCESS { own } else { next(&mut self.next_fresh) });
+        let (f, argument) = match call {
+            Call::Read => ("read", Form::Nil),
+            Call::Write(value) => ("write", Form::of_value(value)),
+            Call::Append(value) => ("append", Form::of_value(value)),
+            Call::Cas { expected, new } => {
+                ("cas", Form::Vector(vec![optional(expected.as_ref()), Form::of_value(new)]))
             }
-            Shape::Text => text_line(&fields),
+            // The register of elle-cli has no delete.
+            Call::Delete => (if self.shape == Shape::Json { "write" } else { "delete" }, Form::Nil),
+            Call::Txn(txn) => ("txn", self.txns.argument(key, txn)),
         };
-        self.index += 1;
-        Ok(line)
-    }
-
-    fn invoke(&mut self, op: OpId, client: ClientId, key: &Arc<str>, call: &Call) -> Fields {
-        let process = self.process_of(client);
-        let (f, inner) = asked(key, call);
-        // Those of a transaction have the key in them.
-        let is_txn = matches!(call, Call::Txn(_));
-        let is_keyed = !is_txn && (**key != *SOLE_KEY || is_ambiguous(call, &inner));
-        let open = Open { client, process, key: Arc::clone(key), call: call.clone(), is_keyed };
-        let fields = open.fields("invoke", f, inner);
-        self.open.insert(op, open);
-        fields
-    }
-
-    fn process_of(&mut self, client: ClientId) -> i64 {
-        let fresh = &mut self.next_fresh;
-        *self.processes.entry(client).or_insert_with(|| {
-            let process = i64::from(client.0);
-            if process < FRESH_PROCESS { process } else { next(fresh) }
-        })
-    }
-
-    fn returned(&mut self, op: OpId, outcome: &Outcome, node: Option<&str>) -> Result<Fields, String> {
-        let open = self.open.remove(&op).ok_or_else(|| format!("a return of {op}, which is not open"))?;
-        let (f, inner) = asked(&open.key, &open.call);
-        let mut fields = match outcome {
-            Outcome::Ok(Answer::Value(seen), _) => {
-                open.fields("ok", f, seen.as_ref().map_or(Form::Nil, form_of))
-            }
-            Outcome::Ok(Answer::Done | Answer::CasDone, _) => open.fields("ok", f, inner),
-            Outcome::Ok(Answer::Txn(ret), _) => {
-                let told = match &open.call {
-                    Call::Txn(txn) => export_txn::answered(&open.key, txn, ret),
-                    call => return Err(format!("the answer of a transaction to {call:?}")),
-                };
-                open.fields("ok", f, told)
-            }
-            Outcome::Ok(Answer::CasFailed(found), _) => {
-                let found = found.as_ref().map(form_of);
-                open.failed_cas(f, inner, found.into_iter().collect())
-            }
-            Outcome::Ok(Answer::CasFailedAbsent, _) => open.failed_cas(f, inner, vec![Form::Nil]),
-            Outcome::Failed(reason) => open.ended("fail", f, inner, reason),
-            Outcome::Unknown(reason) => {
-                self.processes.insert(open.client, next(&mut self.next_fresh));
-                open.ended("info", f, inner, reason)
-            }
+        let is_ambiguous = argument.pair().is_some_and(|(_, second)| f != "cas" || second.pair().is_some());
+        let is_keyed = f != "txn" && (**key != *SOLE_KEY || is_ambiguous);
+        self.has_written[usize::from(is_keyed)] = true;
+        let value = Some(keyed(is_keyed, key, argument));
+        let mut line = Line {
+            process: Form::Int(process),
+            kind: Kind::Invoke,
+            f: Form::keyword(f),
+            value,
+            ..Line::default()
         };
-        if let Outcome::Ok(_, claim) = outcome {
-            fields.extend(claim_fields(claim));
+        if process != own {
+            line = line.with(CLIENT_FIELD, Form::Int(own));
         }
-        fields.extend(node.map(|node| ("node", Form::Text(node.to_owned()))));
-        Ok(fields)
+        self.pending.insert(
+            op,
+            Pending { client, key: Arc::clone(key), call: call.clone(), is_keyed, invocation: line.clone() },
+        );
+        if f == "append" || self.has_written == [true; 2] {
+            line.with(EXACT_FIELD, Form::Bool(true))
+        } else {
+            line
+        }
+    }
+
+    fn complete(&mut self, op: OpId, outcome: &Outcome) -> Result<Line, String> {
+        let pending = self.pending.remove(&op).ok_or_else(|| format!("{op} returns, but is not pending"))?;
+        let Pending { client, key, call, is_keyed, invocation } = pending;
+        let unsuccessful =
+            |line: Line, kind, reason: &str| Line { kind, ..line }.with("error", Form::of_value(reason));
+        let (answer, claim) = match outcome {
+            Outcome::Ok(answer, claim) => (answer, claim),
+            Outcome::Failed(reason) => return Ok(unsuccessful(invocation, Kind::Fail, reason)),
+            Outcome::Unknown(reason) => {
+                self.processes.insert(client, next(&mut self.next_fresh));
+                return Ok(unsuccessful(invocation, Kind::Info, reason));
+            }
+        };
+        let mismatch = |line, found| {
+            unsuccessful(line, Kind::Fail, ":precondition-failed").with(FOUND_FIELD, Form::Vector(found))
+        };
+        let ok = Line { kind: Kind::Ok, ..invocation };
+        let mut line = match (answer, &call) {
+            _ if !answer.fits(&call) => return Err(format!("the result of {op} does not match its call")),
+            (Answer::Value(seen), _) => {
+                Line { value: Some(keyed(is_keyed, &key, optional(seen.as_ref()))), ..ok }
+            }
+            (Answer::Txn(ret), Call::Txn(txn)) => {
+                Line { value: Some(self.txns.result(&key, txn, ret)), ..ok }
+            }
+            (Answer::CasFailed(found), _) => {
+                mismatch(ok, found.iter().map(|found| Form::of_value(found)).collect())
+            }
+            (Answer::CasFailedAbsent, _) => mismatch(ok, vec![Form::Nil]),
+            _ => ok,
+        };
+        for (name, version) in
+            [(MADE_FIELD, claim.made), (REPLACED_FIELD, claim.replaced), (SEEN_FIELD, claim.seen)]
+        {
+            line.others.extend(version.map(|version| (name.to_owned(), Form::Text(version.to_string()))));
+        }
+        Ok(line)
     }
 }
 
@@ -155,94 +244,15 @@ fn next(fresh: &mut i64) -> i64 {
     *fresh - 1
 }
 
-impl Open {
-    fn fields(&self, kind: &str, f: &str, inner: Form) -> Fields {
-        let value = match self.is_keyed {
-            true => Form::Vector(vec![Form::of_value(&self.key), inner]),
-            false => inner,
-        };
-        let keyword = |name: &str| Form::Keyword(name.to_owned());
-        let mut fields = vec![
-            ("type", keyword(kind)),
-            ("process", Form::Int(self.process)),
-            ("f", keyword(f)),
-            ("value", value),
-        ];
-        if self.process != i64::from(self.client.0) {
-            fields.push((CLIENT_FIELD, Form::Int(i64::from(self.client.0))));
-        }
-        fields
-    }
-
-    fn ended(&self, kind: &str, f: &str, inner: Form, reason: &str) -> Fields {
-        let mut fields = self.fields(kind, f, inner);
-        fields.push(("error", Form::of_value(reason)));
-        fields
-    }
-
-    fn failed_cas(&self, f: &str, inner: Form, found: Vec<Form>) -> Fields {
-        let mut fields = self.fields("fail", f, inner);
-        fields.push(("error", Form::Keyword("precondition-failed".to_owned())));
-        fields.push((FOUND_FIELD, Form::Vector(found)));
-        fields
-    }
+fn keyed(is_keyed: bool, key: &str, value: Form) -> Form {
+    if is_keyed { Form::Vector(vec![Form::of_value(key), value]) } else { value }
 }
 
-fn form_of(value: &Value) -> Form {
-    Form::of_value(value)
+fn optional(value: Option<&Value>) -> Form {
+    value.map_or(Form::Nil, |value| Form::of_value(value))
 }
 
-/// The name of a call, and its value without the key.
-fn asked(key: &str, call: &Call) -> (&'static str, Form) {
-    match call {
-        Call::Read => ("read", Form::Nil),
-        Call::Write(value) => ("write", form_of(value)),
-        Call::Append(value) => ("append", form_of(value)),
-        Call::Cas { expected, new } => {
-            let expected = expected.as_ref().map_or(Form::Nil, form_of);
-            ("cas", Form::Vector(vec![expected, form_of(new)]))
-        }
-        Call::Delete => ("delete", Form::Nil),
-        Call::Txn(txn) => ("txn", export_txn::asked(key, txn)),
-    }
-}
-
-/// Whether the value would be taken for a key and a value.
-fn is_ambiguous(call: &Call, inner: &Form) -> bool {
-    match call {
-        Call::Cas { .. } => inner.pair().is_some_and(|(_, new)| new.pair().is_some()),
-        Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete => inner.pair().is_some(),
-        Call::Txn(_) => false,
-    }
-}
-
-fn claim_fields(claim: &Claim) -> impl Iterator<Item = (&'static str, Form)> {
-    let field = |name: &'static str, version: Option<Version>| {
-        version.map(|version| (name, Form::Text(version.to_string())))
-    };
-    [field(MADE_FIELD, claim.made), field(REPLACED_FIELD, claim.replaced), field(SEEN_FIELD, claim.seen)]
-        .into_iter()
-        .flatten()
-}
-
-fn fault(note: &FaultNote) -> Fields {
-    vec![
-        ("type", Form::Keyword("info".to_owned())),
-        ("process", Form::of_text(&note.process)),
-        ("f", Form::of_text(&note.what)),
-        ("value", Form::of_text(&note.value)),
-    ]
-}
-
-fn text_line(fields: &Fields) -> String {
-    let field = |name: &str| fields.iter().find(|(field, _)| *field == name).map(|(_, form)| form);
-    let form = |name: &str| field(name).map_or_else(|| "nil".to_owned(), Form::to_string);
-    let mut line = [form("process"), form("type"), form("f"), form("value")].join("\t");
-    if let Some(error) = field("error") {
-        line.push('\t');
-        // A line is a line.
-        line.extend(error.to_value().chars().map(|char| if char.is_control() { ' ' } else { char }));
-    }
-    line.push('\n');
-    line
+fn fault_line(note: &FaultNote) -> Line {
+    let [process, f, value] = [&note.process, &note.what, &note.value].map(|text| Form::of_text(text));
+    Line { process: as_keyword(process), f: as_keyword(f), value: Some(value), ..Line::default() }
 }

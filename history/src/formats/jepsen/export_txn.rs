@@ -1,31 +1,94 @@
-//! Transactions and their answers in Jepsen's maps, as [`crate::check::objects`] reads them: with `ordeal check --model txn`.
+//! Writes transactions: as Elle's micro-operations where those can express them, and as maps otherwise.
 
+use std::collections::HashSet;
+
+use super::txn::list_text;
 use crate::formats::edn::value::Form;
 use crate::models::{Compare, Test, Told, TxnOp};
 use crate::operation::{KeyTxn, KeyTxnRet, Value, Version};
 
-/// What is asked; the keys stand behind their tag.
-pub(super) fn asked(tag: &str, txn: &KeyTxn) -> Form {
-    let compares = txn.compares.iter().map(|compare| compared(tag, compare)).collect();
-    let ops = |ops: &[TxnOp<Value, Value>]| Form::Vector(ops.iter().map(|op| operation(tag, op)).collect());
-    map(vec![("compare", Form::Vector(compares)), ("then", ops(&txn.then)), ("else", ops(&txn.or_else))])
+#[derive(Default)]
+pub(super) struct TxnExport {
+    /// The keys that list elements were appended to.
+    lists: HashSet<Form>,
 }
 
-/// What is answered.
-pub(super) fn answered(tag: &str, txn: &KeyTxn, ret: &KeyTxnRet) -> Form {
-    let each = txn.branch(ret.succeeded).iter().zip(&ret.told);
-    let told = each.map(|(op, told)| {
-        let (value, version) = match told {
-            Told::Value(seen) => {
-                (seen.as_ref().map(|(value, _)| value), seen.as_ref().and_then(|seen| seen.1))
+impl TxnExport {
+    pub(super) fn argument(&mut self, tag: &str, txn: &KeyTxn) -> Form {
+        if is_plain(txn) {
+            let appends = txn.then.iter().filter(|op| matches!(op, TxnOp::Append(..)));
+            self.lists.extend(appends.map(|op| key(tag, op.key())));
+            return Form::Vector(
+                txn.then.iter().map(|op| self.micro_op(tag, op, value_of(op), None)).collect(),
+            );
+        }
+        let compares = txn.compares.iter().map(|compare| compared(tag, compare)).collect();
+        let ops =
+            |ops: &[TxnOp<Value, Value>]| Form::Vector(ops.iter().map(|op| operation(tag, op)).collect());
+        map(vec![("compare", Form::Vector(compares)), ("then", ops(&txn.then)), ("else", ops(&txn.or_else))])
+    }
+
+    pub(super) fn result(&self, tag: &str, txn: &KeyTxn, ret: &KeyTxnRet) -> Form {
+        let is_plain = is_plain(txn) && ret.succeeded;
+        let results = txn.branch(ret.succeeded).iter().zip(&ret.told).map(|(op, result)| {
+            let (value, version) = match result {
+                Told::Value(seen) => {
+                    (seen.as_ref().map(|seen| &seen.0), seen.as_ref().and_then(|seen| seen.1))
+                }
+                Told::Made(version) => (value_of(op), *version),
+            };
+            if is_plain {
+                return self.micro_op(tag, op, value, version);
             }
-            Told::Made(version) => (value_of(op), *version),
+            let value = value.map_or(Form::Nil, |value| Form::of_value(value));
+            Form::Vector(vec![
+                Form::keyword(name(op)),
+                key(tag, op.key()),
+                value,
+                version.map_or(Form::Nil, text),
+            ])
+        });
+        let results = Form::Vector(results.collect());
+        if is_plain {
+            results
+        } else {
+            map(vec![("succeeded", Form::Bool(ret.succeeded)), ("told", results)])
+        }
+    }
+
+    fn micro_op(
+        &self,
+        tag: &str,
+        op: &TxnOp<Value, Value>,
+        value: Option<&Value>,
+        version: Option<Version>,
+    ) -> Form {
+        let key = key(tag, op.key());
+        let is_list = self.lists.contains(&key);
+        let value = match (value.filter(|_| is_list).and_then(elements), op) {
+            (Some(mut elements), TxnOp::Append(..)) => elements.pop().unwrap_or_default(),
+            (Some(elements), _) => Form::Vector(elements),
+            (None, _) => value.map_or(Form::Nil, |value| Form::of_value(value)),
         };
-        let value = value.map_or(Form::Nil, |value| Form::of_value(value));
-        let version = version.map_or(Form::Nil, text);
-        Form::Vector(vec![keyword(name(op)), key(tag, op.key()), value, version])
-    });
-    map(vec![("succeeded", Form::Bool(ret.succeeded)), ("told", Form::Vector(told.collect()))])
+        let version = version.filter(|_| !is_list).map(text);
+        Form::Vector([Form::keyword(name(op)), key, value].into_iter().chain(version).collect())
+    }
+}
+
+/// Whether Elle's micro-operations can express the transaction.
+fn is_plain(txn: &KeyTxn) -> bool {
+    let is_plain = |op: &TxnOp<Value, Value>| match op {
+        TxnOp::Get(_) | TxnOp::Put(..) => true,
+        TxnOp::Append(_, tail) => elements(tail).is_some_and(|elements| elements.len() == 1),
+        TxnOp::Delete(_) => false,
+    };
+    txn.compares.is_empty() && txn.or_else.is_empty() && txn.then.iter().all(is_plain)
+}
+
+/// The inverse of [`list_text`].
+fn elements(text: &Value) -> Option<Vec<Form>> {
+    let list = Form::of_text(&format!("[{text}]"));
+    list.parts().filter(|_| list_text(&list).as_deref() == Some(text)).map(<[Form]>::to_vec)
 }
 
 fn compared(tag: &str, compare: &Compare<Value, Value>) -> Form {
@@ -35,11 +98,11 @@ fn compared(tag: &str, compare: &Compare<Value, Value>) -> Form {
         Test::IsNot(unwanted) => ("!=", value(unwanted)),
         Test::HasVersion(version) => ("version", text(*version)),
     };
-    Form::Vector(vec![key(tag, &compare.key), keyword(test), wanted])
+    Form::Vector(vec![key(tag, &compare.key), Form::keyword(test), wanted])
 }
 
 fn operation(tag: &str, op: &TxnOp<Value, Value>) -> Form {
-    let mut parts = vec![keyword(name(op)), key(tag, op.key())];
+    let mut parts = vec![Form::keyword(name(op)), key(tag, op.key())];
     match op {
         TxnOp::Get(_) => parts.push(Form::Nil),
         TxnOp::Put(_, value) | TxnOp::Append(_, value) => parts.push(Form::of_value(value)),
@@ -68,14 +131,10 @@ fn key(tag: &str, key: &Value) -> Form {
     Form::of_value(&format!("{tag}{key}"))
 }
 
-fn keyword(name: &str) -> Form {
-    Form::Keyword(name.to_owned())
-}
-
 fn text(version: Version) -> Form {
     Form::Text(version.to_string())
 }
 
-fn map(entries: Vec<(&str, Form)>) -> Form {
-    Form::Map(entries.into_iter().map(|(name, form)| (keyword(name), form)).collect())
+fn map(entries: Vec<(&'static str, Form)>) -> Form {
+    Form::Map(entries.into_iter().map(|(name, form)| (Form::keyword(name), form)).collect())
 }

@@ -1,8 +1,23 @@
-//! A line of a foreign history: one end of one operation, in the words that Jepsen and its kin share.
+//! One entry of a Jepsen history: an invocation or a completion.
 
+use crate::formats::edn::parser::{Parsed, Parser};
 use crate::formats::edn::value::Form;
+use crate::formats::error::{ParseError, Place};
 
-/// Which end of an operation.
+// Fields that make an exported history read back unchanged. Other tools ignore them.
+/// The value that a failed cas found: `[]` if unknown, `[nil]` if the key was absent.
+pub(super) const FOUND_FIELD: &str = "ordeal/found";
+/// The client behind a renumbered process.
+pub(crate) const CLIENT_FIELD: &str = "ordeal/client";
+pub(super) const MADE_FIELD: &str = "ordeal/made";
+pub(super) const REPLACED_FIELD: &str = "ordeal/replaced";
+pub(super) const SEEN_FIELD: &str = "ordeal/seen";
+/// The id of an operation of one of our own files. It is never written.
+pub(super) const ID_FIELD: &str = "ordeal/op";
+/// Turns off the inference of [`super::layout`].
+pub(super) const EXACT_FIELD: &str = "ordeal/exact";
+
+/// The `:type` of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Invoke,
@@ -12,94 +27,178 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    fn of(form: &Form) -> Option<Kind> {
-        match form.name()? {
-            "invoke" => Some(Kind::Invoke),
-            "ok" => Some(Kind::Ok),
-            "fail" => Some(Kind::Fail),
-            "info" => Some(Kind::Info),
-            _ => None,
+    pub(super) fn of(form: &Form) -> Result<Kind, String> {
+        let kind = match form.name().map(|name| name.strip_prefix(':').unwrap_or(name)) {
+            Some("invoke") => Kind::Invoke,
+            Some("ok") => Kind::Ok,
+            Some("fail") => Kind::Fail,
+            Some("info") => Kind::Info,
+            _ => return Err(format!(":type is {form}, expected :invoke, :ok, :fail or :info")),
+        };
+        Ok(kind)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Kind::Invoke => "invoke",
+            Kind::Ok => "ok",
+            Kind::Fail => "fail",
+            Kind::Info => "info",
         }
     }
 }
 
-/// One line.
+/// The `:f` of an entry, if some model has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Function {
+    Read,
+    Write,
+    Cas,
+    Append,
+    Delete,
+    Txn,
+    Add,
+    Remove,
+    Enqueue,
+    Dequeue,
+    Drain,
+    Acquire,
+    Release,
+    Transfer,
+    Other,
+}
+
+impl Function {
+    pub(super) fn of(f: &Form) -> Function {
+        match f.name().map_or("", |name| name.strip_prefix(':').unwrap_or(name)) {
+            "read" | "get" | "r" | "final-read" => Function::Read,
+            "write" | "put" | "w" => Function::Write,
+            "cas" => Function::Cas,
+            "append" => Function::Append,
+            "delete" | "d" => Function::Delete,
+            "txn" => Function::Txn,
+            "add" => Function::Add,
+            "remove" => Function::Remove,
+            "enqueue" => Function::Enqueue,
+            "dequeue" => Function::Dequeue,
+            "drain" => Function::Drain,
+            "acquire" => Function::Acquire,
+            "release" => Function::Release,
+            "transfer" => Function::Transfer,
+            _ => Function::Other,
+        }
+    }
+
+    /// Whether the operation is meaningless without an argument.
+    pub(super) fn has_argument(self) -> bool {
+        use Function::{Add, Append, Cas, Enqueue, Remove, Transfer, Txn, Write};
+        matches!(self, Write | Cas | Append | Txn | Add | Remove | Enqueue | Transfer)
+    }
+
+    /// Whether a successful completion is meaningless without a result.
+    pub(crate) fn has_result(self) -> bool {
+        matches!(self, Function::Read | Function::Dequeue | Function::Drain | Function::Txn)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
+    pub(crate) place: Place,
+    /// `nil` if the entry names no process.
     pub(crate) process: Form,
     pub(crate) kind: Kind,
     pub(crate) f: Form,
-    pub(crate) value: Form,
-    /// The key, where it is not part of the value.
-    pub(crate) key: Option<Form>,
-    pub(crate) error: Option<Form>,
+    /// `None` if the field is missing, which is not the same as `nil`.
+    pub(crate) value: Option<Form>,
     pub(crate) time_ns: Option<u64>,
-    /// Fields under other names.
+    /// All other fields, such as `:key`, `:error` and `:node`.
     pub(crate) others: Vec<(String, Form)>,
 }
 
-impl Line {
-    /// The line of a map such as `{:process 0, :type :invoke, :f :read, :value nil}`, or of its like in JSON.
-    pub(crate) fn of_form(form: Form) -> Result<Line, String> {
-        let Form::Map(entries) = form.untagged() else {
-            return Err("an operation is a map with :process, :type and :f".to_owned());
-        };
-        let (mut process, mut kind, mut f, mut value) = (None, None, None, None);
-        let (mut key, mut error, mut time) = (None, None, None);
-        let mut others = Vec::new();
-        for (name, form) in entries {
-            let Some(name) = name.name() else { continue };
-            let slot = match name {
-                "process" => &mut process,
-                "type" => &mut kind,
-                "f" => &mut f,
-                "value" => &mut value,
-                "key" => &mut key,
-                "error" => &mut error,
-                "time" => &mut time,
-                // The order of the lines says it.
-                "index" => continue,
-                _ => {
-                    others.push((name.to_owned(), form));
-                    continue;
-                }
-            };
-            if slot.replace(form).is_some() {
-                return Err(format!("the map has :{name} twice"));
-            }
+impl Default for Line {
+    fn default() -> Self {
+        Line {
+            place: Place::START,
+            process: Form::Nil,
+            kind: Kind::Info,
+            f: Form::Nil,
+            value: None,
+            time_ns: None,
+            others: Vec::new(),
         }
-        let missing = |name: &str| format!("the map has no :{name}");
-        let kind = kind.ok_or_else(|| missing("type"))?;
-        Ok(Line {
-            process: process.ok_or_else(|| missing("process"))?,
-            kind: Kind::of(&kind)
-                .ok_or_else(|| format!(":type is {kind}, expected :invoke, :ok, :fail or :info"))?,
-            f: f.ok_or_else(|| missing("f"))?,
-            value: value.unwrap_or(Form::Nil),
-            key,
-            error: error.filter(|error| *error != Form::Nil),
-            time_ns: time_ns(time)?,
-            others,
-        })
-    }
-
-    /// A line of a text, from its parts.
-    pub(crate) fn of_parts(process: Form, kind: &Form, f: Form, value: Form) -> Result<Line, String> {
-        let kind = Kind::of(kind).ok_or_else(|| format!("{kind} is no type of a line"))?;
-        Ok(Line { process, kind, f, value, key: None, error: None, time_ns: None, others: Vec::new() })
-    }
-
-    /// The field of this name.
-    pub(crate) fn other(&self, name: &str) -> Option<&Form> {
-        self.others.iter().find(|(other, _)| other == name).map(|(_, form)| form)
     }
 }
 
-/// A time; a negative one means that it is not known.
-fn time_ns(time: Option<Form>) -> Result<Option<u64>, String> {
-    match time {
-        None | Some(Form::Nil) => Ok(None),
-        Some(Form::Int(time)) => Ok(u64::try_from(time).ok()),
-        Some(form) => Err(format!(":time is {form}, expected nanoseconds")),
+impl Line {
+    /// Overwrites the line with a map such as `{:process 0, :type :invoke, :f :read, :value nil}`.
+    pub(super) fn parse(&mut self, parser: &mut Parser<'_>) -> Parsed<()> {
+        let place = parser.place();
+        let invalid = |detail: String| Box::new(ParseError::invalid(place, detail));
+        let (mut process, mut kind, mut f, mut time) = (None, None, None, None);
+        (self.place, self.value) = (place, None);
+        self.others.clear();
+        let is_map = parser.fields(|name, parser| {
+            let is_fault = name == b"value" && process.as_ref().is_some_and(is_nemesis);
+            let slot = match name {
+                b"process" => &mut process,
+                b"type" => &mut kind,
+                b"f" => &mut f,
+                b"value" => &mut self.value,
+                b"time" => &mut time,
+                b"index" => return parser.form().map(drop),
+                _ => {
+                    let form = if name == b"key" { parser.form() } else { parser.lenient_form() }?;
+                    self.others.push((String::from_utf8_lossy(name).into_owned(), form));
+                    return Ok(());
+                }
+            };
+            if slot.is_some() {
+                return Err(invalid(format!("the map has :{} twice", String::from_utf8_lossy(name))));
+            }
+            *slot = Some(if is_fault { parser.lenient_form() } else { parser.form() }?);
+            Ok(())
+        })?;
+        if !is_map {
+            return Err(invalid("an operation is a map with :process, :type, :f and :value".to_owned()));
+        }
+        self.kind = kind
+            .as_ref()
+            .map_or_else(|| Err("the map has no :type".to_owned()), Kind::of)
+            .map_err(invalid)?;
+        self.process = process.unwrap_or_default();
+        self.f = match f {
+            // Elle needs no `:f`.
+            None | Some(Form::Nil) if self.kind != Kind::Invoke || self.value().parts().is_some() => {
+                Form::keyword("txn")
+            }
+            None => return Err(invalid("the map has no :f".to_owned())),
+            Some(f) => f,
+        };
+        self.time_ns = match &time {
+            None | Some(Form::Nil) => None,
+            // Jepsen writes -1 for an unknown time.
+            Some(Form::Int(time)) => u64::try_from(*time).ok(),
+            Some(form) => return Err(invalid(format!(":time is {form}, expected whole nanoseconds"))),
+        };
+        Ok(())
     }
+
+    /// Returns the value, or `nil` if there is none.
+    pub(crate) fn value(&self) -> &Form {
+        self.value.as_ref().unwrap_or(&Form::Nil)
+    }
+
+    /// Returns a field of `others`, unless it is `nil`.
+    pub(crate) fn other(&self, name: &str) -> Option<&Form> {
+        self.others.iter().find(|(other, form)| other == name && !form.is_nil()).map(|(_, form)| form)
+    }
+
+    pub(crate) fn with(mut self, name: &str, form: Form) -> Line {
+        self.others.push((name.to_owned(), form));
+        self
+    }
+}
+
+pub(super) fn is_nemesis(process: &Form) -> bool {
+    !matches!(process, Form::Int(_)) && process.to_string().contains("nemesis")
 }

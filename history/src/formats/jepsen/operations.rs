@@ -1,133 +1,442 @@
-//! Operations on things that are no keys (sets, counters, queues, locks, banks), from the maps of Jepsen and its kin.
+//! Pairs invocations with completions, for every model. Only pending operations are held in memory.
 //!
-//! ```text
-//! {:process 0, :type :invoke, :f :enqueue, :value 3}
-//! {:process 0, :type :ok, :f :enqueue, :value 3}
-//! ```
-//!
-//! What the values mean is the model's business, see [`crate::check::objects`]. `:fail` surely did not happen and is left out;
-//! `:info`, or no completion at all, may have. Lines of a process that is no number are faults.
+//! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing or do
+//! not increase are adjusted to follow it.
 
-use std::collections::HashMap;
-use std::fs::File;
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use crate::formats::edn::parser::{Flavour, Forms};
+use super::Lines;
+use super::layout::{Layout, Values, tuple};
+use super::line::{CLIENT_FIELD, Function, ID_FIELD, Kind, Line, is_nemesis};
+use crate::display::{Status, moment};
 use crate::formats::edn::value::Form;
-use crate::formats::error::{FormatError, ParseError, Place, io_error};
-use crate::formats::jepsen::line::{Kind, Line};
-use crate::formats::{Format, detect};
+use crate::formats::error::{ParseError, Place};
+use crate::formats::record::FaultNote;
+use crate::formats::source::Caveats;
+use crate::linear::fast_hash::FastMap;
 
-/// One operation.
-#[derive(Debug, Clone)]
-pub(crate) struct Deed {
-    pub(crate) process: i64,
-    /// Its name, e.g. `enqueue`.
-    pub(crate) f: String,
-    /// The value of its call.
-    pub(crate) asked: Form,
-    pub(crate) called_ns: u64,
-    /// When it returned and with what value; `None`: nobody knows whether it happened.
-    pub(crate) returned: Option<(u64, Form)>,
-    /// Where its last line stands.
-    pub(crate) place: Place,
-}
-
-/// Operations that are held: ten million of them take some 2 GB.
-const DEEDS_MAX: usize = 10_000_000;
-
-/// Between two lines of a file that has no times.
+/// The gap between two lines without timestamps, wide enough to draw.
 const STEP_NS: u64 = 1_000_000;
 
-const HINT: &str = "`ordeal check --help` says which operations each model has";
+/// Named processes are numbered from here.
+const FIRST_NAMED: u32 = 1_000_000_000;
 
-/// Reads all of them. Those that failed are left out.
-pub(crate) fn deeds(path: &Path, format: Option<Format>) -> Result<Vec<Deed>, FormatError> {
-    let in_folder = if path.is_dir() { crate::formats::jepsen::store::history_in(path) } else { None };
-    let path = in_folder.as_deref().unwrap_or(path);
-    let file = File::open(path).map_err(|error| io_error(path, error))?;
-    let (whole, format) = detect::begin(path, file, format)?;
-    let flavour = match format {
-        Format::Jepsen => Flavour::Edn,
-        Format::Elle => Flavour::Json,
-        Format::Ordeal
-        | Format::Binary
-        | Format::JepsenVersions
-        | Format::JepsenText
-        | Format::JepsenLog
-        | Format::PorcupineKv
-        | Format::Etcd => {
-            let detail = format!("a history in the format {format}, which holds operations on keys only");
-            let hint = "leave --model out, or give it a history.edn of Jepsen";
-            let place = Place::Text { line: 1, column: 1 };
-            return Err(ParseError::at(place, detail, hint).in_file(path));
-        }
-    };
-    collect(Forms::new(whole, flavour)).map_err(|error| error.in_file(path))
+/// An operation whose values no model has interpreted yet.
+#[derive(Debug, Clone)]
+pub(crate) struct Op {
+    pub(crate) id: u64,
+    pub(crate) client: u32,
+    pub(crate) process: Form,
+    pub(crate) f: Form,
+    pub(crate) function: Function,
+    pub(crate) key: Option<Form>,
+    pub(crate) argument: Form,
+    /// The value of the `:ok` line.
+    pub(crate) result: Form,
+    pub(crate) status: Status,
+    /// `None` if the file has only the completion.
+    pub(crate) invoked_ns: Option<u64>,
+    pub(crate) returned_ns: Option<u64>,
+    /// The position of its last line.
+    pub(crate) place: Place,
+    /// Whether the completion changed the key or the argument.
+    pub(super) is_amended: bool,
+    has_value: bool,
+    has_tuple: bool,
 }
 
-fn collect<R: std::io::Read>(mut forms: Forms<R>) -> Result<Vec<Deed>, ParseError> {
-    let mut pairs = Pairs::default();
-    while let Some((form, place)) = forms.next_form()? {
-        let pushed = Line::of_form(form).and_then(|line| pairs.push(line, place));
-        pushed.map_err(|detail| ParseError::at(place, detail, HINT))?;
+impl Op {
+    /// Returns the keys that the operation names.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        let mut keys = match (&self.key, self.function) {
+            (Some(key), _) => vec![key.to_value()],
+            (None, Function::Txn) => {
+                let keys = |list: &Form, at: usize| -> Vec<String> {
+                    list.parts()
+                        .into_iter()
+                        .flatten()
+                        .filter_map(|part| Some(part.parts()?.get(at)?.to_value()))
+                        .collect()
+                };
+                let txn = &self.argument;
+                [
+                    keys(txn, 1),
+                    keys(txn.get("compare"), 0),
+                    keys(txn.get("then"), 1),
+                    keys(txn.get("else"), 1),
+                ]
+                .concat()
+            }
+            (None, _) => Vec::new(),
+        };
+        keys.sort_unstable();
+        keys.dedup();
+        keys
     }
-    Ok(pairs.deeds.into_iter().flatten().collect())
+
+    /// Returns the result of a successful operation.
+    pub(crate) fn ok(&self) -> Option<&Form> {
+        (self.status == Status::Ok).then_some(&self.result)
+    }
 }
 
-/// Finds the call that a line returns from.
+/// The meaning of a line.
+pub(crate) enum Step<'a> {
+    Fault(FaultNote),
+    Invoke(&'a Op),
+    Complete(&'a Op, &'a Line),
+}
+
+/// Settings of a [`Matcher`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Rules {
+    pub(crate) layout: Layout,
+    /// Overrides the layout on whether pairs are `[key value]`.
+    pub(crate) independent: Option<bool>,
+    /// Values are `[version value]`.
+    pub(crate) is_versioned: bool,
+    /// Every client operation is a transaction, whatever its `:f`.
+    pub(crate) is_transactional: bool,
+}
+
+impl Rules {
+    fn has_keys(self) -> bool {
+        self.independent.unwrap_or(self.layout.has_keys())
+    }
+
+    pub(crate) fn values(self) -> Values {
+        self.layout.values(self.has_keys())
+    }
+}
+
+pub(crate) struct Matcher {
+    lines: Box<dyn Lines>,
+    pub(crate) line: Line,
+    pub(crate) rules: Rules,
+    pending: FastMap<u32, Box<Op>>,
+    completed: Option<Box<Op>>,
+    names: BTreeMap<String, u32>,
+    next_id: u64,
+    /// Whether a pair has been interpreted, so that it is too late to change the layout.
+    has_seen_pair: bool,
+    clock: Clock,
+    overridden: Occurrences,
+    moved: Occurrences,
+    ignored: Occurrences,
+    uninvoked: Occurrences,
+}
+
+impl Matcher {
+    pub(crate) fn new(lines: Box<dyn Lines>, rules: Rules) -> Self {
+        Matcher {
+            lines,
+            line: Line::default(),
+            rules,
+            pending: FastMap::default(),
+            completed: None,
+            names: BTreeMap::new(),
+            next_id: 0,
+            has_seen_pair: false,
+            clock: Clock::default(),
+            overridden: Occurrences::default(),
+            moved: Occurrences::default(),
+            ignored: Occurrences::default(),
+            uninvoked: Occurrences::default(),
+        }
+    }
+
+    /// Reads the next line. Returns `false` at the end.
+    pub(crate) fn advance(&mut self) -> Result<bool, ParseError> {
+        self.lines.read(&mut self.line)
+    }
+
+    /// Interprets the current line, and takes its value.
+    pub(crate) fn step(&mut self) -> Result<Step<'_>, ParseError> {
+        let place = self.line.place;
+        self.interpret().map_err(|detail| ParseError::invalid(place, detail))
+    }
+
+    /// Returns the operations that never completed.
+    pub(crate) fn unfinished(&self) -> Vec<&Op> {
+        let mut pending: Vec<&Op> = self.pending.values().map(|op| &**op).collect();
+        pending.sort_by_key(|op| op.id);
+        pending
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let doubt =
+            self.rules.layout.doubt().filter(|_| self.has_seen_pair && self.rules.independent.is_none());
+        let names = self.names.iter().filter(|(name, _)| !name.starts_with("nil ")).take(5);
+        let names: Vec<String> = names.map(|(name, client)| format!("{name} is c{client}")).collect();
+        let warnings = [
+            self.clock.has_guessed.then(|| "lines without a time are shown one millisecond apart".to_owned()),
+            self.clock
+                .contradictions
+                .describe("timestamps contradict the order of the lines, and the verdict follows the lines"),
+            doubt.map(str::to_owned),
+            (!names.is_empty())
+                .then(|| format!("named processes are checked as clients: {}", names.join(", "))),
+            self.overridden
+                .describe("the value of an :ok differs from that of its invocation, and replaces it"),
+            self.uninvoked.describe("transactions have no invocation, so their start times are unknown"),
+        ];
+        warnings.into_iter().flatten().chain(self.omitted()).collect()
+    }
+
+    pub(crate) fn caveats(&self) -> Caveats {
+        Caveats { omitted: self.omitted(), written_times: self.clock.adjusted.clone(), ..Caveats::default() }
+    }
+
+    fn omitted(&self) -> Vec<String> {
+        let moved = self.moved.describe(
+            "operations complete on another key than they were invoked on, and only that key is checked",
+        );
+        let ignored = self.ignored.describe("unknown operations of named processes are left out");
+        [moved, ignored, self.lines.omitted()].into_iter().flatten().collect()
+    }
+
+    fn interpret(&mut self) -> Result<Step<'_>, String> {
+        let mut function = Function::of(&self.line.f);
+        let process = self.process(function);
+        let time_ns = self.clock.tick(&self.line, process.is_some());
+        let Some(process) = process else {
+            let line = &self.line;
+            if line.kind == Kind::Ok && !is_nemesis(&line.process) {
+                self.ignored.add(line.place, || format!("{} by {}", line.f, line.process));
+            }
+            let [process, what, value] = [&line.process, &line.f, line.value()].map(Form::to_string);
+            return Ok(Step::Fault(FaultNote { time_ns, process, what, value }));
+        };
+        if self.rules.is_transactional {
+            function = Function::Txn;
+        } else {
+            let had_keys = self.rules.has_keys();
+            self.rules.layout.observe(&self.line, function);
+            if self.has_seen_pair && had_keys != self.rules.has_keys() {
+                return Err(
+                    "this line changes the meaning of earlier pairs: pass `--independent yes|no`".to_owned()
+                );
+            }
+        }
+        let pending = self.pending.remove(&process);
+        let Line { process: name, f, kind, place, .. } = &self.line;
+        let mut op = match (pending, kind) {
+            (Some(_), Kind::Invoke) if name.is_nil() => {
+                return Err("concurrent operations need a :process".to_owned());
+            }
+            (Some(op), Kind::Invoke) => {
+                return Err(format!("process {name} invokes {f} while its {} is pending", op.f));
+            }
+            (None, Kind::Invoke) => {
+                let op = self.begin(process, function, Some(time_ns))?;
+                return Ok(Step::Invoke(self.pending.entry(process).or_insert(op)));
+            }
+            (Some(op), _) if op.function == function && (function != Function::Other || op.f == *f) => op,
+            (Some(op), _) => return Err(format!("process {name} completes {f}, but invoked {}", op.f)),
+            (None, _) if name.is_nil() && !self.pending.is_empty() => {
+                return Err("the map has no :process".to_owned());
+            }
+            (None, _) if function == Function::Txn => {
+                self.uninvoked.add(*place, || format!("process {name}"));
+                let value = self.line.value.clone();
+                let op = self.begin(process, function, None)?;
+                self.line.value = value;
+                op
+            }
+            (None, _) => return Err(format!("process {name} completes {f} without an invocation")),
+        };
+        (op.returned_ns, op.place) = (Some(time_ns), self.line.place);
+        self.complete(&mut op)?;
+        Ok(Step::Complete(self.completed.insert(op), &self.line))
+    }
+
+    /// Returns the number of the line's process, or `None` if the line is not a client's.
+    fn process(&mut self, function: Function) -> Option<u32> {
+        let Line { process, f, kind, .. } = &self.line;
+        let number = process.integer().and_then(|number| u32::try_from(number).ok());
+        if number.is_some_and(|number| number < FIRST_NAMED) {
+            return number;
+        }
+        // Without processes, a completion belongs to the one pending invocation of its function.
+        let name = if process.is_nil() { format!("nil {f}") } else { process.to_string() };
+        let known = self.names.get(&name).copied();
+        let is_client = match function {
+            Function::Txn if !is_nemesis(process) => {
+                self.line.value().parts().is_some() || known.is_some() || *kind != Kind::Info
+            }
+            _ if *kind == Kind::Info => known.is_some_and(|known| self.pending.contains_key(&known)),
+            Function::Read | Function::Write | Function::Cas | Function::Txn => true,
+            _ if is_nemesis(process) => false,
+            Function::Other => known.is_some() || process.name().is_none() || self.rules.is_transactional,
+            _ => true,
+        };
+        let next = FIRST_NAMED.saturating_add(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
+        is_client.then(|| *self.names.entry(name).or_insert(next))
+    }
+
+    fn begin(
+        &mut self,
+        process: u32,
+        function: Function,
+        invoked_ns: Option<u64>,
+    ) -> Result<Box<Op>, String> {
+        let line = &mut self.line;
+        let (has_value, mut key) = (line.value.is_some(), line.other("key").cloned());
+        let mut argument = line.value.take().unwrap_or_default();
+        let is_pair = key.is_none() && tuple(function, &argument).is_some();
+        self.has_seen_pair |= is_pair && function != Function::Txn;
+        let has_tuple = is_pair && (function == Function::Txn || self.rules.has_keys());
+        if has_tuple {
+            key = argument.split_pair();
+        } else if self.rules.independent == Some(true) && key.is_none() && !argument.is_nil() {
+            return Err(format!("the value is {argument}, but `--independent yes` expects [key value]"));
+        }
+        let client = line.other(CLIENT_FIELD).and_then(|client| u32::try_from(client.integer()?).ok());
+        self.next_id += 1;
+        Ok(Box::new(Op {
+            id: line.other(ID_FIELD).and_then(Form::integer).map_or(self.next_id - 1, i64::cast_unsigned),
+            client: client.unwrap_or(process),
+            process: line.process.clone(),
+            f: std::mem::take(&mut line.f),
+            function,
+            key,
+            argument,
+            result: Form::Nil,
+            status: Status::Unknown,
+            invoked_ns,
+            returned_ns: None,
+            place: line.place,
+            is_amended: false,
+            has_value,
+            has_tuple,
+        }))
+    }
+
+    fn complete(&mut self, op: &mut Op) -> Result<(), String> {
+        let (is_ok, function) = (self.line.kind == Kind::Ok, op.function);
+        if self.line.kind == Kind::Fail {
+            op.status = Status::Failed;
+            return Ok(());
+        }
+        let needs_value = (is_ok && function.has_result()) || (function.has_argument() && !op.has_value);
+        if needs_value && self.line.value.is_none() {
+            return Err(format!("{} has no :value field (an absent value is written nil, or null)", op.f));
+        }
+        let mut value = self.line.value.take().unwrap_or_default();
+        // An `:info` can only supply a missing argument. Old versions of Jepsen put the error in its value.
+        if !is_ok && (!op.argument.is_nil() || !function.has_argument() || matches!(value, Form::Keyword(_)))
+        {
+            return Ok(());
+        }
+        let may_name_key = op.key.is_none()
+            && op.argument.is_nil()
+            && self.rules.independent.unwrap_or(function.has_argument() && self.rules.has_keys());
+        let key = match self.line.other("key") {
+            Some(key) if !op.has_tuple => Some(key.clone()),
+            _ if (op.has_tuple || may_name_key) && tuple(function, &value).is_some() => value.split_pair(),
+            _ if op.has_tuple && function.has_result() => {
+                let key = op.key.take().unwrap_or_default();
+                return Err(format!("the value is {value}, expected [{key} …] as in the invocation"));
+            }
+            _ => None,
+        };
+        let is_comparable = !op.has_tuple || key.is_some();
+        if let Some(key) = key.filter(|key| !op.key.as_ref().is_some_and(|invoked| invoked.equals(key))) {
+            if let Some(invoked) = &op.key {
+                self.moved.add(op.place, || format!("key {invoked}, then {key}"));
+            }
+            (op.key, op.is_amended) = (Some(key), true);
+        }
+        if is_comparable && !self.rules.is_versioned && replaces_argument(op, &value) {
+            if !op.argument.is_nil() {
+                self.overridden.add(op.place, || format!("{}, then {value}", op.argument));
+            }
+            (op.argument, op.is_amended) = (value.clone(), true);
+        }
+        if is_ok {
+            (op.status, op.result) = (Status::Ok, value);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a completion's value says what was really written, as Knossos assumes, and is not a mere acknowledgement.
+fn replaces_argument(op: &Op, value: &Form) -> bool {
+    if !op.function.has_argument() || value.is_nil() {
+        return false;
+    }
+    let is_acknowledgement =
+        |form: &Form| matches!(form, Form::Bool(_)) || matches!(form.name(), Some("" | "ok" | "OK" | "done"));
+    match op.function {
+        _ if op.argument.is_nil() => true,
+        // These may return what they read.
+        Function::Append | Function::Txn => false,
+        _ if op.argument.equals(value) => false,
+        Function::Cas => value.pair().is_some(),
+        Function::Transfer => !value.get("amount").is_nil(),
+        _ => !is_acknowledgement(value) || is_acknowledgement(&op.argument),
+    }
+}
+
+/// Assigns strictly increasing times to lines.
 #[derive(Default)]
-struct Pairs {
-    /// By their calls; `None`: it failed.
-    deeds: Vec<Option<Deed>>,
-    open: HashMap<i64, usize>,
+struct Clock {
     last_ns: Option<u64>,
+    /// The latest timestamps written on a completion and on an invocation.
+    latest_ns: [u64; 2],
+    has_guessed: bool,
+    /// The assigned and the written time, where they differ.
+    adjusted: Vec<(u64, u64)>,
+    contradictions: Occurrences,
 }
 
-impl Pairs {
-    fn push(&mut self, line: Line, place: Place) -> Result<(), String> {
-        let time_ns = match (line.time_ns, self.last_ns) {
-            (Some(time), Some(last)) => time.max(last.saturating_add(1)),
-            (Some(time), None) => time,
-            (None, Some(last)) => last.saturating_add(STEP_NS),
-            (None, None) => 0,
-        };
+impl Clock {
+    fn tick(&mut self, line: &Line, is_client: bool) -> u64 {
+        let after_last = |gap_ns| self.last_ns.map_or(0, |last_ns| last_ns.saturating_add(gap_ns));
+        let time_ns = line.time_ns.map_or(after_last(STEP_NS), |written_ns| written_ns.max(after_last(1)));
+        match line.time_ns {
+            None => self.has_guessed = true,
+            Some(written_ns) if !is_client => return written_ns,
+            Some(written_ns) => {
+                // Only the order of an invocation and a completion can change a verdict.
+                let side = usize::from(line.kind == Kind::Invoke);
+                let other_ns = self.latest_ns[1 - side];
+                if written_ns < other_ns {
+                    let example = || {
+                        format!(
+                            "time {written_ns} ({}) follows {other_ns} ({})",
+                            moment(written_ns),
+                            moment(other_ns)
+                        )
+                    };
+                    self.contradictions.add(line.place, example);
+                }
+                self.latest_ns[side] = self.latest_ns[side].max(written_ns);
+                if written_ns < other_ns.max(self.latest_ns[side]) {
+                    self.adjusted.push((time_ns, written_ns));
+                }
+            }
+        }
         self.last_ns = Some(time_ns);
-        let Form::Int(process) = line.process else { return Ok(()) };
-        if line.kind == Kind::Invoke {
-            return self.invoke(process, line, time_ns, place);
-        }
-        let Some(at) = self.open.remove(&process) else {
-            return Err(format!("process {process} returns from {}, but has no call open", line.f));
-        };
-        let slot = &mut self.deeds[at];
-        let Some(deed) = slot else { return Err("a call that is open cannot have failed".to_owned()) };
-        if line.f.name() != Some(&deed.f) {
-            return Err(format!(
-                "process {process} returns from {}, but its open call is :{}",
-                line.f, deed.f
-            ));
-        }
-        deed.place = place;
-        match line.kind {
-            Kind::Ok => deed.returned = Some((time_ns, line.value)),
-            Kind::Fail => *slot = None,
-            Kind::Info | Kind::Invoke => {}
-        }
-        Ok(())
+        time_ns
+    }
+}
+
+/// Counts an irregularity and remembers its first example.
+#[derive(Default)]
+pub(super) struct Occurrences {
+    count: usize,
+    first: Option<(Place, String)>,
+}
+
+impl Occurrences {
+    pub(super) fn add(&mut self, place: Place, example: impl FnOnce() -> String) {
+        self.count += 1;
+        self.first.get_or_insert_with(|| (place, crate::display::shortened(&example(), 120)));
     }
 
-    fn invoke(&mut self, process: i64, line: Line, time_ns: u64, place: Place) -> Result<(), String> {
-        let Some(f) = line.f.name() else { return Err(format!("{} is no name of an operation", line.f)) };
-        if self.deeds.len() >= DEEDS_MAX {
-            return Err(format!("more than {DEEDS_MAX} operations"));
-        }
-        let (f, asked) = (f.to_owned(), line.value);
-        let deed = Deed { process, f, asked, called_ns: time_ns, returned: None, place };
-        if self.open.insert(process, self.deeds.len()).is_some() {
-            return Err(format!("process {process} calls :{} while its last call has not returned", deed.f));
-        }
-        self.deeds.push(Some(deed));
-        Ok(())
+    pub(super) fn describe(&self, what: &str) -> Option<String> {
+        let (place, example) = self.first.as_ref()?;
+        Some(format!("{what} ({} in all; first at {place}: {example})", self.count))
     }
 }

@@ -1,23 +1,23 @@
-//! The folder that Jepsen keeps of a test, `store/<name>/<time>`: its `history.edn`, or the `history.txt` of an old one, beside
-//! `results.edn`, where its own checkers say what they think.
+//! The directory that Jepsen keeps for a test: `store/<name>/<time>`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use crate::formats::Form;
-use crate::formats::edn::parser::{Flavour, Forms};
+use crate::formats::edn::parser::Syntax;
+use crate::formats::edn::stream::Forms;
 
-/// The history in such a folder.
-pub(crate) fn history_in(folder: &Path) -> Option<PathBuf> {
-    let names = ["history.edn", "history.txt"];
-    names.iter().map(|name| folder.join(name)).find(|file| file.is_file())
+/// Returns the best history file in the directory. Jepsen's binary files come last, and only yield an error that
+/// names them.
+pub(crate) fn history_in(directory: &Path) -> Option<PathBuf> {
+    let names =
+        ["history.edn", "history.edn.gz", "history.txt", "history.txt.gz", "test.jepsen", "test.fressian"];
+    names.iter().map(|name| directory.join(name)).find(|file| file.is_file())
 }
 
-/// What Jepsen's checkers said, for whoever compares; nothing where that is missing or damaged, as nothing depends on it.
-pub(crate) fn said_in(folder: &Path) -> Option<String> {
-    let file = File::open(folder.join("results.edn")).ok()?;
-    let (form, _) = Forms::new(file, Flavour::Edn).next_form().ok()??;
-    let Form::Map(entries) = form.untagged() else { return None };
-    let (_, said) = entries.into_iter().find(|(key, _)| key.name() == Some("valid?"))?;
-    Some(format!("results.edn: Jepsen's own checkers said :valid? {said}"))
+/// Describes Jepsen's own verdict, for comparison only.
+pub(crate) fn recorded_verdict(directory: &Path) -> Option<String> {
+    let file = File::open(directory.join("results.edn")).ok()?;
+    let (results, _) = Forms::new(file, Syntax::Edn).next_form().ok()??;
+    let verdict = Some(results.get("valid?")).filter(|verdict| !verdict.is_nil())?;
+    Some(format!("results.edn: Jepsen's own checkers said :valid? {verdict}"))
 }

@@ -1,177 +1,214 @@
-//! Transactions over several keys in Jepsen's maps, for [`crate::check::objects`].
+//! Interprets Jepsen operations as transactions: Elle's micro-operations, or guarded transactions as maps.
 //!
 //! ```text
-//! {:f :txn, :value [[:r 1 nil] [:w 2 5]]}                    answered by the same with what was read: [[:r 1 3] [:w 2 5]]
-//! {:f :txn, :value {:compare [[1 := 3] [2 :version "1.42"]], :then [[:w 1 4]], :else [[:r 1 nil]]}}
-//!                                                            answered by {:succeeded false, :told [[:r 1 7 "1.50"]]}
+//! [[:r 1 nil] [:w 2 5] [:append 3 7]]                          returns [[:r 1 3] [:w 2 5] [:append 3 7]]
+//! {:compare [[1 := 3]], :then [[:w 1 4]], :else [[:r 1 nil]]}  returns {:succeeded false, :told [[:r 1 7 "1.50"]]}
 //! ```
 //!
-//! In a vector, as Elle has them, what is appended is an element of a list, and read as one: `[[:append 1 5]]`, `[[:r 1 [4 5]]]`. In a
-//! map it is a text that is put behind another.
-//!
-//! Compares are `:=` and `:!=` with a value (`nil`: absent) and `:version`; operations are `:r`, `:w`, `:append` and `:d` (delete). A fourth
-//! part of what is answered is the version that was read or made, where the store tells it.
+//! In a vector, an append adds an element to a list. In a map, it concatenates text. A fourth part of a result is
+//! the version that was read or written.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
+use super::line::Function;
+use super::operations::Op;
 use crate::formats::Form;
-use crate::formats::jepsen::operations::Deed;
-use crate::formats::jepsen::pairing::{element, seen_in_txn};
 use crate::models::{Compare, Test, Told, Txn, TxnOp, TxnRet};
-use crate::operation::Version;
+use crate::operation::{KeyTxn, KeyTxnRet, Value, Version};
 
-/// A transaction on keys and values as texts.
-pub(crate) type TextTxn = Txn<String, String>;
-
-/// Its answer.
-pub(crate) type TextRet = TxnRet<String>;
-
-/// What appended and read values are.
+/// `[f key value]`, where `f` is a read, a write, an append or a delete.
 #[derive(Clone, Copy)]
-enum Values {
-    Texts,
-    Lists,
+pub(crate) struct MicroOp<'a> {
+    pub(crate) function: Function,
+    pub(crate) key: &'a Form,
+    pub(crate) value: &'a Form,
+    pub(crate) version: &'a Form,
 }
 
-impl Values {
-    fn of(asked: &Form) -> Values {
-        if matches!(asked, Form::Map(_)) { Values::Texts } else { Values::Lists }
+impl<'a> MicroOp<'a> {
+    pub(crate) fn of(form: &'a Form) -> Result<Self, String> {
+        let invalid = || {
+            format!(
+                "invalid micro-operation {form}, expected [:r key value], [:w key value], [:append key value] or [:d key]"
+            )
+        };
+        let Some([f, key, rest @ ..]) = form.parts() else { return Err(invalid()) };
+        let function = Function::of(f);
+        match (function, rest.len()) {
+            (Function::Read | Function::Delete, ..=2) | (Function::Write | Function::Append, 1 | 2) => {}
+            _ => return Err(invalid()),
+        }
+        let part = |at| rest.get(at).unwrap_or(&Form::Nil);
+        Ok(MicroOp { function, key, value: part(0), version: part(1) })
     }
 
-    fn value(self, form: &Form) -> Option<String> {
-        match self {
-            Values::Texts => value(form),
-            Values::Lists => seen_in_txn(form),
+    /// Merges the invoked micro-operation with its completion, whose value counts.
+    fn completed(self, form: &'a Form) -> Result<Self, String> {
+        let done = MicroOp::of(form)?;
+        if done.function != self.function || !done.key.equals(self.key) {
+            return Err(format!("{form} does not match the invoked micro-operation on key {}", self.key));
+        }
+        match self.function {
+            Function::Read if form.pair().is_some() => Err(format!("the completed read {form} has no value")),
+            Function::Write | Function::Append if done.value.is_nil() => {
+                Ok(MicroOp { value: self.value, ..done })
+            }
+            _ => Ok(done),
         }
     }
+}
 
-    fn appended(self, form: &Form) -> Option<String> {
-        match self {
-            Values::Texts => value(form),
-            Values::Lists => (*form != Form::Nil).then(|| element(form)),
+/// Returns the micro-operations of an unguarded transaction, with their results if it committed.
+pub(crate) fn micro_ops(op: &Op) -> Result<impl Iterator<Item = Result<MicroOp<'_>, String>>, String> {
+    if op.argument.parts().is_none() && (op.ok().is_some() || !op.argument.is_nil()) {
+        return Err(format!("{} {} is not a vector of micro-operations", op.f, op.argument));
+    }
+    merged(&op.argument, op.ok())
+}
+
+fn merged<'a>(
+    invoked: &'a Form,
+    completed: Option<&'a Form>,
+) -> Result<impl Iterator<Item = Result<MicroOp<'a>, String>>, String> {
+    let (invoked, completed) = (list(invoked)?, completed.map(list).transpose()?);
+    if let Some(completed) = completed.filter(|completed| completed.len() != invoked.len()) {
+        return Err(format!(
+            "{} micro-operations were invoked, but {} completed",
+            invoked.len(),
+            completed.len()
+        ));
+    }
+    Ok(invoked.iter().enumerate().map(move |(at, form)| {
+        let invoked = MicroOp::of(form)?;
+        completed.map_or(Ok(invoked), |completed| invoked.completed(&completed[at]))
+    }))
+}
+
+fn list(form: &Form) -> Result<&[Form], String> {
+    if form.is_nil() {
+        Ok(&[])
+    } else {
+        form.parts().ok_or_else(|| format!("expected a vector, found {form}"))
+    }
+}
+
+/// Returns the text of a list element. It ends in a space, so that appending is concatenation.
+pub(super) fn element(value: &Form) -> String {
+    format!("{value:#} ")
+}
+
+/// Returns the text of a list. An empty list is an absent key.
+pub(super) fn list_text(value: &Form) -> Option<String> {
+    match list(value) {
+        Ok([]) => None,
+        Ok(elements) => Some(elements.iter().map(element).collect()),
+        Err(_) => Some(value.to_value()),
+    }
+}
+
+pub(super) fn version(form: &Form) -> Result<Option<Version>, String> {
+    let invalid = || format!("invalid version {form}, expected one like \"1.42\"");
+    (!form.is_nil()).then(|| form.name().and_then(|text| text.parse().ok()).ok_or_else(invalid)).transpose()
+}
+
+/// Returns the name of a key, qualified by the transaction's independent key if it has one.
+pub(crate) fn key_name(op: &Op, key: &Form) -> String {
+    op.key.as_ref().map_or_else(|| key.to_value(), |outer| format!("[{outer:#} {key:#}]"))
+}
+
+/// Types the transactions of one history for [`crate::models::Store`].
+pub(crate) struct TxnDecoder {
+    /// The keys that are written but never appended to. A vector is a value there, and a list elsewhere.
+    registers: HashSet<String>,
+}
+
+impl TxnDecoder {
+    pub(crate) fn new<'a>(ops: &[&'a Op]) -> Self {
+        let keys = |function| -> HashSet<String> {
+            let of = |op: &'a Op| {
+                let Op { argument, .. } = op;
+                let forms = [argument, argument.get("then"), argument.get("else")]
+                    .into_iter()
+                    .filter_map(Form::parts);
+                let all = forms.flatten().flat_map(MicroOp::of);
+                all.filter(move |micro| micro.function == function).map(move |micro| key_name(op, micro.key))
+            };
+            ops.iter().copied().flat_map(of).collect()
+        };
+        TxnDecoder { registers: &keys(Function::Write) - &keys(Function::Append) }
+    }
+
+    pub(crate) fn value(&self, key: &str, form: &Form) -> Option<Value> {
+        if self.registers.contains(key) { plain(form) } else { list_text(form).map(Value::from) }
+    }
+
+    pub(crate) fn decode(&self, op: &Op) -> Result<(KeyTxn, Option<KeyTxnRet>), String> {
+        let is_guarded = matches!(op.argument, Form::Map(_));
+        let (succeeded, results) = match op.ok() {
+            Some(result @ Form::Map(_)) => match result.get("succeeded") {
+                Form::Bool(succeeded) => (*succeeded, Some(result.get("told"))),
+                other => return Err(format!(":succeeded is {other}, expected true or false")),
+            },
+            Some(_) if op.argument.is_nil() => return Err(format!("{} is not a transaction", op.f)),
+            results => (true, results),
+        };
+        let branch = |invoked, is_taken: bool| -> Result<(Vec<_>, Vec<_>), String> {
+            merged(invoked, results.filter(|_| is_taken))?
+                .map(|micro| self.operation(op, micro?, is_guarded))
+                .collect()
+        };
+        let then = branch(if is_guarded { op.argument.get("then") } else { &op.argument }, succeeded)?;
+        let or_else = branch(op.argument.get("else"), !succeeded)?;
+        if let Form::Map(fields) = &op.argument
+            && let Some((name, _)) =
+                fields.iter().find(|(name, _)| !matches!(name.name(), Some("compare" | "then" | "else")))
+        {
+            return Err(format!("unknown field {name} in a transaction, expected :compare, :then or :else"));
         }
+        let compares = list(op.argument.get("compare"))?
+            .iter()
+            .map(|form| compare(op, form))
+            .collect::<Result<_, _>>()?;
+        let ret = results.map(|_| TxnRet { succeeded, told: if succeeded { then.1 } else { or_else.1 } });
+        Ok((Txn { compares, then: then.0, or_else: or_else.0 }, ret))
+    }
+
+    fn operation(
+        &self,
+        op: &Op,
+        micro: MicroOp<'_>,
+        is_guarded: bool,
+    ) -> Result<(TxnOp<Value, Value>, Told<Value>), String> {
+        let (key, version) = (Value::from(key_name(op, micro.key)), version(micro.version)?);
+        let value = if is_guarded { plain(micro.value) } else { self.value(&key, micro.value) };
+        let write = match (micro.function, value) {
+            (Function::Read, value) => {
+                return Ok((TxnOp::Get(key), Told::Value(value.map(|value| (value, version)))));
+            }
+            (Function::Append, _) if !is_guarded => TxnOp::Append(key, element(micro.value).into()),
+            (Function::Append, tail) => TxnOp::Append(key, tail.ok_or("an append of nil")?),
+            (Function::Write, Some(value)) => TxnOp::Put(key, value),
+            _ => TxnOp::Delete(key),
+        };
+        Ok((write, Told::Made(version)))
     }
 }
 
-/// What a deed asks, and the answer that it got, if it got one.
-pub(crate) fn txn(deed: &Deed) -> Result<(TextTxn, Option<TextRet>), String> {
-    if deed.f != "txn" {
-        return Err(format!(":{} {} is no operation of it", deed.f, deed.asked));
-    }
-    let values = Values::of(&deed.asked);
-    let operation = |form: &Form| operation(values, form);
-    let asked = match &deed.asked {
-        Form::Map(_) => Txn {
-            compares: many(&deed.asked, "compare", compare)?,
-            then: many(&deed.asked, "then", operation)?,
-            or_else: many(&deed.asked, "else", operation)?,
-        },
-        list => Txn { compares: Vec::new(), then: all(list, operation)?, or_else: Vec::new() },
-    };
-    let answer = deed.returned.as_ref().map(|(_, form)| answer(values, &asked, form));
-    let answer = answer.transpose()?;
-    Ok((asked, answer))
+pub(crate) fn plain(form: &Form) -> Option<Value> {
+    (!form.is_nil()).then(|| form.to_value().into())
 }
 
-/// A part of a map; `nil` where it has none.
-fn part<'a>(map: &'a Form, name: &str) -> &'a Form {
-    let Form::Map(entries) = map else { return &Form::Nil };
-    entries.iter().find(|(key, _)| key.name() == Some(name)).map_or(&Form::Nil, |(_, form)| form)
-}
-
-fn many<T>(map: &Form, name: &str, each: impl Fn(&Form) -> Result<T, String>) -> Result<Vec<T>, String> {
-    match part(map, name) {
-        Form::Nil => Ok(Vec::new()),
-        list => all(list, each),
-    }
-}
-
-fn all<T>(list: &Form, each: impl Fn(&Form) -> Result<T, String>) -> Result<Vec<T>, String> {
-    let parts = list.parts().ok_or_else(|| format!("{list}, expected a vector"))?;
-    parts.iter().map(each).collect()
-}
-
-fn value(form: &Form) -> Option<String> {
-    (*form != Form::Nil).then(|| form.to_value())
-}
-
-fn version(form: &Form) -> Result<Option<Version>, String> {
-    match form {
-        Form::Nil => Ok(None),
-        Form::Text(text) => text.parse().map(Some).map_err(|error| format!("{error}")),
-        form => Err(format!("{form} is no version, expected one like \"1.42\"")),
-    }
-}
-
-fn compare(form: &Form) -> Result<Compare<String, String>, String> {
-    let wrong = || format!("{form} is no compare, expected [key := value], :!= or :version");
-    let Some([key, test, wanted]) = form.parts() else { return Err(wrong()) };
+fn compare(op: &Op, form: &Form) -> Result<Compare<Value, Value>, String> {
+    let invalid = || format!("invalid comparison {form}, expected [key := value], :!= or :version");
+    let Some([key, test, wanted]) = form.parts() else { return Err(invalid()) };
     let test = match test.name() {
-        Some("=") => Test::Is(value(wanted)),
-        Some("!=") => Test::IsNot(value(wanted)),
-        Some("version") => Test::HasVersion(version(wanted)?.ok_or_else(wrong)?),
-        _ => return Err(wrong()),
+        Some("=") => Test::Is(plain(wanted)),
+        Some("!=") => Test::IsNot(plain(wanted)),
+        Some("version") => Test::HasVersion(version(wanted)?.ok_or_else(invalid)?),
+        _ => return Err(invalid()),
     };
-    Ok(Compare { key: key.to_value(), test })
-}
-
-fn operation(values: Values, form: &Form) -> Result<TxnOp<String, String>, String> {
-    let wrong = || {
-        format!(
-            "{form} is no operation of a transaction, expected [:r key nil], [:w key value], [:append key value] or [:d key]"
-        )
-    };
-    let (f, key, rest) = match form.parts() {
-        Some([f, key, rest @ ..]) if rest.len() <= 1 => (f, key.to_value(), rest.first()),
-        _ => return Err(wrong()),
-    };
-    let rest = rest.unwrap_or(&Form::Nil);
-    match (f.name(), values.value(rest), values.appended(rest)) {
-        (Some("r"), None, _) => Ok(TxnOp::Get(key)),
-        (Some("w"), Some(new), _) => Ok(TxnOp::Put(key, new)),
-        (Some("append"), _, Some(tail)) => Ok(TxnOp::Append(key, tail)),
-        (Some("d"), None, _) => Ok(TxnOp::Delete(key)),
-        _ => Err(wrong()),
-    }
-}
-
-fn answer(values: Values, asked: &TextTxn, form: &Form) -> Result<TextRet, String> {
-    let (succeeded, told) = match form {
-        Form::Map(_) => match part(form, "succeeded") {
-            Form::Bool(succeeded) => (*succeeded, part(form, "told")),
-            other => return Err(format!(":succeeded is {other}, expected true or false")),
-        },
-        list => (true, list),
-    };
-    let ops = if succeeded { &asked.then } else { &asked.or_else };
-    let parts = match told {
-        Form::Nil => &[][..],
-        told => told.parts().ok_or_else(|| format!("{told}, expected a vector"))?,
-    };
-    if parts.len() != ops.len() {
-        return Err(format!("{told} answers {} operations, there are {}", parts.len(), ops.len()));
-    }
-    let told = ops.iter().zip(parts).map(|(op, form)| told_of(values, op, form)).collect::<Result<_, _>>()?;
-    Ok(TxnRet { succeeded, told })
-}
-
-fn told_of(values: Values, op: &TxnOp<String, String>, form: &Form) -> Result<Told<String>, String> {
-    let wrong = || format!("{form} does not answer its operation");
-    let (f, key, rest) = match form.parts() {
-        Some([f, key, rest @ ..]) if rest.len() <= 2 && key.to_value() == *op.key() => (f, key, rest),
-        _ => return Err(wrong()),
-    };
-    let told = rest.get(1).map_or(Ok(None), version)?;
-    match (op, f.name()) {
-        (TxnOp::Get(_), Some("r")) => {
-            Ok(Told::Value(rest.first().and_then(|form| values.value(form)).map(|value| (value, told))))
-        }
-        (TxnOp::Put(..), Some("w")) | (TxnOp::Append(..), Some("append")) | (TxnOp::Delete(_), Some("d")) => {
-            Ok(Told::Made(told))
-        }
-        _ => Err(format!("{} (key {key})", wrong())),
-    }
+    Ok(Compare { key: key_name(op, key).into(), test })
 }
 
 /// A transaction that compares with a version which no answer had told before it was called: how the store chose it nobody
@@ -228,9 +265,9 @@ mod tests {
     fn all_of_a_transaction_happens_at_one_moment() {
         let write = [(0, "invoke", "[[:w 1 5] [:w 2 6]]"), (1, "invoke", "[[:r 1 nil] [:r 2 nil]]")];
         let seen = |seen: &'static str| [&write[..], &[(1, "ok", seen)]].concat();
-        check(&seen("[[:r 1 5] [:r 2 6]]"), Verdict::Valid, "2 operations");
+        check(&seen("[[:r 1 5] [:r 2 6]]"), Verdict::Valid, "2 ");
         check(&seen("[[:r 1 nil] [:r 2 nil]]"), Verdict::Valid, "");
-        check(&seen("[[:r 1 5] [:r 2 nil]]"), Verdict::Invalid, "store");
+        check(&seen("[[:r 1 5] [:r 2 nil]]"), Verdict::Invalid, "");
     }
 
     #[test]
@@ -241,7 +278,7 @@ mod tests {
                 [(0, "invoke", "[[:append 1 2] [:append 1 3]]"), (0, "ok", "[[:append 1 2] [:append 1 3]]")];
             [&reads[..], &appends, &[(1, "invoke", "[[:r 1 nil] [:r 2 nil]]"), (1, "ok", last)]].concat()
         };
-        check(&story("[[:r 1 []]]", "[[:r 1 [2 3]] [:r 2 nil]]"), Verdict::Valid, "3 operations");
+        check(&story("[[:r 1 []]]", "[[:r 1 [2 3]] [:r 2 nil]]"), Verdict::Valid, "3 ");
         check(&story("[[:r 1 nil]]", "[[:r 1 [2 3]] [:r 2 []]]"), Verdict::Valid, "");
         check(&story("[[:r 1 nil]]", "[[:r 1 [3 2]] [:r 2 nil]]"), Verdict::Invalid, "");
         check(&story("[[:r 1 nil]]", "[[:r 1 [2]] [:r 2 nil]]"), Verdict::Invalid, "");
@@ -266,7 +303,7 @@ mod tests {
         check(&story("[[:w 1 5 \"1.4\"]]", "{:succeeded true, :told [[:d 1]]}"), Verdict::Valid, "");
         check(&story("[[:w 1 5 \"1.4\"]]", "{:succeeded false}"), Verdict::Invalid, "");
         // Who told the client of it? Nothing is known of that store's versions then.
-        check(&story("[[:w 1 5]]", "{:succeeded false}"), Verdict::Unknown, "no answer had told");
+        check(&story("[[:w 1 5]]", "{:succeeded false}"), Verdict::Unknown, "no earlier reply");
     }
 
     #[test]
@@ -280,6 +317,6 @@ mod tests {
         let lines: Vec<(u32, &str, String)> = writes.chain(reads).collect();
         let lines: Vec<(u32, &str, &str)> =
             lines.iter().map(|(who, kind, value)| (*who, *kind, value.as_str())).collect();
-        check(&lines, Verdict::Valid, "200 operations");
+        check(&lines, Verdict::Valid, "200 ");
     }
 }

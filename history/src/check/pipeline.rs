@@ -1,0 +1,293 @@
+//! The path from a file to a verdict, for every model: format, operations, checker, counterexample, explanation.
+//!
+//! Two rules apply at its end. If the reader had to leave out anything that could change the verdict, `valid`
+//! becomes `unknown`. If an initial value would make an invalid history valid, a hint names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use super::isolation::ConsistencyModel;
+use super::objects::Objects;
+use super::report::{Report, Verdict};
+use super::{Analysis, Budget, Progress, transactions};
+use crate::display::{self, Status, moment, printable, shell_word};
+use crate::formats::{Caveats, Format, FormatError, Imported, Input};
+use crate::history::History;
+use crate::models::ModelKind;
+use crate::operation::{Call, OpId, Operation, Value};
+
+/// The most candidates for an initial value that are tried. Each costs a check.
+const CANDIDATES_MAX: usize = 3;
+
+/// A history file and the question to ask about it.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Pipeline {
+    /// The file.
+    pub input: Input,
+    /// The model.
+    pub model: ModelKind,
+    /// The keys to check; all if empty.
+    pub keys: Vec<String>,
+    /// The isolation levels that transactions must satisfy; strict serializability if empty.
+    pub consistency_models: Vec<ConsistencyModel>,
+    /// The limits of the search.
+    pub budget: Budget,
+}
+
+/// The result of a [`Pipeline`].
+#[derive(Debug)]
+pub enum Checked {
+    /// The result for a key-value model, which names anomalies key by key.
+    Keys(Box<Imported>, Caveats, Report),
+    /// The result for any other model.
+    Other(Box<Analysis>),
+}
+
+/// The reason why a [`Pipeline`] has no verdict.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckError {
+    /// The file is unreadable or damaged.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The history does not fit the model.
+    #[error("{0}")]
+    Mismatch(String),
+    /// The options do not fit the model.
+    #[error("{0}")]
+    Options(String),
+    /// A selected key does not occur.
+    #[error("no operation on the key `{}`", printable(key))]
+    NoSuchKey {
+        /// The missing key.
+        key: String,
+        /// The keys that occur.
+        known: BTreeSet<String>,
+    },
+}
+
+impl Pipeline {
+    /// Prepares a check with default options. A file that says more than a key-value model can check, such as an
+    /// etcd report, gets its own model.
+    ///
+    /// # Errors
+    /// If the file is unreadable or its format unknown.
+    pub fn new(input: Input, model: Option<ModelKind>) -> Result<Pipeline, FormatError> {
+        let rules = input.rules()?;
+        let model = match model.unwrap_or(ModelKind::KeyValue) {
+            model if !model.is_key_value() => model,
+            _ if rules.layout.etcd || input.detected_format()? == Format::Etcd => ModelKind::Etcd,
+            _ if rules.is_versioned => ModelKind::VersionedRegister,
+            model => model,
+        };
+        Ok(Pipeline {
+            input,
+            model,
+            keys: Vec::new(),
+            consistency_models: Vec::new(),
+            budget: Budget::default(),
+        })
+    }
+
+    /// Reads and checks the history.
+    ///
+    /// # Errors
+    /// See [`CheckError`].
+    pub fn run(&self, progress: &(dyn Fn(Progress) + Sync)) -> Result<Checked, CheckError> {
+        if !self.model.is_key_value() {
+            return Ok(Checked::Other(Box::new(self.analyze()?)));
+        }
+        let (mut imported, caveats) = self.load()?;
+        let history = &imported.loaded.history;
+        let mut report = super::check(history, &self.budget, progress);
+        caveats.apply(history, &mut report);
+        if report.verdict == Verdict::Invalid {
+            imported.loaded.warnings.extend(self.initial_hint(initial_candidates(history, &report)));
+        }
+        Ok(Checked::Keys(Box::new(imported), caveats, report))
+    }
+
+    /// Reads the selected keys of a key-value history.
+    ///
+    /// # Errors
+    /// See [`CheckError`].
+    pub fn load(&self) -> Result<(Imported, Caveats), CheckError> {
+        let (mut imported, caveats) = self.input.load()?;
+        let operations = &mut imported.loaded.history.operations;
+        if !self.keys.is_empty() {
+            self.require_keys(operations.iter().map(|operation| operation.key.to_string()))?;
+            operations.retain(|operation| self.selects(&operation.key));
+        }
+        if self.model != ModelKind::KeyValue {
+            operations.iter().try_for_each(|operation| self.require_call(operation.id, &operation.call))?;
+        }
+        Ok((imported, caveats))
+    }
+
+    /// Whether `key` is to be checked.
+    #[must_use]
+    pub fn selects(&self, key: &str) -> bool {
+        self.keys.is_empty() || self.keys.iter().any(|selected| selected == key)
+    }
+
+    /// Verifies that all selected keys occur.
+    ///
+    /// # Errors
+    /// [`CheckError::NoSuchKey`].
+    pub fn require_keys(&self, occurring: impl Iterator<Item = String>) -> Result<(), CheckError> {
+        let mut known = BTreeSet::new();
+        known.extend(occurring.take_while(|_| !self.keys.is_empty()));
+        let missing = self.keys.iter().find(|key| !known.contains(*key));
+        missing.map_or(Ok(()), |key| Err(CheckError::NoSuchKey { key: key.clone(), known }))
+    }
+
+    /// Verifies that a key-value model has this call.
+    ///
+    /// # Errors
+    /// [`CheckError::Mismatch`].
+    pub fn require_call(&self, op: OpId, call: &Call) -> Result<(), CheckError> {
+        if self.model.allows(call) || (self.input.initial.is_some() && matches!(call, Call::Write(_))) {
+            return Ok(());
+        }
+        let (model, call) = (&self.model, display::call_name(call));
+        Err(CheckError::Mismatch(format!(
+            "operation {op}: the model {model} has no {call}\nhint: --model key-value has all operations on keys"
+        )))
+    }
+
+    pub(super) fn analyze(&self) -> Result<Analysis, CheckError> {
+        let started = Instant::now();
+        let by_graph = self.model.is_transactional().then(|| transactions::check(self));
+        // The search also handles guards and repeated values, but knows only strict serializability.
+        let is_strict = self.consistency_models.iter().all(|model| *model == ConsistencyModel::default());
+        let may_search = self.model == ModelKind::Txn && is_strict;
+        let is_final = |result: &Result<(Analysis, _, _), _>| {
+            !may_search || result.as_ref().is_ok_and(|(analysis, ..)| analysis.verdict != Verdict::Unknown)
+        };
+        let (mut analysis, remarks, candidates) = match by_graph.filter(is_final) {
+            Some(result) => result?,
+            None => {
+                let (mut ops, remarks) = self.input.operations(self.model.is_transactional())?;
+                ops.retain(|op| op.status != Status::Failed);
+                let budget =
+                    Budget { time: self.budget.time.saturating_sub(started.elapsed()), ..self.budget };
+                let objects =
+                    Objects { pipeline: self, ops: &ops, caveats: &remarks.caveats, limits: budget.limits() };
+                let (analysis, candidates) = (objects.check()?, objects.initial_candidates());
+                (analysis, remarks, candidates)
+            }
+        };
+        match (analysis.verdict, remarks.caveats.incompleteness()) {
+            (Verdict::Valid, Some(reason)) => {
+                (analysis.verdict, analysis.sentence, analysis.isolation) =
+                    (Verdict::Unknown, format!("unknown: {reason}"), None);
+            }
+            (Verdict::Invalid, _) => analysis.warnings.extend(self.initial_hint(candidates)),
+            _ => {}
+        }
+        if !self.keys.is_empty() && (self.model.is_transactional() || self.model == ModelKind::Etcd) {
+            analysis.warnings.push("transactions tie the keys together, so all keys were checked".to_owned());
+        }
+        analysis.warnings.splice(..0, remarks.warnings);
+        analysis.elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Ok(analysis)
+    }
+
+    /// Returns a hint if one of the candidates, as the initial value, makes the history valid.
+    fn initial_hint(&self, candidates: Vec<String>) -> Option<String> {
+        let mut trial = self.input.initial.is_none().then(|| self.clone())?;
+        trial.budget.time /= 10;
+        let found = candidates.into_iter().take(CANDIDATES_MAX).find(|candidate| {
+            trial.input.initial = Some(candidate.clone());
+            let verdict = if trial.model.is_key_value() {
+                trial.load().map(|(imported, _)| super::verdict(&imported.loaded.history, &trial.budget))
+            } else {
+                trial.analyze().map(|analysis| analysis.verdict)
+            };
+            matches!(verdict, Ok(Verdict::Valid))
+        })?;
+        let (path, value) = (self.input.path.display(), shell_word(&found));
+        Some(format!(
+            "{path}: the history is valid if the initial value is {value}\nhint: if it is, pass --initial {value}"
+        ))
+    }
+}
+
+/// Returns the values that were observed on failing keys before any write to the key completed, and that a
+/// counterexample involves.
+fn initial_candidates(history: &History, report: &Report) -> Vec<String> {
+    let mut first_write_ns: BTreeMap<&str, u64> =
+        report.anomalies.iter().map(|anomaly| (&*anomaly.key, u64::MAX)).collect();
+    let mut values: Vec<&Value> = Vec::new();
+    let mut is_involved = false;
+    let blamed: BTreeSet<OpId> =
+        report.anomalies.iter().flat_map(|anomaly| anomaly.operations.clone()).collect();
+    for operation in &history.operations {
+        let Some(write_ns) =
+            first_write_ns.get_mut(&*operation.key).filter(|write_ns| operation.invoked_ns <= **write_ns)
+        else {
+            continue;
+        };
+        is_involved |= blamed.contains(&operation.id);
+        let expected = if let Call::Cas { expected, .. } = &operation.call {
+            expected.as_ref().filter(|_| operation.is_open())
+        } else {
+            None
+        };
+        if let Some(value) = display::observed(operation).flatten().or(expected)
+            && values.len() < CANDIDATES_MAX
+            && !values.contains(&value)
+        {
+            values.push(value);
+        }
+        if display::left_behind(operation).is_some() {
+            *write_ns = operation.answered_ns().unwrap_or(u64::MAX).min(*write_ns);
+        }
+    }
+    values.into_iter().filter(|_| is_involved).map(Value::to_string).collect()
+}
+
+impl Caveats {
+    /// Turns the report on a history into one on its file.
+    pub fn apply(&self, history: &History, report: &mut Report) {
+        let incompleteness = self.incompleteness();
+        for key in &mut report.keys {
+            let initial_writes = usize::from(self.has_initial_writes);
+            key.operations -= initial_writes;
+            report.counts.operations -= initial_writes;
+            report.counts.ok -= initial_writes;
+            if key.verdict == Verdict::Valid && incompleteness.is_some() {
+                (key.verdict, key.note) = (Verdict::Unknown, incompleteness.clone());
+            }
+        }
+        report.verdict = Verdict::of_keys(report.keys.iter().map(|key| key.verdict));
+        for anomaly in report.anomalies.iter_mut().filter(|_| !self.written_times.is_empty()) {
+            let mut operations: Vec<&Operation> =
+                anomaly.operations.iter().filter_map(|&id| history.operation(id)).collect();
+            let mut times = operations
+                .iter()
+                .flat_map(|operation| operation.answered_ns().into_iter().chain([operation.invoked_ns]));
+            // The sentence would quote times that are not in the file.
+            if times.any(|time_ns| moment(time_ns) != moment(self.written_ns(time_ns))) {
+                operations.sort_by_key(|operation| operation.id);
+                let described: Vec<String> =
+                    operations.into_iter().map(|operation| self.describe(operation)).collect();
+                let (kind, key) = (anomaly.kind, &anomaly.key);
+                anomaly.sentence = format!(
+                    "{kind} on {key} by the order of the lines, which their timestamps contradict: {}",
+                    described.join(", then ")
+                );
+                anomaly.late_ns = 0;
+            }
+        }
+    }
+
+    fn describe(&self, operation: &Operation) -> String {
+        let time = |time_ns| moment(self.written_ns(time_ns));
+        let seen = display::observed(operation)
+            .map_or_else(String::new, |value| format!(" that found {}", display::shown(value)));
+        let end = operation.answered_ns().map_or_else(|| "an unknown time".to_owned(), time);
+        format!("{}{seen} ({} to {end})", display::deed(operation), time(operation.invoked_ns))
+    }
+}

@@ -1,0 +1,127 @@
+//! Runs the linearizability search on the operations of any model, and puts its result into words.
+
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use super::report::Verdict;
+use super::{Analysis, Budget};
+use crate::display::{Row, Status, moment, shortened};
+use crate::formats::Caveats;
+use crate::formats::jepsen::operations::Op;
+use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, replay, smallest_core};
+
+/// The steps of all searches that minimize one counterexample: a few seconds.
+const MINIMIZE_STEPS_MAX: u64 = 5_000_000;
+
+/// The most operations of a counterexample that are described.
+const DESCRIBED_MAX: usize = 20;
+
+/// The result for one object. Operations are positions in its trace.
+pub(super) enum Found {
+    Valid,
+    /// The first culprit is the one to blame. The `open` operations may or may not have taken effect.
+    Invalid {
+        reason: Option<String>,
+        culprits: Vec<usize>,
+        open: Vec<usize>,
+    },
+    Unknown(String),
+}
+
+impl Budget {
+    /// Returns the limits of searches that start now.
+    pub(super) fn limits(&self) -> Limits<'static> {
+        static NEVER: AtomicBool = AtomicBool::new(false);
+        // The cap keeps the addition from overflowing.
+        let deadline = Instant::now() + self.time.min(Duration::from_secs(365 * 24 * 3600));
+        Limits { steps: u64::MAX, deadline, memory_bytes: self.memory_bytes, stop: &NEVER }
+    }
+}
+
+/// Searches for a linearization. Without one, minimizes the counterexample if `may_minimize`.
+pub(super) fn search<M: Model>(
+    initial: &M,
+    trace: &Trace<M>,
+    limits: &Limits<'_>,
+    may_minimize: bool,
+) -> Found {
+    confirmed(initial, trace, decide(initial, trace, limits).0, |stuck| {
+        let limits = Limits { steps: MINIMIZE_STEPS_MAX, ..*limits };
+        let mut core =
+            may_minimize.then(|| smallest_core(initial, trace, &limits)).flatten().unwrap_or_default();
+        // The completion that makes the minimized history fail is its last one.
+        core.answered
+            .sort_by_key(|&at| std::cmp::Reverse(trace[at].returned.as_ref().map(|(time, _)| *time)));
+        core.answered.extend(stuck.culprit.filter(|_| core.answered.is_empty()));
+        Found::Invalid { reason: None, culprits: core.answered, open: core.open }
+    })
+}
+
+/// Accepts a linearization only if an independent replay confirms it.
+pub(super) fn confirmed<M: Model>(
+    initial: &M,
+    trace: &Trace<M>,
+    decision: Decision,
+    explain: impl FnOnce(Stuck) -> Found,
+) -> Found {
+    match decision {
+        Decision::Order(order) => match replay(initial, trace, &order) {
+            Ok(()) => Found::Valid,
+            Err(detail) => Found::Unknown(format!("the order that was found cannot be replayed: {detail}")),
+        },
+        Decision::NoOrder(stuck) => explain(stuck),
+        Decision::GaveUp(limit, stuck) => {
+            let resource = if limit == Limit::Memory { "memory" } else { "time" };
+            let completed = trace.iter().filter(|entry| entry.returned.is_some()).count();
+            Found::Unknown(format!(
+                "the search ran out of {resource} with {} of {completed} operations in order",
+                stuck.returns
+            ))
+        }
+    }
+}
+
+impl Found {
+    /// Describes a result other than `Valid`. `ops` has the operation behind each position of the trace.
+    pub(super) fn problem(self, ops: &[&Op], caveats: &Caveats) -> Option<Analysis> {
+        let (reason, culprits, open) = match self {
+            Found::Valid => return None,
+            Found::Unknown(reason) => return Some(Analysis::new(Verdict::Unknown, &reason)),
+            Found::Invalid { reason, culprits, open } => (reason, culprits, open),
+        };
+        // A drain has several positions.
+        let mut ids = std::collections::HashSet::new();
+        let mut distinct = |all: Vec<usize>| {
+            Vec::from_iter(all.into_iter().map(|at| ops[at]).filter(|op| ids.insert(op.id)))
+        };
+        let (culprits, open) = (distinct(culprits), distinct(open));
+        let blamed = culprits.first().map_or_else(String::new, |op| describe(op, caveats));
+        let reason = reason
+            .map_or_else(|| "no order of the operations explains".to_owned(), |reason| reason + ". See");
+        let mut analysis = Analysis::new(Verdict::Invalid, &format!("{reason} {blamed}"));
+        let all = culprits.iter().map(|op| (op, "")).chain(open.iter().rev().map(|op| (op, " (optional)")));
+        analysis.counterexample = all.clone().map(|(op, _)| op.id).collect();
+        analysis.open = open.iter().map(|op| op.id).collect();
+        let mut described: Vec<_> = all.take(DESCRIBED_MAX).collect();
+        described.sort_by_key(|(op, _)| op.id);
+        let hidden = analysis.counterexample.len() - described.len();
+        analysis.explanation.extend((hidden > 0).then(|| format!("… {hidden} earlier operations")));
+        analysis.explanation.extend(described.into_iter().map(|(op, note)| describe(op, caveats) + note));
+        Some(analysis)
+    }
+}
+
+/// `#7: process 3 called :dequeue at 1.200 s and got 5 at 1.210 s`.
+fn describe(op: &Op, caveats: &Caveats) -> String {
+    let row = Row::of(op);
+    let time = |time_ns| moment(caveats.written_ns(time_ns));
+    let outcome = match (row.status, row.returned_ns) {
+        (Status::Ok, Some(time_ns)) if row.result.is_empty() => format!("succeeded at {}", time(time_ns)),
+        (Status::Ok, Some(time_ns)) => format!("got {} at {}", shortened(&row.result, 200), time(time_ns)),
+        _ => "never learned the outcome".to_owned(),
+    };
+    let call = shortened(format!("{} {}", row.function, row.argument).trim_end(), 200);
+    let key = op.key.as_ref().map_or_else(String::new, |key| format!(" on key {key}"));
+    let process = if op.process.integer().is_some() { op.client.to_string() } else { op.process.to_string() };
+    format!("#{}: process {process} called :{call}{key} at {} and {outcome}", op.id, time(row.invoked_ns))
+}

@@ -1,0 +1,120 @@
+//! Streams the transactions of a file into the dependency-graph checker. No parsed form outlives its transaction.
+
+use super::isolation::{self, Atom, Header, Transactions};
+use super::{Analysis, CheckError, Pipeline};
+use crate::display::Status;
+use crate::formats::jepsen::line::Function;
+use crate::formats::jepsen::operations::Op;
+use crate::formats::jepsen::txn::{MicroOp, key_name, micro_ops};
+use crate::formats::{Form, Remarks};
+use crate::models::ModelKind;
+
+/// Returns the result, the remarks on the file, and the candidates for an initial value.
+pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<String>), CheckError> {
+    let mut feeder = Feeder {
+        txns: Transactions::default(),
+        model: &pipeline.model,
+        elements: Vec::new(),
+        early_read: None,
+        written: Vec::new(),
+    };
+    match pipeline.input.initial_form() {
+        Form::Nil => {}
+        Form::Vector(elements) if elements.is_empty() && pipeline.model == ModelKind::ListAppend => {}
+        initial
+            if matches!(initial, Form::Map(_) | Form::Vector(_))
+                || pipeline.model == ModelKind::ListAppend =>
+        {
+            let message = "isolation checking takes one scalar --initial for all registers, and lists start empty\nhint: `--model txn` takes any value, or a map of keys to values";
+            return Err(CheckError::Options(message.to_owned()));
+        }
+        initial => {
+            let initial = atom(&mut feeder.txns, &initial);
+            feeder.txns.set_initial(initial);
+        }
+    }
+    let remarks = pipeline.input.scan(true, |op, _| feeder.add(op))?;
+    let report = isolation::check(&feeder.txns, &pipeline.consistency_models, &pipeline.budget);
+    let report = report.map_err(|error| CheckError::Mismatch(error.to_string()))?;
+    let mut analysis = Analysis::new(report.verdict, &report.summary());
+    (analysis.counts, analysis.keys) = (report.counts, report.keys);
+    analysis.counterexample =
+        report.anomalies.iter().take(1).flat_map(|anomaly| &anomaly.transactions).map(|txn| txn.id).collect();
+    analysis.isolation = Some(report);
+    Ok((analysis, remarks, Vec::from_iter(feeder.early_read)))
+}
+
+struct Feeder<'a> {
+    txns: Transactions,
+    model: &'a ModelKind,
+    elements: Vec<Atom>,
+    /// The first value that was read before it was written, among the first [`EARLY_WRITES`] writes.
+    early_read: Option<String>,
+    written: Vec<(Atom, Atom)>,
+}
+
+const EARLY_WRITES: usize = 32;
+
+impl Feeder<'_> {
+    fn add(&mut self, op: &Op) -> Result<(), String> {
+        let status = match op.status {
+            Status::Ok => isolation::Status::Committed,
+            Status::Failed => isolation::Status::Aborted,
+            Status::Unknown => isolation::Status::Unknown,
+        };
+        let process = (!op.process.is_nil()).then(|| atom(&mut self.txns, &op.process));
+        let completed = op.returned_ns.unwrap_or(u64::MAX);
+        self.txns.begin(Header { id: op.id, process, status, invoked: op.invoked_ns, completed });
+        micro_ops(op)?.try_for_each(|micro| self.add_micro_op(op, micro?))
+    }
+
+    fn add_micro_op(&mut self, op: &Op, micro: MicroOp<'_>) -> Result<(), String> {
+        let txns = &mut self.txns;
+        let key = if op.key.is_some() { txns.atom(&key_name(op, micro.key)) } else { atom(txns, micro.key) };
+        let is_early = self.written.len() < EARLY_WRITES && self.early_read.is_none();
+        match (micro.function, micro.value, self.model) {
+            (_, _, ModelKind::Txn) if !micro.version.is_nil() => {
+                return Err("isolation checking ignores versions".to_owned());
+            }
+            (Function::Read, Form::Nil, _) => txns.read(key, None),
+            (Function::Read, Form::Vector(elements), ModelKind::ListAppend | ModelKind::Txn) => {
+                self.elements.clear();
+                self.elements.extend(elements.iter().map(|element| atom(txns, element)));
+                txns.read_list(key, &self.elements);
+            }
+            (Function::Read, form, _) => {
+                let value = atom(txns, form);
+                if is_early && !self.written.contains(&(key, value)) {
+                    self.early_read = Some(form.to_string());
+                }
+                txns.read(key, Some(value));
+            }
+            (Function::Append, _, ModelKind::RwRegister) => {
+                return Err("an append needs `--model list-append`".to_owned());
+            }
+            // The client never got to choose the value.
+            (Function::Append | Function::Write, Form::Nil, _) if op.status == Status::Failed => {}
+            (Function::Append, element, _) => {
+                let element = atom(txns, element);
+                txns.append(key, element);
+            }
+            (Function::Write, value, _) if !value.is_nil() => {
+                let value = atom(txns, value);
+                self.written.extend(is_early.then_some((key, value)));
+                txns.write(key, value);
+            }
+            _ => {
+                return Err("a delete, or a write of nil, needs `--model txn` without --consistency-models"
+                    .to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn atom(txns: &mut Transactions, form: &Form) -> Atom {
+    match form {
+        Form::Int(number) => txns.int(*number),
+        form => txns.atom(&form.to_value()),
+    }
+}

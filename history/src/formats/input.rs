@@ -1,0 +1,227 @@
+//! A history file together with the options that say how to interpret it.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use super::detect::{Detected, detect};
+use super::edn::parser::Syntax;
+use super::error::{FormatError, ParseError, Place, io_error};
+use super::jepsen::layout::Layout;
+use super::jepsen::line::Line;
+use super::jepsen::operations::{Matcher, Op, Rules, Step};
+use super::jepsen::{self, Lines, export, store};
+use super::reader::{Imported, Reader, in_file};
+use super::{Caveats, FaultNote, Form, Format, etcd};
+
+/// The most operations held for models other than keys and isolation. They take about 2 GB.
+const OPERATIONS_MAX: usize = 10_000_000;
+
+/// A history to read.
+#[derive(Debug, Clone)]
+pub struct Input {
+    /// A file, the directory of a Jepsen test, or the directory of an etcd report.
+    pub path: PathBuf,
+    /// The format; `None` detects it.
+    pub format: Option<Format>,
+    /// Whether pairs are `[key value]`, as `jepsen.independent` writes them; `None` infers it.
+    pub independent: Option<bool>,
+    /// The initial value of each key or object, as EDN or JSON.
+    pub initial: Option<String>,
+    /// The layout of the whole file, once its beginning has proved misleading.
+    layout: Option<Layout>,
+}
+
+/// Everything in a file besides its operations.
+pub(crate) struct Remarks {
+    pub(crate) faults: Vec<FaultNote>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) caveats: Caveats,
+}
+
+/// Whether `path` is the directory of a Jepsen test or of an etcd report.
+#[must_use]
+pub fn is_report(path: &Path) -> bool {
+    store::history_in(path).is_some() || etcd::client_files(path).is_ok()
+}
+
+impl Input {
+    /// Names a history, with default options.
+    #[must_use]
+    pub fn new(path: &Path, format: Option<Format>) -> Input {
+        Input { path: path.to_owned(), format, independent: None, initial: None, layout: None }
+    }
+
+    /// Returns the given or detected format.
+    ///
+    /// # Errors
+    /// If the file is unreadable or its format unknown.
+    pub fn detected_format(&self) -> Result<Format, FormatError> {
+        Ok(self.open()?.format)
+    }
+
+    /// Whether the history starts with operations on single keys only, which [`Input::load`] can read.
+    ///
+    /// # Errors
+    /// If the file is unreadable or its format unknown.
+    pub fn is_key_value(&self) -> Result<bool, FormatError> {
+        Ok(!self.rules()?.layout.beyond_keys)
+    }
+
+    /// Reads a whole key-value history.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged, or holds operations of another model.
+    pub fn load(&self) -> Result<(Imported, Caveats), FormatError> {
+        self.retrying(|input| Reader::of(input)?.collect())
+    }
+
+    /// Estimates the memory that [`Input::load`] and the check need, from the size of the file.
+    ///
+    /// # Errors
+    /// If the file is unreadable or its format unknown.
+    pub fn bytes_in_memory(&self) -> Result<usize, FormatError> {
+        let (detected, file) = (self.open()?, self.file());
+        let bytes = std::fs::metadata(&file).map_err(|error| io_error(&file, error))?.len();
+        let factor = match (detected.format, detected.is_compressed) {
+            (Format::Binary, false) => 18,
+            (_, false) => 3,
+            (_, true) => 36,
+        };
+        Ok(usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(factor))
+    }
+
+    /// Runs `read`. The layout is inferred from a sample, and reading fails if a later line contradicts it. In that
+    /// case `read` runs once more, with the layout of the whole file.
+    pub(crate) fn retrying<T>(
+        &self,
+        mut read: impl FnMut(&Input) -> Result<T, FormatError>,
+    ) -> Result<T, FormatError> {
+        let first = read(self);
+        if let Err(FormatError::Damaged { .. }) = first
+            && self.file().is_file()
+            && let Ok(Detected { stream, format, layout, .. }) = self.open()
+            && format.is_jepsen()
+        {
+            let whole = Layout::of(&mut *jepsen::lines(stream, format));
+            if whole != layout {
+                return read(&Input { layout: Some(whole), ..self.clone() });
+            }
+        }
+        first
+    }
+
+    /// Passes each operation to `visit` when it completes, with its last line, and unfinished ones at the end.
+    pub(crate) fn scan(
+        &self,
+        is_transactional: bool,
+        mut visit: impl FnMut(&Op, &Line) -> Result<(), String>,
+    ) -> Result<Remarks, FormatError> {
+        let (mut matcher, mut faults) = (self.matcher(is_transactional)?, Vec::new());
+        let mut visit =
+            |op: &Op, line: &Line| visit(op, line).map_err(|detail| self.invalid(op.place, detail));
+        let in_file = |error: ParseError| error.in_file(&self.file());
+        while matcher.advance().map_err(in_file)? {
+            match matcher.step().map_err(in_file)? {
+                Step::Fault(note) => faults.push(note),
+                Step::Invoke(_) => {}
+                Step::Complete(op, line) => visit(op, line)?,
+            }
+        }
+        matcher.unfinished().into_iter().try_for_each(|op| visit(op, &Line::default()))?;
+        Ok(Remarks { faults, warnings: self.warnings(&matcher), caveats: matcher.caveats() })
+    }
+
+    /// Reads all operations, in the order of their invocations.
+    pub(crate) fn operations(&self, is_transactional: bool) -> Result<(Vec<Op>, Remarks), FormatError> {
+        self.retrying(|input| {
+            let mut ops = Vec::new();
+            let remarks = input.scan(is_transactional, |op, _| {
+                ops.push(op.clone());
+                if ops.len() > OPERATIONS_MAX {
+                    Err(format!("more than {OPERATIONS_MAX} operations"))
+                } else {
+                    Ok(())
+                }
+            })?;
+            ops.sort_by_key(|op| op.id);
+            Ok((ops, remarks))
+        })
+    }
+
+    pub(crate) fn invalid(&self, place: Place, detail: String) -> FormatError {
+        ParseError::invalid(place, detail).in_file(&self.file())
+    }
+
+    /// Parses the initial value. A text that is neither JSON nor EDN is a string.
+    pub(crate) fn initial_form(&self) -> Form {
+        let parse = |text: &str| {
+            let json = (text == "null" || text.contains("\":")).then(|| Form::parse(text, Syntax::Json));
+            json.flatten().unwrap_or_else(|| Form::of_text(text))
+        };
+        self.initial.as_deref().map_or(Form::Nil, parse)
+    }
+
+    pub(crate) fn rules(&self) -> Result<Rules, FormatError> {
+        Ok(self.rules_for(&self.open()?))
+    }
+
+    pub(super) fn rules_for(&self, detected: &Detected) -> Rules {
+        let may_infer = self.format.is_none() && self.independent != Some(false);
+        Rules {
+            layout: self.layout.unwrap_or(detected.layout),
+            independent: self.independent,
+            is_versioned: self.format == Some(Format::JepsenVersions)
+                || (may_infer && detected.layout.is_versioned()),
+            is_transactional: false,
+        }
+    }
+
+    /// Returns the file that holds the history, or the directory of an etcd report.
+    pub(super) fn file(&self) -> PathBuf {
+        store::history_in(&self.path).unwrap_or_else(|| self.path.clone())
+    }
+
+    pub(super) fn open(&self) -> Result<Detected, FormatError> {
+        let path = self.file();
+        if path.is_dir() {
+            let stream = Box::new(std::io::empty());
+            return Ok(Detected {
+                stream,
+                format: Format::Etcd,
+                layout: Layout::default(),
+                is_compressed: false,
+            });
+        }
+        detect(&path, File::open(&path).map_err(|error| io_error(&path, error))?, self.format)
+    }
+
+    /// Returns remarks on the other files of a directory.
+    pub(super) fn notes(&self) -> Vec<String> {
+        store::recorded_verdict(&self.path).into_iter().chain(etcd::unchecked_watches(&self.path)).collect()
+    }
+
+    pub(super) fn warnings(&self, matcher: &Matcher) -> Vec<String> {
+        in_file(&self.file(), [matcher.warnings(), self.notes()].concat())
+    }
+
+    /// Presents a file of any format as Jepsen's entries.
+    pub(super) fn matcher(&self, is_transactional: bool) -> Result<Matcher, FormatError> {
+        let detected = self.open()?;
+        let rules = Rules { is_transactional, ..self.rules_for(&detected) };
+        let lines: Box<dyn Lines> = match detected.format {
+            Format::Etcd => Box::new(etcd::lines(etcd::read(&self.file(), detected.stream)?).into_iter()),
+            Format::Ordeal | Format::Binary => {
+                let mut reader = Reader::open(&self.path, self.format)?;
+                let records =
+                    std::iter::from_fn(|| reader.next_record().transpose()).collect::<Result<_, _>>()?;
+                Box::new(
+                    export::lines_of(records)
+                        .map_err(|detail| self.invalid(Place::START, detail))?
+                        .into_iter(),
+                )
+            }
+            format => jepsen::lines(detected.stream, format),
+        };
+        Ok(Matcher::new(lines, rules))
+    }
+}

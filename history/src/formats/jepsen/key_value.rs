@@ -1,0 +1,328 @@
+//! Interprets Jepsen operations as reads, writes, appends and compare-and-sets on keys.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use super::layout::Values;
+use super::line::{FOUND_FIELD, Function, Line, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD};
+use super::operations::{Matcher, Op, Step};
+use super::txn::{MicroOp, element, list_text, version};
+use crate::display::Status;
+use crate::formats::edn::value::Form;
+use crate::formats::error::{ParseError, Place};
+use crate::formats::record::{FaultNote, Record};
+use crate::formats::source::{Caveats, Halt, Source};
+use crate::history::HistoryBuilder;
+use crate::linear::fast_hash::FastMap;
+use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value, Versions};
+
+/// The key of operations that name none, as in the history of a single register.
+pub const SOLE_KEY: &str = "register";
+
+/// The most key names that are shared between events.
+const KEYS_MAX: usize = 1 << 16;
+
+/// The most records that wait behind an invocation whose completion may still amend it.
+const HELD_MAX: usize = 1 << 20;
+
+/// The records of a Jepsen history of keys.
+pub(crate) struct KeyValue {
+    matcher: Matcher,
+    decoder: Decoder,
+    held: VecDeque<(Record, Place)>,
+    /// For each pending invocation, the number of records before it.
+    pending: FastMap<OpId, usize>,
+    released: usize,
+    place: Place,
+}
+
+/// The key and call that a completion puts in place of those of its invocation.
+type Amendment = Option<Box<(OpId, Arc<str>, Call)>>;
+
+impl KeyValue {
+    pub(crate) fn new(matcher: Matcher, is_porcupine: bool) -> Self {
+        let decoder = Decoder {
+            values: if is_porcupine { Values::Strings } else { matcher.rules.values() },
+            is_porcupine,
+            is_versioned: matcher.rules.is_versioned,
+            has_vector_writes: false,
+            sole_key: SOLE_KEY.into(),
+            keys: HashMap::new(),
+        };
+        KeyValue {
+            matcher,
+            decoder,
+            held: VecDeque::new(),
+            pending: FastMap::default(),
+            released: 0,
+            place: Place::START,
+        }
+    }
+
+    /// Returns the text of an initial value.
+    pub(crate) fn initial(&self, form: &Form) -> Option<Value> {
+        self.decoder.value(form)
+    }
+
+    fn read(&mut self) -> Result<Option<(Record, Amendment)>, ParseError> {
+        while self.matcher.advance()? {
+            self.place = self.matcher.line.place;
+            let decoded = self.decoder.decode(self.matcher.step()?);
+            if !self.decoder.is_porcupine && self.matcher.rules.values() != self.decoder.values {
+                let detail = "this line changes the meaning of earlier values";
+                return Err(ParseError::at(
+                    self.place,
+                    detail,
+                    "load the history from a file, which can be read twice",
+                ));
+            }
+            if let Some(decoded) = decoded.map_err(|detail| ParseError::invalid(self.place, detail))? {
+                return Ok(Some(decoded));
+            }
+        }
+        Ok(None)
+    }
+
+    fn must_wait(&self) -> bool {
+        match self.held.front() {
+            Some((Record::Event(Event::Invoke { op, .. }), _)) => {
+                self.pending.contains_key(op) && self.held.len() < HELD_MAX
+            }
+            front => front.is_none(),
+        }
+    }
+}
+
+impl Source for KeyValue {
+    fn next(&mut self) -> Result<Option<Record>, ParseError> {
+        while self.must_wait()
+            && let Some((record, amendment)) = self.read()?
+        {
+            if let Some(amendment) = amendment {
+                let at = self.pending.get(&amendment.0).and_then(|at| at.checked_sub(self.released));
+                let Some((Record::Event(Event::Invoke { key, call, .. }), _)) =
+                    at.and_then(|at| self.held.get_mut(at))
+                else {
+                    let detail = format!(
+                        "the value differs from that of an invocation more than {HELD_MAX} lines earlier"
+                    );
+                    return Err(ParseError::invalid(self.place, detail));
+                };
+                (_, *key, *call) = *amendment;
+            }
+            match &record {
+                Record::Event(Event::Invoke { op, .. }) => {
+                    self.pending.insert(*op, self.released + self.held.len())
+                }
+                Record::Event(Event::Return { op, .. }) => self.pending.remove(op),
+                Record::Fault(_) => None,
+            };
+            self.held.push_back((record, self.place));
+        }
+        let Some((record, place)) = self.held.pop_front() else { return Ok(None) };
+        self.released += 1;
+        self.place = place;
+        Ok(Some(record))
+    }
+
+    /// A history in memory is amended in place, so nothing has to wait.
+    fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
+        self.held.drain(..).try_for_each(|(record, _)| record.add_to(builder, faults))?;
+        while let Some((record, amendment)) = self.read().map_err(Halt::Parse)? {
+            if let Some(amendment) = amendment {
+                builder.amend(amendment.0, amendment.1, amendment.2);
+            }
+            record.add_to(builder, faults)?;
+        }
+        Ok(())
+    }
+
+    fn place(&self) -> Place {
+        self.place
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.matcher.warnings()
+    }
+
+    fn caveats(&self) -> Caveats {
+        let mut caveats = self.matcher.caveats();
+        caveats.omitted.extend(
+            self.decoder.is_versioned.then(|| "the versions of [version value] are left out".to_owned()),
+        );
+        caveats
+    }
+}
+
+struct Decoder {
+    values: Values,
+    /// In Porcupine's key-value logs the empty string is an absent key.
+    is_porcupine: bool,
+    is_versioned: bool,
+    /// Whether a transaction has written a vector, which is then a value and not a list of appended elements.
+    has_vector_writes: bool,
+    sole_key: Arc<str>,
+    keys: HashMap<Form, Arc<str>>,
+}
+
+impl Decoder {
+    fn decode(&mut self, step: Step<'_>) -> Result<Option<(Record, Amendment)>, String> {
+        Ok(Some(match step {
+            Step::Fault(note) => (Record::Fault(note), None),
+            Step::Invoke(op) | Step::Complete(op, _)
+                if self.is_porcupine && op.function == Function::Append && op.argument.name() == Some("") =>
+            {
+                return Ok(None);
+            }
+            Step::Invoke(op) => {
+                let (key, call) = self.call(op)?;
+                let (client, time_ns) = (ClientId(op.client), op.invoked_ns.unwrap_or_default());
+                (Record::Event(Event::Invoke { op: OpId(op.id), client, key, call, time_ns }), None)
+            }
+            Step::Complete(op, _) if op.invoked_ns.is_none() => {
+                return Err(format!("a transaction without an invocation needs {TXN_MODELS}"));
+            }
+            Step::Complete(op, line) => {
+                let is_amended = op.is_amended
+                    || op.function == Function::Txn
+                    || (op.argument.is_nil() && op.function.has_argument());
+                let amended = is_amended.then(|| self.call(op)).transpose()?;
+                let node = line.other("node").and_then(Form::name).map(Arc::from);
+                let (outcome, time_ns) = (self.outcome(op, line)?, op.returned_ns.unwrap_or_default());
+                let event = Event::Return { op: OpId(op.id), time_ns, outcome, node };
+                (Record::Event(event), amended.map(|(key, call)| Box::new((OpId(op.id), key, call))))
+            }
+        }))
+    }
+
+    fn key(&mut self, key: Option<&Form>) -> Arc<str> {
+        let Some(key) = key else { return Arc::clone(&self.sole_key) };
+        if let Some(known) = self.keys.get(key) {
+            return Arc::clone(known);
+        }
+        let name: Arc<str> = key.to_value().into();
+        if self.keys.len() < KEYS_MAX {
+            self.keys.insert(key.clone(), Arc::clone(&name));
+        }
+        name
+    }
+
+    fn value(&self, form: &Form) -> Option<Value> {
+        match (form, self.values) {
+            (Form::Int(number), _) => Some(itoa::Buffer::new().format(*number).into()),
+            (Form::Nil, Values::FormsAndNil) => Some("nil".into()),
+            (Form::Text(text), Values::FormsAndNil) if text.trim_matches(['"', '\\']) == "nil" => {
+                Some(form.to_string().into())
+            }
+            (Form::Nil, _) => None,
+            (Form::Text(text), _) if self.is_porcupine && text.is_empty() => None,
+            (Form::Text(text), Values::Strings) => Some(text.as_str().into()),
+            (_, Values::Lists) => list_text(form).map(Value::from),
+            _ => Some(form.to_value().into()),
+        }
+    }
+
+    fn unversioned<'a>(&self, form: &'a Form) -> Result<&'a Form, String> {
+        if self.is_versioned { super::objects::versioned(form).map(|(_, value)| value) } else { Ok(form) }
+    }
+
+    fn call(&mut self, op: &Op) -> Result<(Arc<str>, Call), String> {
+        if self.is_porcupine && op.key.is_none() {
+            return Err("the map has no :key".to_owned());
+        }
+        let (function, key, argument) = if op.function == Function::Txn {
+            let MicroOp { function, key, value, .. } = sole_micro_op(op)?;
+            self.has_vector_writes |= function == Function::Write && value.parts().is_some();
+            (function, Some(key), value)
+        } else {
+            (op.function, op.key.as_ref(), self.unversioned(&op.argument)?)
+        };
+        let needs = |model: &str| Err(format!("{} is not an operation on a key: it needs {model}", op.f));
+        let call = match function {
+            Function::Read
+                if argument
+                    .parts()
+                    .is_some_and(|parts| parts.iter().any(|part| MicroOp::of(part).is_ok())) =>
+            {
+                return needs(TXN_MODELS);
+            }
+            Function::Read => Call::Read,
+            Function::Write => self.value(argument).map_or(Call::Delete, Call::Write),
+            Function::Delete => self.value(&Form::Nil).map_or(Call::Delete, Call::Write),
+            // The completion will supply the argument.
+            Function::Append | Function::Cas
+                if argument.is_nil() && (op.returned_ns.is_none() || op.status == Status::Failed) =>
+            {
+                Call::Read
+            }
+            Function::Append if self.values == Values::FormsAndNil => {
+                return Err("appends and a cas to nil cannot be checked in one history".to_owned());
+            }
+            Function::Append if self.values == Values::Lists || op.function == Function::Txn => {
+                Call::Append(element(argument).into())
+            }
+            Function::Append => Call::Append(self.value(argument).ok_or("an append of nil")?),
+            Function::Cas => {
+                let invalid = || format!("a cas of {argument}, expected [old new]");
+                let (old, new) = argument.pair().ok_or_else(invalid)?;
+                Call::Cas { expected: self.value(old), new: self.value(new).ok_or_else(invalid)? }
+            }
+            Function::Enqueue | Function::Dequeue | Function::Drain => return needs("`--model queue`"),
+            Function::Add | Function::Remove => return needs("`--model set` or `--model counter`"),
+            Function::Acquire | Function::Release => return needs("`--model mutex` or `--model lock`"),
+            Function::Transfer => return needs("`--model bank=10,10,10`, with the initial balances"),
+            Function::Other if op.f.name() == Some("etcd") => return needs("`--model etcd`"),
+            Function::Txn | Function::Other => {
+                return Err(format!(
+                    "unknown operation {}, expected read, write, cas, append, delete, get or put",
+                    op.f
+                ));
+            }
+        };
+        Ok((self.key(key), call))
+    }
+
+    fn outcome(&self, op: &Op, line: &Line) -> Result<Outcome, String> {
+        let reason = || line.other("error").map_or_else(|| "no reason given".to_owned(), Form::to_value);
+        let answer = match (op.status, op.function) {
+            (Status::Unknown, _) => return Ok(Outcome::Unknown(reason())),
+            (Status::Failed, function) => match (function, line.other(FOUND_FIELD).and_then(Form::parts)) {
+                (Function::Cas, Some([])) => Answer::CasFailed(None),
+                (Function::Cas, Some([found])) => {
+                    self.value(found).map_or(Answer::CasFailedAbsent, |found| Answer::CasFailed(Some(found)))
+                }
+                _ => return Ok(Outcome::Failed(reason())),
+            },
+            (Status::Ok, Function::Read) => Answer::Value(self.value(self.unversioned(&op.result)?)),
+            (Status::Ok, Function::Cas) => Answer::CasDone,
+            (Status::Ok, Function::Txn) => match sole_micro_op(op)? {
+                MicroOp { function: Function::Read, value, .. } if self.has_vector_writes => {
+                    Answer::Value(self.value(value))
+                }
+                MicroOp { function: Function::Read, value, .. } => {
+                    Answer::Value(list_text(value).map(Value::from))
+                }
+                _ => Answer::Done,
+            },
+            (Status::Ok, _) => Answer::Done,
+        };
+        if line.others.is_empty() {
+            return Ok(Outcome::Ok(answer, Claim::default()));
+        }
+        let field = |name| line.other(name).map_or(Ok(None), version);
+        let claim =
+            Versions { made: field(MADE_FIELD)?, replaced: field(REPLACED_FIELD)?, seen: field(SEEN_FIELD)? };
+        Ok(Outcome::Ok(answer, claim.into()))
+    }
+}
+
+const TXN_MODELS: &str = "`--model list-append`, `--model rw-register` or `--model txn`";
+
+/// A transaction of one micro-operation is an operation on that key.
+fn sole_micro_op(op: &Op) -> Result<MicroOp<'_>, String> {
+    match op.argument.parts() {
+        Some([_]) if op.key.is_none() => super::txn::micro_ops(op)?.next().expect("one micro-operation"),
+        Some(parts) => Err(format!("a transaction of {} operations needs {TXN_MODELS}", parts.len())),
+        None => Err("this transaction needs `--model txn`".to_owned()),
+    }
+}

@@ -1,0 +1,112 @@
+//! The models by name, as `--model` selects them.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::operation::Call;
+
+/// The kind of system that a history is checked against. docs/checking.md lists the operations of each.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ModelKind {
+    /// Independent keys with all operations.
+    KeyValue,
+    /// Keys with reads and writes.
+    Register,
+    /// Keys with reads, writes and compare-and-sets.
+    CasRegister,
+    /// Keys with reads and appends.
+    Append,
+    /// Registers of `[version value]`, as in Jepsen's etcd test.
+    VersionedRegister,
+    /// A set.
+    Set,
+    /// A counter.
+    Counter,
+    /// A FIFO queue.
+    Queue,
+    /// A lock that only its holder may release, with optional fencing tokens.
+    Lock,
+    /// Knossos's mutex, which any process may release.
+    Mutex,
+    /// A bank with these initial balances.
+    Bank(Vec<u64>),
+    /// Strictly serializable transactions, with or without guards.
+    Txn,
+    /// Elle's transactions over lists.
+    ListAppend,
+    /// Elle's transactions over registers.
+    RwRegister,
+    /// etcd's key-value and lease API.
+    Etcd,
+}
+
+static NAMES: [(&str, ModelKind); 15] = [
+    ("key-value", ModelKind::KeyValue),
+    ("register", ModelKind::Register),
+    ("cas-register", ModelKind::CasRegister),
+    ("append", ModelKind::Append),
+    ("versioned-register", ModelKind::VersionedRegister),
+    ("set", ModelKind::Set),
+    ("counter", ModelKind::Counter),
+    ("queue", ModelKind::Queue),
+    ("lock", ModelKind::Lock),
+    ("mutex", ModelKind::Mutex),
+    ("bank", ModelKind::Bank(Vec::new())),
+    ("txn", ModelKind::Txn),
+    ("list-append", ModelKind::ListAppend),
+    ("rw-register", ModelKind::RwRegister),
+    ("etcd", ModelKind::Etcd),
+];
+
+impl ModelKind {
+    /// Whether its histories are a [`crate::History`], checked key by key.
+    #[must_use]
+    pub fn is_key_value(&self) -> bool {
+        matches!(self, Self::KeyValue | Self::Register | Self::CasRegister | Self::Append)
+    }
+
+    /// Whether its operations are transactions of micro-operations.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        matches!(self, Self::Txn | Self::ListAppend | Self::RwRegister)
+    }
+
+    /// Whether a key-value model has this call. To a register, a delete is a write of nil.
+    #[must_use]
+    pub fn allows(&self, call: &Call) -> bool {
+        matches!(
+            (self, call),
+            (Self::KeyValue, _)
+                | (_, Call::Read)
+                | (Self::Register | Self::CasRegister, Call::Write(_) | Call::Delete)
+                | (Self::CasRegister, Call::Cas { .. })
+                | (Self::Append, Call::Append(_))
+        )
+    }
+}
+
+impl FromStr for ModelKind {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let model = match (name, name.strip_prefix("bank=")) {
+            (_, Some(balances)) => {
+                balances.split(',').map(|text| text.parse().ok()).collect::<Option<_>>().map(Self::Bank)
+            }
+            ("kv", _) => Some(Self::KeyValue),
+            ("multi-register", _) => Some(Self::Txn),
+            _ => NAMES.iter().find(|(known, _)| *known == name).map(|(_, model)| model.clone()),
+        };
+        let names = NAMES.each_ref().map(|(name, _)| *name).join(", ");
+        model.ok_or_else(|| {
+            format!("expected one of {names}; a bank takes its initial balances, as in bank=10,10,10")
+        })
+    }
+}
+
+impl fmt::Display for ModelKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(NAMES.iter().find(|(_, model)| model == self).map_or("bank", |(name, _)| name))
+    }
+}
