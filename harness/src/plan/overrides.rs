@@ -175,23 +175,12 @@ impl fmt::Display for Asked {
     }
 }
 
-/// Reads a span of time: a whole number and its unit, `30s`, `500ms`, `2m`, `1h`.
+/// Parses a duration such as `30s`, `1.5s`, `500ms` or `2m`.
 ///
 /// # Errors
-/// In words.
+/// A description of the expected form.
 pub fn span(text: &str) -> Result<Duration, String> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let ms_per_unit = match unit {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" | "min" => Some(60_000),
-        "h" => Some(3_600_000),
-        _ => None,
-    };
-    let ms = number.parse::<u64>().ok().zip(ms_per_unit).and_then(|(number, unit)| number.checked_mul(unit));
-    ms.map(Duration::from_millis)
-        .ok_or_else(|| "expected a number with its unit, like 30s, 500ms or 2m".to_owned())
+    ordeal_client::duration::parse(text)
 }
 
 /// Parses `--NAME=VALUE`, keeping only the first line of an error.
