@@ -111,6 +111,19 @@ impl System for OrdealSystem {
         Ok(Box::new(OrdealClient { client, read_level: setup.read_level }))
     }
 
+    fn pinned_client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
+        let mut client = Client::new(self.config(&setup))?;
+        client.pin(setup.prefer);
+        // Follower reads are linearizable too, and take another path through the node.
+        let is_follower = setup.read_level == ReadLevel::Linearizable && setup.seed.is_multiple_of(3);
+        let read_level = if is_follower { ReadLevel::Follower } else { setup.read_level };
+        Ok(Box::new(OrdealClient { client, read_level }))
+    }
+
+    fn snapshot_marker(&self) -> Option<&str> {
+        Some("installed a snapshot from the leader")
+    }
+
     fn retries_writes(&self) -> bool {
         true
     }

@@ -9,15 +9,17 @@ use rand_pcg::Pcg64Mcg;
 /// One alternative of each row is drawn.
 const CHOICES: &[&[&str]] = &[
     &["--heartbeat=20ms --election-timeout=100ms", "--heartbeat=20ms --election-timeout=120ms"],
-    &[
-        "--snapshot-entries=40 --snapshot-bytes=2000",
-        "--snapshot-entries=80 --snapshot-bytes=4000",
-        "--snapshot-entries=150 --snapshot-bytes=6000",
-    ],
+    // A snapshot can overwrite a diverged replica, so some seeds take few.
+    &["--snapshot-entries=50", "--snapshot-entries=100", "--snapshot-entries=200"],
     &["--kept-changes=1", "--kept-changes=16"],
 ];
 /// Rows with flags that the first release does not have.
-const NEWER_CHOICES: &[&[&str]] = &[];
+const NEWER_CHOICES: &[&[&str]] = &[
+    &["--append-bytes=1", "--append-bytes=150", "--append-bytes=300"],
+    &["--trailing-entries=10", "--trailing-entries=40"],
+    &["--snapshot-chunk-bytes=16384", "--snapshot-chunk-bytes=65536"],
+    &["--segment-bytes=262144", "--segment-bytes=1048576"],
+];
 
 /// Draws node arguments. A row is skipped if the user has `given` one of its flags.
 pub(crate) fn draw(rng: &mut Pcg64Mcg, node_bin: Option<&Path>, given: &[String]) -> Vec<String> {
@@ -48,7 +50,7 @@ mod tests {
         };
         assert!(args(None, "--sync=never").contains("--election-timeout="));
         assert!(!args(None, "--heartbeat").contains("--election-timeout="));
-        assert!(args(None, "").contains("--append-entries="));
-        assert!(!args(Some(Path::new("/bin/sh")), "").contains("--append-entries="));
+        assert!(args(None, "").contains("--append-bytes="));
+        assert!(!args(Some(Path::new("/bin/sh")), "").contains("--append-bytes="));
     }
 }

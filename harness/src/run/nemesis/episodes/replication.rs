@@ -88,9 +88,9 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     } else {
         cx.isolate(&pivot)?;
     }
-    // A log is usually kept for one snapshot interval, so it takes a few snapshots to get out of reach.
+    // A log is usually kept for one snapshot interval, so it takes two snapshots to get out of reach.
     let snapshot = |cx: &Context<'_>| cx.view(leader).map_or(0, |view| view.snapshot);
-    for _ in 0..3 {
+    for _ in 0..2 {
         let before = snapshot(cx);
         cx.linger(if before == 0 { 0.7 } else { 3.0 }, || snapshot(cx) > before)?;
     }
