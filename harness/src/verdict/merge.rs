@@ -5,7 +5,7 @@ use ordeal_history::{Certificate, History, Operation, Promises, Report, Tally};
 
 use super::availability::Asks;
 use super::check::anomalies;
-use super::failing::{Failing, Why, failing, failing_as};
+use super::failing::{Failing, failing, with_proofs};
 use crate::artifacts::{AnomalyRecord, FaultSpan};
 
 /// What is known of the parts so far.
@@ -86,11 +86,9 @@ impl Gathered {
         self.named.dedup_by_key(|operation| operation.id);
         let named = History { operations: self.named };
         let anomalies = anomalies(&report, &named, spans);
-        let why = |key: &str| {
-            let told = self.failing.iter().find(|failing| failing.key == key)?;
-            Some(Why { core: told.core.clone(), open: told.open.clone(), impasse: told.impasse.clone() })
-        };
-        let failing = failing_as(&anomalies, why);
+        let failing = with_proofs(&anomalies, |record| {
+            self.failing.iter().find(|failing| failing.operations == record.operations).cloned()
+        });
         let promises = self.tally.finish(&named, &report);
         Whole { report, anomalies, failing, promises, asks: self.asks }
     }
