@@ -75,6 +75,8 @@ pub enum WorkloadKind {
     Bank,
     /// Append, register and compare-and-set keys side by side, which exposes lost and duplicated writes.
     Mixed,
+    /// Transactions that read and append to lists, checked against --consistency-models.
+    ListAppend,
 }
 
 /// How fresh reads must be.
@@ -221,10 +223,11 @@ impl Settings {
                 "from 1ms to 60s, e.g. --op-timeout 2s",
             );
         }
-        if self.workload == WorkloadKind::Bank && self.read_level != ReadLevel::Linearizable {
+        let is_transactional = matches!(self.workload, WorkloadKind::Bank | WorkloadKind::ListAppend);
+        if is_transactional && self.read_level != ReadLevel::Linearizable {
             return wrong(
-                "--workload bank has no reads but those of transactions, which go through the log",
-                "leave --read-level out, or ask for --workload register",
+                format!("--workload {} reads only in transactions, which have no read level", self.workload),
+                "leave --read-level out, or use --workload register",
             );
         }
         let keys_min = self.clients.div_ceil(CLIENTS_PER_KEY_MAX);

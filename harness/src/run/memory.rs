@@ -29,7 +29,7 @@ pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
     let each = OPERATION_BYTES
         + match settings.workload {
             WorkloadKind::Register | WorkloadKind::Cas => 0,
-            WorkloadKind::Bank => TRANSFER_BYTES,
+            WorkloadKind::Bank | WorkloadKind::ListAppend => TRANSFER_BYTES,
             _ => LIST_BYTES,
         };
     let (bytes, room) = (operations.saturating_mul(each), free_bytes / PART_OF_MEMORY);

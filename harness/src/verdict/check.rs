@@ -1,4 +1,4 @@
-//! The judge's report, with the faults that were in force.
+//! Ranks the checker's anomalies, and relates each to the faults that were active.
 
 use ordeal_client::wire::NodeId;
 use ordeal_history::{Anomaly, AnomalyKind, Call, History, OpId, Operation, Report, Verdict};
@@ -6,8 +6,10 @@ use ordeal_history::{Anomaly, AnomalyKind, Call, History, OpId, Operation, Repor
 use crate::artifacts::{AnomalyRecord, FaultSpan, Summary, Word};
 use crate::plan::{FaultKind, seconds};
 
-/// The word for the verdict on a history of which so many operations have a known outcome. One without any shows nothing, so it is not
-/// judged.
+/// The number of concurrent faults that a sentence names.
+const FAULTS_NAMED: usize = 2;
+
+/// Returns the verdict of a history with `known` completed operations. Without any, nothing was checked.
 #[must_use]
 pub fn word(verdict: Verdict, known: usize) -> Word {
     match verdict {
@@ -18,64 +20,54 @@ pub fn word(verdict: Verdict, known: usize) -> Word {
     }
 }
 
-/// The broken promises, each with what was in force then; at most [`Summary::ANOMALIES_MAX`]. First the most telling one,
-/// then the others in the judge's order.
+/// Returns at most [`Summary::ANOMALIES_MAX`] anomalies: the most significant, then the others in the
+/// checker's order.
 #[must_use]
 pub fn anomalies(report: &Report, history: &History, spans: &[FaultSpan]) -> Vec<AnomalyRecord> {
-    let rank = |anomaly: &Anomaly| telling(anomaly, history, spans);
-    // Of equals the judge's first.
+    let rank = |anomaly: &Anomaly| significance(anomaly, history, spans);
+    // Ties go to the first.
     let best = report.anomalies.iter().rev().max_by_key(|anomaly| rank(anomaly));
     let others =
         report.anomalies.iter().filter(|anomaly| best.is_some_and(|best| !std::ptr::eq(best, *anomaly)));
-    let records = best.into_iter().chain(others).take(Summary::ANOMALIES_MAX).map(|anomaly| AnomalyRecord {
-        kind: anomaly.kind.words().to_owned(),
-        key: anomaly.key.to_string(),
-        sentence: format!("{} {}", full_stop(&anomaly.sentence), in_force(anomaly, history, spans))
-            .trim_end()
-            .to_owned(),
-        operations: anomaly.operations.iter().map(|op| op.0).collect(),
-        at_ns: anomaly.at_ns,
-    });
-    records.collect()
+    let ordered = best.into_iter().chain(others).take(Summary::ANOMALIES_MAX);
+    ordered.map(|anomaly| record(anomaly, history, spans)).collect()
 }
 
-/// How much a broken promise tells: most what is worse than old data, then where a node answered that was cut off, then under
-/// a partition, then under any fault. (Stale reads come by the thousand, and most show an everyday delay.)
-fn telling(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (bool, u8, bool) {
+pub(super) fn record(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> AnomalyRecord {
+    let sentence = format!("{} {}", full_stop(&anomaly.sentence), in_force(anomaly, history, spans));
+    AnomalyRecord {
+        kind: anomaly.kind.words().to_owned(),
+        key: anomaly.key.to_string(),
+        sentence: sentence.trim_end().to_owned(),
+        operations: anomaly.operations.iter().map(|op| op.0).collect(),
+        at_ns: anomaly.at_ns,
+    }
+}
+
+/// Ranks data loss above staleness, then by fault: the replying node was cut off, a partition, any fault.
+/// Stale reads come by the thousand, and most show only ordinary replication lag.
+fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (bool, u8, bool) {
     let is_stale = anomaly.kind == AnomalyKind::StaleRead;
     let is_old = is_stale || anomaly.kind == AnomalyKind::NonMonotonicRead;
-    // What no name fits is seldom worse, and says little.
+    // An unclassified anomaly makes a poor headline.
     let is_worse = !is_old && anomaly.kind != AnomalyKind::NotLinearizable;
-    let guilty = guilty(anomaly, history);
-    let from_ns = guilty.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
-    let node: Option<NodeId> = guilty.and_then(|operation| operation.node.as_ref()?.parse().ok());
+    let culprit = culprit(anomaly, history);
+    let from_ns = culprit.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
+    let node: Option<NodeId> = culprit.and_then(|operation| operation.node.as_ref()?.parse().ok());
     let rank = |span: &FaultSpan| match span.kind {
         FaultKind::Partition if node.is_some_and(|node| span.cuts_off(node)) => 3,
         FaultKind::Partition => 2,
-        FaultKind::Kill
-        | FaultKind::Pause
-        | FaultKind::Members
-        | FaultKind::Transfer
-        | FaultKind::MoveShards
-        | FaultKind::JoinLeave
-        | FaultKind::KillMover
-        | FaultKind::Episode
-        | FaultKind::Packets
-        | FaultKind::Power
-        | FaultKind::Disk
-        | FaultKind::Clocks
-        | FaultKind::Resources
-        | FaultKind::Damage => 1,
+        _ => 1,
     };
     let active = spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns));
     (is_worse, active.map(rank).max().unwrap_or(0), is_stale)
 }
 
-fn guilty<'a>(anomaly: &Anomaly, history: &'a History) -> Option<&'a Operation> {
+fn culprit<'a>(anomaly: &Anomaly, history: &'a History) -> Option<&'a Operation> {
     anomaly.operations.first().and_then(|&op| history.operation(op))
 }
 
-/// Begins with a capital and ends with a full stop.
+/// Capitalizes a sentence and ends it with a full stop.
 #[must_use]
 pub fn full_stop(text: &str) -> String {
     let mut chars = text.chars();
@@ -84,12 +76,11 @@ pub fn full_stop(text: &str) -> String {
     format!("{first}{}{end}", chars.as_str())
 }
 
-/// Which faults were in force while the guilty operation ran, or came between it and the answer that gave it away, or which was the last
-/// one before it.
+/// Names the faults that were active during the culprit, or else the nearest one.
 fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
-    let guilty = guilty(anomaly, history);
-    let from_ns = guilty.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
-    let what = guilty.map_or("time", noun);
+    let culprit = culprit(anomaly, history);
+    let from_ns = culprit.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
+    let what = culprit.map_or("time", noun);
     let mut active: Vec<&FaultSpan> =
         spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns)).collect();
     // A partition explains most.
@@ -98,9 +89,7 @@ fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String
         return afterwards(what, anomaly, history, spans).unwrap_or_else(|| before(what, from_ns, spans));
     }
     let mut sentence = format!("During that {what} ");
-    for (index, span) in active.iter().enumerate() {
-        // `the partition isolate n2 (…) was in force since 12.100 s, and the kill n3 since 12.550 s`
-        // What began only then was not there since: it came.
+    for (index, span) in active.iter().enumerate().take(FAULTS_NAMED) {
         let joint = if index == 0 { "" } else { ", and " };
         let verb = match (span.applied_ns() <= from_ns, index) {
             (true, 0) => " was in force since",
@@ -109,10 +98,13 @@ fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String
         };
         sentence += &format!("{joint}{}{verb} {}", title(span), at(span.applied_ns()));
     }
-    sentence + "."
+    match active.len().saturating_sub(FAULTS_NAMED) {
+        0 => sentence + ".",
+        others => format!("{sentence} (and {others} more)."),
+    }
 }
 
-/// What was acknowledged is lost later: with the power, or with a part of a file.
+/// Names a fault between an acknowledged write and the operation that revealed its loss.
 fn afterwards(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Option<String> {
     let returned = |&op: &OpId| history.operation(op)?.returned.as_ref().map(|(at_ns, _)| *at_ns);
     let shown_ns = anomaly.operations.iter().filter_map(returned).max()?;
@@ -127,7 +119,7 @@ fn afterwards(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSp
 
 fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
     if spans.is_empty() {
-        // There were none, or nobody told us: of a history alone nothing is known.
+        // A history file may not record its faults.
         return String::new();
     }
     let ended = spans.iter().filter_map(|span| Some((span.undone_ns()?, span)));
@@ -143,7 +135,7 @@ fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
 
 fn title(span: &FaultSpan) -> String {
     let kind = span.kind.to_string();
-    // `kill n3` says what it is; `isolate n2 (…)` does not.
+    // `kill n3` names its kind, but `isolate n2 (…)` does not.
     if span.name.starts_with(&kind) {
         format!("the {}", span.name)
     } else {
@@ -235,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_later_is_told_with_what_came_between() {
+    fn a_later_loss_names_the_fault_in_between() {
         let operation = |id: u64, call: Call, at_ms: u64, answer: Answer| Operation {
             id: OpId(id),
             client: ClientId(1),
@@ -261,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_telling_promise_stands_first() {
+    fn the_most_significant_anomaly_comes_first() {
         let read = |id: u64, at_ms: u64| Operation {
             id: OpId(id),
             client: ClientId(1),

@@ -2,18 +2,20 @@
 
 use std::path::Path;
 
+use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::formats::{Format, FormatError, load};
-use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
+use ordeal_history::{Budget, History, Progress, Report, Verdict, check};
 
 use super::availability::Asks;
 use super::check as words;
+use super::isolation;
 use super::metrics::{Figures, figures, window};
 use super::require::{Required, required};
 use super::stop::{self, Kept};
 use super::untested::{Shown, never_came};
 use crate::artifacts::{
-    Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, RunDir, SUMMARY_VERSION,
-    Summary, WireCounts, Word, spans,
+    AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, RunDir,
+    SUMMARY_VERSION, Summary, WireCounts, Word, spans,
 };
 use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
@@ -126,6 +128,10 @@ pub fn judge(
     progress: &(dyn Fn(Progress) + Sync),
 ) -> Judged {
     let report = check(&history, budget, progress);
+    with_warnings(history, report, warnings)
+}
+
+fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> Judged {
     let mut shown = Shown::default();
     shown.add(&history);
     let warnings = warnings.into_iter().chain(shown.warning()).collect();
@@ -143,11 +149,12 @@ pub fn conclude(
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let judged = judge_file(&dir.history(), Some(Format::Ordeal), budget, progress)?;
+    let (judged, isolation) = check_run(dir, budget, progress)?;
     let figures = figures(&judged.history, window(&events, &judged.history));
     let absences = absences(&plan, &events, &judged.history);
     let required = required(&dir.read_requirements()?, absences.as_deref().unwrap_or_default());
-    let mut summary = summarize(dir, &plan, known, &judged, &events, &figures, &required);
+    let mut summary =
+        summarize(dir, &plan, known, (&judged, isolation.as_ref()), &events, &figures, &required);
     summary.availability = absences.map(Availability::of);
     let (history, report, kept) = (judged.history, judged.report, stop::kept(dir));
     let packets = telling_packets(dir, &summary, &events);
@@ -161,9 +168,10 @@ pub fn conclude(
 /// When a file of the run is missing or damaged.
 pub fn recall(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let history = read_file(&dir.history())?.history;
+    let (Judged { history, report, .. }, _) = check_run(dir, &Budget::default(), &|_| {})?;
+    // The run may have been moved since.
+    summary.dir = dir.path().display().to_string();
     let figures = figures(&history, window(&events, &history));
-    let report = check(&history, &Budget::default(), &|_| {});
     summary.availability = absences(&plan, &events, &history).map(Availability::of);
     let packets = telling_packets(dir, &summary, &events);
     Ok(Concluded { summary, plan, history, events, figures, report, kept: stop::kept(dir), packets })
@@ -176,11 +184,45 @@ fn absences(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<Faul
     plan.scenario.is_none().then(|| asks.of_run(events))
 }
 
+/// Checks a run's history with the checker of its workload.
+fn check_run(
+    dir: &RunDir,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<(Judged, Option<IsolationReport>)> {
+    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
+    let isolation = isolation::check(dir, &loaded.history, budget)?;
+    let report = match &isolation {
+        Some(result) => isolation::as_report(result, &loaded.history),
+        None => check(&loaded.history, budget, progress),
+    };
+    Ok((with_warnings(loaded.history, report, loaded.warnings), isolation))
+}
+
+/// Returns the anomalies, and a headline that describes the first of them or else states the verdict.
+fn describe(
+    judged: &Judged,
+    isolation: Option<&IsolationReport>,
+    spans: &[FaultSpan],
+) -> (Vec<AnomalyRecord>, String) {
+    let anomalies = match isolation {
+        Some(result) => isolation::anomalies(result, &judged.history, spans),
+        None => words::anomalies(&judged.report, &judged.history, spans),
+    };
+    let headline = match (isolation, anomalies.first()) {
+        (Some(result), Some(first)) => format!("{} {}", words::full_stop(&result.summary()), first.sentence),
+        (Some(result), None) => result.sentence(),
+        (None, Some(first)) => first.sentence.clone(),
+        (None, None) => judged.report.sentence(),
+    };
+    (anomalies, headline)
+}
+
 fn summarize(
     dir: &RunDir,
     plan: &Plan,
     known: Known,
-    judged: &Judged,
+    (judged, isolation): (&Judged, Option<&IsolationReport>),
     events: &[Event],
     numbers: &Figures,
     required: &Required,
@@ -193,8 +235,7 @@ fn summarize(
         Word::Valid if known.broke_off => Word::NotJudged,
         word => word,
     };
-    let anomalies = words::anomalies(&judged.report, &judged.history, &spans);
-    let headline = anomalies.first().map_or_else(|| judged.report.sentence(), |first| first.sentence.clone());
+    let (anomalies, headline) = describe(judged, isolation, &spans);
     let mut causes = causes(&known, &judged.report, &headline, numbers, required);
     let stopped = stop::stop_of(events);
     if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &judged.report)) {
@@ -206,7 +247,7 @@ fn summarize(
         (Word::Unsafe, _, Some((_, what))) => words::full_stop(what),
         (Word::NotJudged, _, Some((_, what))) => words::full_stop(what),
         (Word::NotJudged, _, None) => words::full_stop(NOTHING_KNOWN),
-        _ => words::full_stop(&judged.report.sentence()),
+        _ => words::full_stop(&headline),
     };
     let kinds: Vec<Cause> = causes.iter().map(|(cause, _)| *cause).collect();
     let faults = fault_counts(plan, events, &spans);
@@ -232,7 +273,7 @@ fn summarize(
         ok_per_s: numbers.ok_per_s,
         latency_ms: numbers.latency,
         gap_longest_ms: numbers.gap_longest_ms,
-        keys: judged.report.keys.len(),
+        keys: isolation.map_or(judged.report.keys.len(), |result| result.keys),
         keys_unread: known.course.keys_unread,
         availability: None,
         stopped: stopped.cloned(),

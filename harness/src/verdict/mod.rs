@@ -7,6 +7,7 @@ mod conclude;
 pub(crate) mod coverage;
 mod failing;
 mod guarantees;
+pub(crate) mod isolation;
 mod merge;
 mod metrics;
 mod require;

@@ -6,6 +6,7 @@
 pub mod bank;
 pub mod generator;
 pub mod keys;
+mod list_append;
 mod observers;
 mod pacer;
 mod relay;
@@ -67,12 +68,13 @@ pub struct Draw<'a> {
 impl WorkloadKind {
     /// The workload of the keys in one slot of the [`KeyPool`].
     pub(crate) fn in_slot(self, slot: usize) -> &'static dyn Workload {
-        use WorkloadKind::{Append, Bank, Cas, Mixed, Register};
+        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
         match self {
             Register => &generator::Register,
             Append => &generator::Append,
             Cas => &generator::Cas,
             Bank => &bank::Bank,
+            ListAppend => &list_append::ListAppend,
             // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
             Mixed => [Append, Register, Append, Cas][slot % 4].in_slot(slot),
         }
