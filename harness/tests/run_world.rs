@@ -241,7 +241,11 @@ fn crash_at_the_end() {
     let order = calm(dir.path(), 1_000);
     let summary = play(&order, Fault::CrashesAtTheEnd);
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 12), "{summary:#?}");
-    assert!(summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"), "{:?}", summary.findings);
+    assert!(
+        summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),
+        "{:?}",
+        summary.findings
+    );
     check_stored(&order, &summary);
 }
 

@@ -1,13 +1,14 @@
-//! The picture of a history in a real browser: headless Chromium draws it, says what it drew, and its pixels are looked at.
+//! The HTML report in headless Chromium.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
 
 use super::histories::{HEADER, history};
-use super::{done, ordeal};
+use super::{done, json, ordeal};
 
-/// Chromium, where there is one: `CHROMIUM`, or by its names.
+/// Finds Chromium through `CHROMIUM` or `PATH`.
 fn chromium() -> Option<PathBuf> {
     let named = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -20,13 +21,13 @@ fn chromium() -> Option<PathBuf> {
     found
 }
 
-struct Browser {
+pub(super) struct Browser {
     program: PathBuf,
     dir: tempfile::TempDir,
 }
 
 impl Browser {
-    fn new() -> Option<Browser> {
+    pub(super) fn new() -> Option<Browser> {
         Some(Browser { program: chromium()?, dir: tempfile::tempdir().expect("a directory") })
     }
 
@@ -37,19 +38,52 @@ impl Browser {
     fn run(&self, flags: &[&str], page: &Path, hash: &str) -> String {
         let mut command = Command::new("timeout");
         command.arg("120").arg(&self.program);
-        command.args(["--headless", "--no-sandbox", "--disable-gpu", "--window-size=1500,1000"]);
+        command.args([
+            "--headless",
+            "--disable-gpu",
+            "--window-size=1500,1000",
+            "--no-first-run",
+            "--disable-quic",
+        ]);
+        command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
+        // Chromium refuses to start as root with its sandbox.
+        command.args(nix::unistd::geteuid().is_root().then_some("--no-sandbox"));
         command.arg(format!("--user-data-dir={}", self.path("profile").display()));
         command.args(flags).arg(format!("file://{}{hash}", page.display()));
         let done = done(command.env("HOME", self.dir.path()));
         done.exits(0).stdout
     }
 
-    /// The page as it stands when its script has run.
+    /// Returns the DOM after the page's script has run.
     fn dom(&self, page: &Path, hash: &str) -> String {
         self.run(&["--dump-dom"], page, hash)
     }
 
-    /// What `ordeal report` makes of a history.
+    /// Returns the DOM of a page, after asserting that its script ran and that, with everything unfolded, no label
+    /// of a drawing overlaps another or is cut off.
+    pub(super) fn inspect(&self, page: &Path) -> String {
+        let script = "document.querySelectorAll('details').forEach((each) => (each.open = true));
+            const flaws = [];
+            const overlap = (a, b) => Math.min(a.right - b.left, b.right - a.left, a.bottom - b.top, b.bottom - a.top) > 2;
+            for (const svg of document.querySelectorAll('svg')) {
+              const frame = svg.getBoundingClientRect();
+              const labels = [...svg.querySelectorAll('text:not(.tip):not(:empty)')];
+              const boxes = labels.map((label) => label.getBoundingClientRect());
+              boxes.forEach((box, at) => {
+                const isCut = box.left < frame.left || box.right > frame.right;
+                if (isCut || boxes.slice(0, at).some((other) => overlap(box, other))) flaws.push(labels[at].textContent);
+              });
+            }
+            document.body.dataset.flaws = flaws.join();";
+        let copy = self.path("inspected.html");
+        let html = std::fs::read_to_string(page).expect("the report");
+        std::fs::write(&copy, format!("{html}<script>{script}</script>")).expect("write a page");
+        let dom = self.dom(&copy, "");
+        assert_eq!(["ready", "flaws"].map(|name| attribute::<String>(&dom, name)), ["yes", ""]);
+        dom
+    }
+
+    /// Runs `ordeal report` on a history and returns the path of the page.
     fn report(&self, text: &str) -> PathBuf {
         let (file, page) = (self.path("history.jsonl"), self.path("picture.html"));
         std::fs::write(&file, text).expect("write a history");
@@ -57,7 +91,7 @@ impl Browser {
         page
     }
 
-    /// How many colours a picture of the page has, and which share of it the most frequent one.
+    /// Returns the number of colours in a screenshot, and the share of the most frequent one.
     fn colours(&self, page: &Path) -> (u32, f64) {
         let (shot, look) = (self.path("shot.png"), self.path("look.html"));
         self.run(&[&format!("--screenshot={}", shot.display())], page, "");
@@ -71,7 +105,7 @@ impl Browser {
             format!("<body><img src=\"data:image/png;base64,{pixels}\"><script>{script}</script></body>");
         std::fs::write(&look, html).expect("write a page");
         let dom = self.dom(&look, "");
-        (number(&dom, "colours"), number(&dom, "most"))
+        (attribute(&dom, "colours"), attribute(&dom, "most"))
     }
 }
 
@@ -89,28 +123,28 @@ fn base64(bytes: &[u8]) -> String {
     text
 }
 
-/// A number in a data attribute.
-fn number<T: FromStr>(dom: &str, name: &str) -> T {
+/// Parses a data attribute.
+pub(super) fn attribute<T: FromStr>(dom: &str, name: &str) -> T {
     let at = dom.find(&format!("data-{name}=\"")).unwrap_or_else(|| panic!("no data-{name} in the page"));
     let value = dom[at..].split('"').nth(1).unwrap_or_default();
     value.parse().unwrap_or_else(|_not| panic!("data-{name} is `{value}`"))
 }
 
 #[test]
-fn the_failing_few_are_drawn_and_told() {
+fn the_counterexample_is_drawn_and_explained() {
     let Some(browser) = Browser::new() else { return };
     let page = browser.report(&history("{\"value\":\"b\"}"));
     let dom = browser.dom(&page, "");
     assert!(dom.contains("data-ready=\"yes\""), "the script ran to its end");
-    let counts = ["lanes", "operations", "failing"].map(|name| number::<u32>(&dom, name));
+    let counts = ["lanes", "operations", "failing"].map(|name| attribute::<u32>(&dom, name));
     assert_eq!(counts, [4, 5, 1]);
-    assert!(number::<u32>(&dom, "points") >= 2, "the key that is well has its points");
-    let marks = number::<u32>(&dom, "marks");
+    assert!(attribute::<u32>(&dom, "points") >= 2, "the valid key has linearization points");
+    let marks = attribute::<u32>(&dom, "marks");
     assert!(marks >= 3, "{marks}");
-    let told = dom.split("id=\"told\"").nth(1).expect("the panel");
+    let panel = dom.split("id=\"panel\"").nth(1).expect("the panel");
     for part in ["stale read, key k2", "c3 write c ✓", "cannot come next: it read \"b\"", "class=\"shows\""]
     {
-        assert!(told.contains(part), "`{part}` is not told");
+        assert!(panel.contains(part), "`{part}` is not in the panel");
     }
     let (colours, most) = browser.colours(&page);
     assert!(colours > 100, "{colours} colours: lines and letters have more");
@@ -118,7 +152,41 @@ fn the_failing_few_are_drawn_and_told() {
 }
 
 #[test]
-fn without_a_script_the_failing_part_is_a_table() {
+fn headline_proof_and_highlights_of_a_run_agree() {
+    let Some(browser) = Browser::new() else { return };
+    for strategy in ["aimed", "uniform"] {
+        let words =
+            "run --read-level stale --faults partition --seed 4 --time 5s --rate 400 --json --strategy";
+        let summary =
+            json(&done(ordeal(words.split(' ')).arg(strategy).current_dir(&browser.dir)).exits(10).stdout);
+        let run = Path::new(summary["dir"].as_str().unwrap());
+        let anomaly = &summary["anomalies"][0];
+        assert_eq!(summary["sentence"], anomaly["sentence"]);
+        let named: Vec<String> =
+            anomaly["operations"].as_array().unwrap().iter().map(ToString::to_string).collect();
+
+        let dom = browser.inspect(&run.join("report.html"));
+        assert_eq!(attribute::<String>(&dom, "culprit"), named[0]);
+        let highlighted: String = attribute(&dom, "highlighted");
+        let highlighted: BTreeSet<&str> = highlighted.split(' ').collect();
+        assert!(named.iter().all(|id| highlighted.contains(id.as_str())), "{named:?} in {highlighted:?}");
+
+        let proof = dom.split_once("</noscript>").unwrap().1.split_once("</section>").unwrap().0;
+        let cited =
+            proof.split('#').skip(1).filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
+        assert_eq!(cited.collect::<BTreeSet<_>>(), highlighted, "{proof}");
+        assert!(proof.contains(&format!("▶ #{}<", named[0])), "{proof}");
+        if let Some((before, _)) = proof.split_once(" cannot come next") {
+            assert!(before.ends_with(&format!("#{}", named[0])), "{proof}");
+        }
+        for part in ["id=\"latency\"", "id=\"throughput\"", "class=\"band\"", "<h2>Coverage</h2>"] {
+            assert!(dom.contains(part), "{strategy}: no {part}");
+        }
+    }
+}
+
+#[test]
+fn without_a_script_the_counterexample_is_a_table() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("bad.jsonl");
     std::fs::write(&file, history("{\"value\":\"b\"}")).expect("write a history");
@@ -147,11 +215,11 @@ fn a_hundred_thousand_operations_load() {
     let page = browser.report(&text);
     let dom = browser.dom(&page, "#measure");
     assert!(dom.contains("data-ready=\"yes\""), "the script ran to its end");
-    let counts = ["lanes", "operations", "points"].map(|name| number::<u32>(&dom, name));
+    let counts = ["lanes", "operations", "points"].map(|name| attribute::<u32>(&dom, name));
     assert_eq!(counts, [20, 100_000, 100_000]);
-    let drawn = number::<u32>(&dom, "drawn");
+    let drawn = attribute::<u32>(&dom, "drawn");
     assert!((1_000..50_000).contains(&drawn), "{drawn}: of those that fall on one pixel one is drawn");
-    let (median, worst): (f64, f64) = (number(&dom, "frame-median-ms"), number(&dom, "frame-worst-ms"));
+    let (median, worst): (f64, f64) = (attribute(&dom, "frame-median-ms"), attribute(&dom, "frame-worst-ms"));
     println!("frames of 100,000 operations: median {median} ms, worst {worst} ms");
 }
 

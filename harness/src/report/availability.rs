@@ -1,49 +1,51 @@
-//! How long clients waited around each fault, as a table; the name of a fault leads to its place in the picture.
+//! Tables of the availability around each fault. The name of a fault links to the timeline.
 
 use std::fmt::Write;
 
 use super::escape::{Escaped, head};
+use super::markup;
 use crate::artifacts::{Absence, Availability, FaultAbsence, FaultSpan, Figure};
 use crate::plan::{FaultKind, seconds};
 
-/// Faults that are listed.
 const FAULTS_MAX: usize = 300;
-/// Characters of a name.
 const NAME_CHARS: usize = 120;
 
-/// The table; nothing where no fault was measured.
+/// Writes the section, unless no fault was measured.
 pub(super) fn table(page: &mut String, availability: Option<&Availability>, spans: &[FaultSpan]) {
     let Some(availability) = availability.filter(|availability| !availability.faults.is_empty()) else {
         return;
     };
     page.push_str(
-        "<h2>Availability</h2>\n<p class=\"dim\">first: from the beginning of a fault to a success; gap: the longest stretch in \
-         which a shard was asked and gave no success; lost: of the throughput before; recover: from its end until every shard \
-         that was asked gave a success; normal: until nine tenths of the throughput before. Names lead to the picture.</p>\n\
-         <table><thead><tr><th>fault</th><th>began</th>",
+        "<h2>Availability</h2>\n<p class=\"dim\">first: from the start of a fault to the first success. gap: the longest time \
+         in which a shard had requests but no success. lost: the drop in throughput. recover: from the end of the fault \
+         until every shard had a success. normal: until throughput was back at 90 %.</p>\n",
     );
-    for figure in Figure::ALL {
-        let _ = write!(page, "<th>{figure}</th>");
-    }
-    page.push_str("<th>beside it</th></tr></thead><tbody>\n");
+    header(page, "", "");
     for worst in &availability.worst {
-        let name = format!("worst of {}", worst.kind.counted(worst.faults));
-        row(page, &format!("<b>{}</b>", Escaped(&name)), "", &worst.absence, "");
-    }
-    for fault in availability.faults.iter().take(FAULTS_MAX) {
-        let name = Escaped(&shown(&fault.name, fault.kind)).to_string();
-        let name = match spans.iter().position(|span| span.fault == fault.fault) {
-            Some(band) => format!("<a href=\"#picture\" data-band=\"{band}\">{name}</a>"),
-            None => name,
-        };
-        let began = seconds(fault.began_ns / 1_000_000);
-        row(page, &name, &began, &fault.absence, &beside(fault, spans));
+        row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.absence, "");
     }
     page.push_str("</tbody></table>\n");
-    let shown = availability.faults.len().min(FAULTS_MAX);
-    if availability.faults_count > shown {
-        let _ = writeln!(page, "<p class=\"dim\">… and {} more.</p>", availability.faults_count - shown);
-    }
+    markup::foldable(page, "By fault", availability.faults_count, |page| {
+        header(page, "began", "concurrent faults");
+        for fault in availability.faults.iter().take(FAULTS_MAX) {
+            let name = Escaped(&shown(&fault.name, fault.kind)).to_string();
+            let name = match spans.iter().position(|span| span.fault == fault.fault) {
+                Some(band) => format!("<a href=\"#picture\" data-band=\"{band}\">{name}</a>"),
+                None => name,
+            };
+            row(page, &name, &seconds(fault.began_ns / 1_000_000), &fault.absence, &beside(fault, spans));
+        }
+        page.push_str("</tbody></table>\n");
+        markup::omitted(page, availability.faults_count, availability.faults.len().min(FAULTS_MAX));
+    });
+}
+
+fn header(page: &mut String, second: &str, last: &str) {
+    let metrics = Figure::ALL.map(|figure| format!("<th>{figure}</th>")).concat();
+    let _ = writeln!(
+        page,
+        "<table><thead><tr><th>fault</th><th>{second}</th>{metrics}<th>{last}</th></tr></thead><tbody>"
+    );
 }
 
 fn row(page: &mut String, name: &str, began: &str, absence: &Absence, beside: &str) {
@@ -54,7 +56,7 @@ fn row(page: &mut String, name: &str, began: &str, absence: &Absence, beside: &s
     let _ = writeln!(page, "<td>{}</td></tr>", Escaped(beside));
 }
 
-/// Others that may have a share in what was measured.
+/// Names the concurrent faults, which may have affected the measurement.
 fn beside(fault: &FaultAbsence, spans: &[FaultSpan]) -> String {
     let named = |number: &usize| spans.iter().find(|span| span.fault == *number);
     let names: Vec<String> =
@@ -62,7 +64,7 @@ fn beside(fault: &FaultAbsence, spans: &[FaultSpan]) -> String {
     head(&names.join(", "), NAME_CHARS)
 }
 
-/// `kill n3` says what it is; of a partition its shape comes first, and stays.
+/// Returns a fault's name with its kind and without its details.
 fn shown(name: &str, kind: FaultKind) -> String {
     let short = name.split(" (").next().unwrap_or(name);
     let whole =

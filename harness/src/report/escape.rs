@@ -1,10 +1,9 @@
-//! Text as text, whatever it holds.
+//! Escapes and shortens external text.
 
 use std::fmt;
 
-/// Prints with the five characters escaped that HTML and SVG could take for markup, in text and in attributes, and
-/// control characters as a box, since XML has no place for them.
-pub(super) struct Escaped<'a>(pub(super) &'a str);
+/// Escapes text for HTML and SVG, in content and attributes. Control characters become a box.
+pub(crate) struct Escaped<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -16,6 +15,7 @@ impl fmt::Display for Escaped<'_> {
                 '"' => f.write_str("&quot;")?,
                 '\'' => f.write_str("&#39;")?,
                 c if c.is_control() && c != '\n' => f.write_str("\u{25a1}")?,
+                '\u{fffe}' | '\u{ffff}' => f.write_str("\u{25a1}")?,
                 c => write!(f, "{c}")?,
             }
         }
@@ -23,8 +23,8 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// The end of a text of at most so many characters: what grows, differs at its end.
-pub(super) fn tail(text: &str, chars_max: usize) -> String {
+/// Keeps the last `chars_max` characters, where appended values differ.
+pub(crate) fn tail(text: &str, chars_max: usize) -> String {
     let surplus = text.chars().count().saturating_sub(chars_max);
     match surplus {
         0 => text.to_owned(),
@@ -32,8 +32,8 @@ pub(super) fn tail(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// The beginning of a text of at most so many characters: what explains something, begins with the reason.
-pub(super) fn head(text: &str, chars_max: usize) -> String {
+/// Keeps the first `chars_max` characters.
+pub(crate) fn head(text: &str, chars_max: usize) -> String {
     let surplus = text.chars().count().saturating_sub(chars_max);
     match surplus {
         0 => text.to_owned(),

@@ -1,28 +1,28 @@
-//! What came of a run, for people: a short table on the terminal, and `report.html`, one file that needs no network.
+//! Reports: a summary for the terminal ([`text`]), and `report.html`, a single file that needs no network.
 //!
-//! * [`text`]: the table and the sentence.
-//! * `page`: the frame of the HTML file, its tables and its style.
-//! * `picture`: all operations for the script that draws them (`picture/*.js`, `frame.html`), bounded.
-//! * `lanes`: the few that fail as a drawing without a script, and as a table. `words`: an operation in words.
-//! * `overview`: the whole run in bars. `availability`: how long clients waited around each fault.
-//! * `packets`: those around one moment, as arrows between nodes.
-//! * `stopped`: what nodes left to be seen where the run was stopped at its first violation.
-//! * `svg`: what drawings share. `escape`: nothing from outside becomes markup.
+//! `page` assembles the HTML from sections: `counterexample` and `cycle` explain a failure, `timeline` embeds the
+//! operations for an interactive drawing, `plots` shows latency and throughput, and `run`, `availability`,
+//! `packets` and `stopped` describe a run. Sections see operations as an `entry` and faults as `bands`, so they
+//! serve every model. All external text passes through `escape`, and every section is bounded in size.
 
 mod availability;
-mod escape;
-mod lanes;
-mod overview;
+mod bands;
+mod counterexample;
+mod cycle;
+mod entry;
+pub(crate) mod escape;
+mod markup;
 mod packets;
 mod page;
-mod picture;
+mod plots;
+mod run;
 mod stopped;
 mod svg;
 pub mod text;
-mod words;
+mod timeline;
 
-pub use page::{GENERATOR, Paper, html, html_of_file};
-pub use words::{asked, came};
+pub use entry::{asked, came};
+pub use page::{GENERATOR, Paper, analysis_page, html, html_of_file};
 
 #[cfg(test)]
 mod tests;

@@ -1,114 +1,81 @@
-//! A space–time diagram: nodes stand side by side, time goes down, and each packet is an arrow that says what became of it. Of the few
-//! packets around one moment, so that it stays small however many were sent.
+//! A sequence diagram of the packets around one point in time.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use ordeal_client::wire::NodeId;
 
-use super::escape::Escaped;
+use super::escape::{Escaped, head};
 use super::svg::{WIDTH, open};
 use crate::lab::net::impairment::{Befell, Sighting, Window};
 
-/// Room for the times.
+/// The arrows lie between the times on the left and the labels on the right.
 const LEFT: f64 = 90.0;
-/// Room for the names of the nodes.
-const TOP: f64 = 24.0;
-/// Of an arrow on average, and of the whole.
-const ARROW_HEIGHT: f64 = 8.0;
-const HEIGHT_MAX: f64 = 1_400.0;
-const HEIGHT_MIN: f64 = 160.0;
-/// Between two labels, and between two times.
-const LABEL_HEIGHT: f64 = 12.0;
-const TICKS: u32 = 8;
+const LABEL_X: f64 = 760.0;
+const LABEL_CHARS: usize = 40;
+const TOP: f64 = 32.0;
+const ROW_HEIGHT: f64 = 14.0;
 
-/// The section; nothing where no packet was recorded.
-pub(super) fn section(page: &mut String, window: Option<&Window>) {
+/// Writes the diagram, if packets were recorded. It is folded unless `is_open`.
+pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool) {
     let Some(window) = window else { return };
-    let _ = write!(
+    let _ = writeln!(
         page,
-        "<h2>Packets around {}</h2>\n<p class=\"dim\">Nodes side by side, time downwards; each arrow is a packet between two of them. Thin: \
-         it went on. Dashed, with an ✗: it never arrived, as it was lost, or the link was cut. Thick: late, doubled or changed. All that was \
-         recorded lies in <code>packets.log</code> of the run; <code>ordeal report RUN --again --around 12.5s</code> shows another \
-         moment, and <code>ordeal run --pcap</code> records all packets, not only those under treatment.</p>\n{}\n",
+        "<details id=\"packets\"{}><summary>Packets around {}</summary>\n<p class=\"dim\">Each arrow is a packet, and time \
+         runs downwards. Thin: delivered. Dashed, with ✗: dropped. Thick: delayed, duplicated or corrupted. \
+         <code>packets.log</code> has the full record, <code>ordeal report RUN --again --around 12.5s</code> shows another \
+         time, and <code>ordeal run --pcap</code> also records unimpaired links.</p>\n{}</details>",
+        if is_open { " open" } else { "" },
         moment(window.around_ns),
         draw(window)
     );
 }
 
-/// Where time and nodes stand.
-struct Plane {
+/// Packets come in bursts, so each gets a row of its own instead of a position proportional to its time.
+struct Plane<'a> {
     nodes: Vec<NodeId>,
-    from_ns: u64,
-    until_ns: u64,
-    height: f64,
+    packets: &'a [Sighting],
 }
 
 fn draw(window: &Window) -> String {
     let packets = &window.packets;
     let nodes: BTreeSet<NodeId> =
         packets.iter().flat_map(|packet| [packet.link.from, packet.link.to]).collect();
-    let from_ns = packets.first().map_or(0, |first| first.at_ns);
-    let until_ns = packets.last().map_or(0, |last| last.at_ns).max(from_ns + 1_000);
-    let height = (packets.len() as f64 * ARROW_HEIGHT).clamp(HEIGHT_MIN, HEIGHT_MAX);
-    let plane = Plane { nodes: nodes.into_iter().collect(), from_ns, until_ns, height };
-    let mut svg = open(TOP + height + 10.0, "packets between nodes, time downwards");
-    plane.frame(&mut svg, window.around_ns);
-    let mut labelled = f64::MIN;
-    for packet in packets {
-        let y = plane.y(packet.at_ns);
-        // Labels that would lie upon each other are left out; the title of each arrow has all.
-        let is_labelled = y - labelled >= LABEL_HEIGHT && packet.carries != "ack";
-        if is_labelled {
-            labelled = y;
-        }
-        plane.arrow(&mut svg, packet, is_labelled);
+    let plane = Plane { nodes: nodes.into_iter().collect(), packets };
+    let bottom = y(packets.len());
+    let mut svg = open(bottom + 10.0, "packets between nodes, time downwards");
+    for &node in &plane.nodes {
+        let x = plane.x(node);
+        let _ = write!(
+            svg,
+            "<text class=\"time\" x=\"{x:.0}\" y=\"14\">{node}</text>\
+             <line class=\"rule\" x1=\"{x:.0}\" x2=\"{x:.0}\" y1=\"20\" y2=\"{bottom:.0}\"/>"
+        );
+    }
+    let around = plane.y_at(window.around_ns);
+    let _ = write!(svg, "<line class=\"around\" x1=\"0\" x2=\"{WIDTH}\" y1=\"{around}\" y2=\"{around}\"/>");
+    for (row, packet) in packets.iter().enumerate() {
+        plane.arrow(&mut svg, packet, y(row));
     }
     svg + "</svg>"
 }
 
-impl Plane {
+fn y(row: usize) -> f64 {
+    TOP + row as f64 * ROW_HEIGHT
+}
+
+impl Plane<'_> {
     fn x(&self, node: NodeId) -> f64 {
         let at = self.nodes.iter().position(|&known| known == node).unwrap_or(0);
-        LEFT + (WIDTH - LEFT) * (at as f64 + 0.5) / self.nodes.len() as f64
+        LEFT + (LABEL_X - LEFT) * (at as f64 + 0.5) / self.nodes.len() as f64
     }
 
-    /// What comes later than the window stands at its lower edge.
-    fn y(&self, ns: u64) -> f64 {
-        let inside = ns.clamp(self.from_ns, self.until_ns) - self.from_ns;
-        TOP + self.height * inside as f64 / (self.until_ns - self.from_ns) as f64
+    /// Returns the position between the packets sent before and after a time.
+    fn y_at(&self, ns: u64) -> f64 {
+        y(self.packets.partition_point(|packet| packet.at_ns < ns)) - ROW_HEIGHT / 2.0
     }
 
-    fn frame(&self, svg: &mut String, around_ns: u64) {
-        let bottom = TOP + self.height;
-        for &node in &self.nodes {
-            let x = self.x(node);
-            let _ = write!(
-                svg,
-                "<text class=\"time\" x=\"{x:.0}\" y=\"14\">{node}</text>\
-                 <line class=\"rule\" x1=\"{x:.0}\" x2=\"{x:.0}\" y1=\"{TOP:.0}\" y2=\"{bottom:.0}\"/>"
-            );
-        }
-        let step = (self.until_ns - self.from_ns) / u64::from(TICKS);
-        for tick in 0..=u64::from(TICKS) {
-            let at_ns = self.from_ns + tick * step;
-            let _ = write!(
-                svg,
-                "<text class=\"lane\" x=\"0\" y=\"{:.0}\">{}</text>",
-                self.y(at_ns) + 4.0,
-                moment(at_ns)
-            );
-        }
-        if (self.from_ns..=self.until_ns).contains(&around_ns) {
-            let y = self.y(around_ns);
-            let _ = write!(
-                svg,
-                "<line class=\"around\" x1=\"{LEFT:.0}\" x2=\"{WIDTH:.0}\" y1=\"{y:.1}\" y2=\"{y:.1}\"/>"
-            );
-        }
-    }
-
-    fn arrow(&self, svg: &mut String, packet: &Sighting, is_labelled: bool) {
+    fn arrow(&self, svg: &mut String, packet: &Sighting, y: f64) {
         let (class, way) = match packet.befell {
             Befell::Passed => ("passed", 1.0),
             Befell::Late | Befell::Copied | Befell::Changed => ("odd", 1.0),
@@ -116,9 +83,9 @@ impl Plane {
             Befell::Cut => ("gone", 0.85),
             Befell::Held => ("gone", 0.3),
         };
-        let (x, to, y) = (self.x(packet.link.from), self.x(packet.link.to), self.y(packet.at_ns));
+        let (x, to) = (self.x(packet.link.from), self.x(packet.link.to));
         let end = x + (to - x) * way;
-        let arrives = self.y(packet.at_ns + packet.wait_us * 1_000);
+        let arrives = self.y_at(packet.at_ns + packet.wait_us * 1_000).max(y);
         let sign = if way < 1.0 {
             "✗"
         } else if to > x {
@@ -131,23 +98,20 @@ impl Plane {
             svg,
             "<g class=\"packet {class}\"><title>{} {link} number {number}: {}, {bytes} bytes, {befell}, {} µs later</title>\
              <line x1=\"{x:.0}\" y1=\"{y:.1}\" x2=\"{end:.0}\" y2=\"{arrives:.1}\"/>\
-             <text class=\"time\" x=\"{end:.0}\" y=\"{:.1}\">{sign}</text>",
+             <text class=\"time tip\" x=\"{end:.0}\" y=\"{:.1}\">{sign}</text>",
             moment(packet.at_ns),
             Escaped(carries),
             packet.wait_us,
             arrives + 4.0,
         );
-        if is_labelled || class != "passed" {
-            let words = if class == "passed" { carries.clone() } else { format!("{carries} {befell}") };
-            let _ = write!(
-                svg,
-                "<text x=\"{:.0}\" y=\"{:.1}\">{}</text>",
-                x.min(end) + 8.0,
-                y - 2.0,
-                Escaped(&words)
-            );
-        }
-        svg.push_str("</g>");
+        let outcome = if class == "passed" { String::new() } else { format!(" {befell}") };
+        let _ = write!(
+            svg,
+            "<text class=\"lane\" y=\"{0}\">{1}</text><text x=\"{LABEL_X}\" y=\"{0}\">{2}{outcome}</text></g>",
+            y + 4.0,
+            moment(packet.at_ns),
+            Escaped(&head(carries, LABEL_CHARS)),
+        );
     }
 }
 
@@ -160,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrows_say_what_became_of_packets() {
+    fn arrows_show_the_outcome_of_each_packet() {
         let line = |text: &str| text.parse::<Sighting>().unwrap();
         let packets = vec![
             line("1000000 n1>n2 1 passed 0 60 AppendEntries"),
@@ -169,9 +133,9 @@ mod tests {
             line("2500000 n3>n1 9 cut 0 60 ack"),
         ];
         let mut page = String::new();
-        section(&mut page, Some(&Window { around_ns: 1_500_000, packets }));
+        section(&mut page, Some(&Window { around_ns: 1_500_000, packets }), false);
         for expected in [
-            "Packets around 0.0015 s",
+            "<details id=\"packets\"><summary>Packets around 0.0015 s",
             "class=\"packet gone\"",
             "AppendEntriesReply lost",
             "class=\"packet odd\"",
@@ -181,7 +145,7 @@ mod tests {
         }
         assert_eq!((page.matches("class=\"packet").count(), page.matches('✗').count()), (4, 3));
         let mut nothing = String::new();
-        section(&mut nothing, None);
+        section(&mut nothing, None, true);
         assert_eq!(nothing, "");
     }
 }

@@ -1,4 +1,4 @@
-//! The standstill at the first violation: how soon it came, how each node was, and the end of what each left to be seen.
+//! The state of the nodes when a run was stopped at its first violation.
 
 use std::fmt::Write;
 
@@ -6,17 +6,17 @@ use super::escape::Escaped;
 use crate::artifacts::Stop;
 use crate::verdict::Kept;
 
-/// The section; nothing where the run was not stopped.
+/// Writes the section, if the run was stopped.
 pub(super) fn section(page: &mut String, stop: Option<&Stop>, kept: &[Kept]) {
     let Some(stop) = stop else { return };
     let _ = writeln!(
         page,
-        "<h2>Stopped at the first violation</h2>\n<p>{}. What the nodes left to be seen lies whole in the directory \
-         <code>stopped</code> of the run; here are the ends.</p>",
+        "<h2>Stopped at the first violation</h2>\n<p>{}. The full diagnostics of each node are in the directory \
+         <code>stopped</code> of the run. Their last lines follow.</p>",
         Escaped(&stop.to_string())
     );
     for Kept { name, text } in kept {
-        // How they were is short, and comes before what they said.
+        // The status is short, so it is not folded.
         let open = if name == "status" { " open" } else { "" };
         let (name, text) = (Escaped(name), Escaped(text));
         let _ = writeln!(page, "<details{open}><summary>{name}</summary><pre>{text}</pre></details>");

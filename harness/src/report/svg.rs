@@ -1,155 +1,172 @@
-//! What drawings share: a time axis, and faults as bands.
+//! Shared parts of the SVG drawings: the time axis and the fault bands.
 
 use std::fmt::Write;
 
-use super::escape::{Escaped, tail};
-use crate::artifacts::FaultSpan;
-use crate::plan::FaultKind;
+use super::bands::{BANDS_MAX, Band};
+use super::entry::Entry;
+use super::escape::{Escaped, head};
 
-/// Width of a drawing, in its own units; the page scales it.
+/// The width of a drawing in its own units. The page scales it.
 pub(super) const WIDTH: f64 = 1100.0;
-/// Room for the names of lanes.
-pub(super) const LEFT: f64 = 64.0;
-/// Height of a row of fault names.
-pub(super) const BAND_ROW: f64 = 18.0;
-/// Width of a character of the drawing's font.
-pub(super) const CHAR: f64 = 6.5;
-/// Bands in one drawing.
-const BANDS_MAX: usize = 200;
+/// The ends of the time axis. The margins hold labels.
+pub(super) const LEFT: f64 = 84.0;
+pub(super) const RIGHT: f64 = WIDTH - 24.0;
+/// The width of one character.
+pub(super) const CHAR: f64 = 6.7;
+const BAND_HEIGHT: f64 = 16.0;
+const BAND_ROWS_MAX: usize = 20;
+const KIND_CHARS: usize = 12;
 
-/// A stretch of time on paper.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Axis {
-    from_ns: u64,
-    until_ns: u64,
-}
-
-impl Axis {
-    /// From the one to the other; at least a microsecond.
-    pub(super) fn new(from_ns: u64, until_ns: u64) -> Self {
-        Axis { from_ns, until_ns: until_ns.max(from_ns + 1_000) }
-    }
-
-    /// Where a moment stands; moments outside stand at the edge.
-    pub(super) fn x(&self, ns: u64) -> f64 {
-        let inside = ns.clamp(self.from_ns, self.until_ns) - self.from_ns;
-        LEFT + (WIDTH - LEFT) * inside as f64 / (self.until_ns - self.from_ns) as f64
-    }
-
-    pub(super) fn overlaps(&self, from_ns: u64, until_ns: u64) -> bool {
-        from_ns <= self.until_ns && until_ns >= self.from_ns
-    }
-
-    pub(super) fn ends_ns(&self) -> (u64, u64) {
-        (self.from_ns, self.until_ns)
-    }
-
-    /// Vertical lines with their times below.
-    pub(super) fn draw(&self, svg: &mut String, top: f64, bottom: f64) {
-        let step_ns = self.step_ns();
-        let mut at_ns = self.from_ns.div_ceil(step_ns) * step_ns;
-        while at_ns <= self.until_ns {
-            let x = self.x(at_ns);
-            let _ = write!(
-                svg,
-                "<line class=\"tick\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top:.0}\" y2=\"{bottom:.0}\"/>\
-                 <text class=\"time\" x=\"{x:.1}\" y=\"{:.0}\">{}</text>",
-                bottom + 14.0,
-                moment(at_ns, step_ns)
-            );
-            at_ns += step_ns;
-        }
-    }
-
-    /// 1, 2 or 5 times a power of ten, so that there are about eight.
-    fn step_ns(&self) -> u64 {
-        let rough = (self.until_ns - self.from_ns) / 8;
-        let mut power = 1;
-        while power * 10 <= rough {
-            power *= 10;
-        }
-        [1, 2, 5, 10]
-            .into_iter()
-            .map(|factor| factor * power)
-            .find(|&step| step >= rough)
-            .unwrap_or(power * 10)
-    }
-}
-
-/// A time with as many digits as a step needs.
-fn moment(ns: u64, step_ns: u64) -> String {
-    let digits = match step_ns {
-        1_000_000_000.. => 0,
-        1_000_000.. => 3,
-        _ => 6,
-    };
-    format!("{:.digits$} s", ns as f64 / 1e9)
-}
-
-/// Faults as bands over the whole height, with their names above, a row for each kind.
-pub(super) fn bands(svg: &mut String, axis: &Axis, spans: &[FaultSpan], bottom: f64) {
-    let (_, end_ns) = axis.ends_ns();
-    let shown = spans
-        .iter()
-        .filter(|span| axis.overlaps(span.applied_ns(), span.undone_ns().unwrap_or(end_ns)))
-        .take(BANDS_MAX);
-    for span in shown {
-        let (left, right) = (axis.x(span.applied_ns()), axis.x(span.undone_ns().unwrap_or(end_ns)));
-        let width = (right - left).max(1.0);
-        let (row, class) = match span.kind {
-            FaultKind::Kill => (0.0, "kill"),
-            FaultKind::Pause => (1.0, "pause"),
-            FaultKind::Partition => (2.0, "cut"),
-            FaultKind::Members => (3.0, "members"),
-            FaultKind::Transfer => (4.0, "transfer"),
-            FaultKind::MoveShards => (5.0, "members"),
-            FaultKind::JoinLeave => (6.0, "members"),
-            FaultKind::KillMover | FaultKind::Episode => (7.0, "kill"),
-            FaultKind::Packets => (8.0, "cut"),
-            FaultKind::Power => (9.0, "kill"),
-            FaultKind::Disk => (10.0, "pause"),
-            FaultKind::Clocks => (11.0, "pause"),
-            FaultKind::Resources => (12.0, "pause"),
-            FaultKind::Damage => (13.0, "kill"),
-        };
-        let y = row * BAND_ROW;
-        // As many characters as fit; the whole name stands in the title.
-        let label = if width < 4.0 * CHAR { "" } else { &*span.name };
-        let fits = |at: usize| (at + 1) as f64 * CHAR <= width;
-        let label: String =
-            label.chars().enumerate().take_while(|&(at, _)| fits(at)).map(|(_, char)| char).collect();
-        let _ = write!(
-            svg,
-            "<g><title>{}</title><rect class=\"band {class}\" x=\"{left:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" \
-             height=\"{:.0}\"/><rect class=\"head {class}\" x=\"{left:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" \
-             height=\"{:.0}\"/><text class=\"bandname\" x=\"{:.1}\" y=\"{:.0}\">{}</text></g>",
-            Escaped(&tail(&span.name, 200)),
-            bottom - y,
-            BAND_ROW - 2.0,
-            left + 3.0,
-            y + 12.0,
-            Escaped(&label)
-        );
-    }
-}
-
-/// Names of the rows of bands.
-pub(super) fn band_names(svg: &mut String) {
-    for (row, kind) in FaultKind::ALL.into_iter().enumerate() {
-        let y = row as f64 * BAND_ROW + 12.0;
-        let _ = write!(svg, "<text class=\"lane\" x=\"0\" y=\"{y:.0}\">{kind}</text>");
-    }
-}
-
-/// Height of all rows of names.
-pub(super) fn bands_height() -> f64 {
-    FaultKind::ALL.len() as f64 * BAND_ROW + 4.0
-}
-
-/// Opens a drawing with its description for those who cannot see it.
+/// Opens a drawing, with a description for screen readers.
 pub(super) fn open(height: f64, description: &str) -> String {
     format!(
         "<svg viewBox=\"0 0 {WIDTH:.0} {height:.0}\" role=\"img\" aria-label=\"{}\">",
         Escaped(description)
     )
+}
+
+/// Returns the smallest of 1, 2, 5, 10, 20, … that is large enough.
+pub(super) fn round_step(is_enough: impl Fn(u64) -> bool) -> u64 {
+    let mut steps = (0..=18).flat_map(|power| [1, 2, 5].map(|factor| factor * 10_u64.pow(power)));
+    steps.find(|&step| is_enough(step)).unwrap_or(u64::MAX)
+}
+
+/// Maps an interval of time to horizontal positions.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Axis {
+    from_ns: u64,
+    /// Never zero.
+    length_ns: u64,
+}
+
+impl Axis {
+    /// Spans the given operations.
+    pub fn around(entries: &[&dyn Entry]) -> Self {
+        let from_ns = entries.iter().map(|op| op.facts().invoked_ns).min().unwrap_or(0);
+        let until_ns = entries.iter().map(|op| op.facts().end_ns()).max().unwrap_or(0);
+        Axis { from_ns, length_ns: (until_ns - from_ns).max(1) }
+    }
+
+    pub fn seconds(self) -> f64 {
+        self.length_ns as f64 / 1e9
+    }
+
+    /// Returns the position of a time, clamped to the axis.
+    pub fn x(self, ns: u64) -> f64 {
+        LEFT + (RIGHT - LEFT) * self.offset_ns(ns) as f64 / self.length_ns as f64
+    }
+
+    /// Returns which of `count` equal intervals contains a time.
+    pub fn bucket(self, ns: u64, count: usize) -> usize {
+        let at = u128::from(self.offset_ns(ns)) * count as u128 / u128::from(self.length_ns);
+        usize::try_from(at).unwrap_or(count).min(count - 1)
+    }
+
+    /// Draws vertical grid lines, labelled below `bottom`.
+    pub fn draw(self, svg: &mut String, top: f64, bottom: f64) {
+        let step_ns = round_step(|step| step > self.length_ns / 8);
+        let digits = 9_usize.saturating_sub(step_ns.ilog10() as usize);
+        for tick in self.from_ns.div_ceil(step_ns)..=self.until_ns() / step_ns {
+            let x = self.x(tick * step_ns);
+            let _ = write!(
+                svg,
+                "<line class=\"tick\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top:.0}\" y2=\"{bottom:.0}\"/>\
+                 <text class=\"time\" x=\"{x:.1}\" y=\"{:.0}\">{:.digits$} s</text>",
+                bottom + 17.0,
+                (tick * step_ns) as f64 / 1e9,
+            );
+        }
+    }
+
+    fn until_ns(self) -> u64 {
+        self.from_ns.saturating_add(self.length_ns)
+    }
+
+    fn offset_ns(self, ns: u64) -> u64 {
+        ns.saturating_sub(self.from_ns).min(self.length_ns)
+    }
+}
+
+/// The faults within an axis, with one row for each kind that occurs.
+pub(super) struct BandRows<'a> {
+    axis: Axis,
+    rows: Vec<Vec<&'a Band>>,
+}
+
+impl<'a> BandRows<'a> {
+    pub fn new(axis: Axis, bands: &'a [Band]) -> Self {
+        let is_visible = |band: &&Band| {
+            band.from_ns <= axis.until_ns() && band.until_ns.is_none_or(|ns| ns >= axis.from_ns)
+        };
+        let mut visible: Vec<&Band> = bands.iter().filter(is_visible).collect();
+        visible.sort_by_key(|band| (band.is_fault, &band.kind, band.from_ns));
+        let rows = visible.chunk_by(|one, other| one.kind == other.kind).take(BAND_ROWS_MAX);
+        BandRows { axis, rows: rows.map(<[_]>::to_vec).collect() }
+    }
+
+    pub fn height(&self) -> f64 {
+        self.rows.len() as f64 * BAND_HEIGHT + 4.0
+    }
+
+    /// Draws the rows, and shades each fault down to `bottom`.
+    pub fn draw(&self, svg: &mut String, bottom: f64) {
+        let has_names = self.rows.iter().map(Vec::len).sum::<usize>() <= BANDS_MAX;
+        for (at, row) in self.rows.iter().enumerate() {
+            let top = at as f64 * BAND_HEIGHT;
+            let _ = write!(
+                svg,
+                "<g fill=\"var(--{})\" transform=\"translate(0 {top})\"><text class=\"lane\" y=\"11\">{}</text>",
+                row[0].color(),
+                Escaped(&head(&row[0].kind, KIND_CHARS)),
+            );
+            let depth = if row[0].is_fault { bottom - top } else { 0.0 };
+            for (left, right) in self.merged(row) {
+                let rect = format!("x=\"{left:.1}\" width=\"{:.1}\"", right - left);
+                let _ = write!(
+                    svg,
+                    "<rect class=\"band\" {rect} height=\"{depth:.0}\"/><rect class=\"head\" {rect} height=\"14\"/>"
+                );
+            }
+            if has_names {
+                self.names(svg, row);
+            }
+            svg.push_str("</g>");
+        }
+    }
+
+    fn extent(&self, band: &Band) -> (f64, f64) {
+        let left = self.axis.x(band.from_ns);
+        (left, self.axis.x(band.until_ns.unwrap_or(u64::MAX)).max(left + 1.0))
+    }
+
+    /// Merges overlapping bands, so that shading is even and its size does not grow with the number of faults.
+    fn merged(&self, row: &[&Band]) -> Vec<(f64, f64)> {
+        let mut extents: Vec<(f64, f64)> = Vec::new();
+        for (left, right) in row.iter().map(|band| self.extent(band)) {
+            match extents.last_mut().filter(|last| left <= last.1) {
+                Some(last) => last.1 = last.1.max(right),
+                None => extents.push((left, right)),
+            }
+        }
+        extents
+    }
+
+    /// Gives each band a tooltip, and a label if one fits before the next band.
+    fn names(&self, svg: &mut String, row: &[&Band]) {
+        for (at, band) in row.iter().enumerate() {
+            let (left, right) = self.extent(band);
+            let space = row.get(at + 1).map_or(right, |next| self.extent(next).0.min(right)) - left - 3.0;
+            let chars = (1..).take_while(|&count| f64::from(count) * CHAR <= space).count();
+            let label = if chars < 7 { String::new() } else { head(&band.name, chars) };
+            let _ = write!(
+                svg,
+                "<g><title>{}</title><rect class=\"named\" x=\"{left:.1}\" width=\"{:.1}\" height=\"14\"/>\
+                 <text x=\"{:.1}\" y=\"11\">{}</text></g>",
+                Escaped(&band.name),
+                right - left,
+                left + 2.0,
+                Escaped(&label),
+            );
+        }
+    }
 }

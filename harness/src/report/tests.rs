@@ -1,4 +1,4 @@
-//! Reports: the sentence first, nothing from outside, escaped, bounded.
+//! Tests that reports are well-formed, escaped and bounded, and put the verdict first.
 
 use std::collections::BTreeSet;
 
@@ -120,7 +120,7 @@ fn stale_read() -> Concluded {
     let operations = vec![
         operation(1, EVIL, Call::Write(value("old")), ok(Answer::Done)),
         operation(2, EVIL, Call::Write(value(EVIL)), ok(Answer::Done)),
-        operation(3, EVIL, Call::Append(value("x")), Some(Outcome::Unknown(EVIL.to_owned()))),
+        operation(3, EVIL, Call::Write(value("x")), Some(Outcome::Unknown(EVIL.to_owned()))),
         operation(4, "other", Call::Write(value("elsewhere")), ok(Answer::Done)),
         operation(5, EVIL, Call::Read, ok(Answer::Value(Some(value("old"))))),
         operation(6, EVIL, Call::Cas { expected: None, new: value("y") }, None),
@@ -139,7 +139,7 @@ fn stale_read() -> Concluded {
     concluded(summary(Word::NotLinearizable, &sentence, vec![anomaly]), operations, events)
 }
 
-/// Every tag that is opened is closed, and nothing from outside is one.
+/// Asserts that tags are balanced and that no external text became markup.
 fn check_markup(html: &str) {
     assert!(!html.contains("<script>alert"), "a script came through");
     assert!(!html.contains("http"), "the file must need no network");
@@ -157,7 +157,7 @@ fn check_markup(html: &str) {
     assert_eq!(open, Vec::<&str>::new());
 }
 
-/// The page without our two scripts: what is seen where none runs.
+/// Returns the page as it appears without JavaScript.
 fn unscripted(html: &str) -> String {
     let mut parts = html.split("<script");
     let mut rest = parts.next().unwrap_or_default().to_owned();
@@ -177,18 +177,16 @@ fn a_failure_shows_the_sentence_the_guilty_operations_and_the_fault() {
     let sentence = "The read by c5 is stale: &lt;script&gt;";
     let verdict = html.find("<h1>✗ Not linearizable</h1>").expect("the verdict");
     let told = html.find(sentence).expect("the sentence");
-    let numbers = html.find("<h2>Numbers</h2>").expect("the numbers");
+    let numbers = html.find("<h2>Metrics</h2>").expect("the numbers");
     assert!(verdict < told && told < numbers, "the verdict sentence stands first");
     assert!(html.contains("During that read the partition isolate n2 was in force."));
-    assert!(html.matches("<rect class=\"ok guilty\"").count() >= 2, "both operations are marked");
-    assert!(html.contains("<tr class=\"shows\"><td>▶ #5</td>"), "the table says which one shows it");
-    assert!(html.contains("▶ read = old") && html.contains("isolate n2 (n2 | n1 n3)"));
-    assert!(
-        html.contains("<td class=\"what\">read = old"),
-        "a long value may wrap, or it pushes the node off the page"
+    assert_eq!(
+        html.matches("<g class=\"op ").count(),
+        3,
+        "the drawing includes the write of the stale value"
     );
-    assert!(html.contains("class=\"unknown\"") && html.contains("class=\"failed\""));
-    assert!(html.contains(">c5</text>") || html.contains(">c1</text>"), "lanes have names");
+    assert!(html.contains("<tr class=\"shows\"><td>▶ #5</td>"), "the table marks the culprit");
+    assert!(html.contains("▶ #5 read = old") && html.contains("isolate n2 (n2 | n1 n3)"));
     assert!(!html.contains("elsewhere"), "operations on other keys are not drawn");
 }
 
@@ -202,8 +200,14 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
     check_markup(&html);
     assert!(html.contains("<h1>✓ Valid</h1>") && html.contains(sentence));
     assert!(html.contains("<td>kill n3</td><td>0.500 s</td>") && html.contains("<td>1.400 s</td>"));
-    assert!(!html.contains("The proof"));
-    assert!(html.contains("ordeal run --seed 42"));
+    assert!(!html.contains("id=\"proof\""));
+    assert!(html.contains("ordeal replay 2026-11-22T07-00-12-seed42"));
+    assert_eq!(html.matches("<rect class=\"band\"").count(), 2, "both faults are shaded");
+    // One operation per millisecond, each taking 500 µs.
+    let (latency, throughput) =
+        html.split_once("id=\"latency\"").unwrap().1.split_once("id=\"throughput\"").unwrap();
+    assert!(latency.contains(">100 µs<") && latency.contains(">1 ms<") && !latency.contains(">10 ms<"));
+    assert!(throughput.contains(">1000/s<") && !throughput.contains(">2000/s<"));
 }
 
 #[test]

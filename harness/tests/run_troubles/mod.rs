@@ -69,7 +69,11 @@ pub fn interrupted() {
 pub fn crash_after_interruption() {
     let summary = interrupted_with(Fault::CrashesAtTheEnd);
     assert_eq!(summary.exit, 12, "{summary:#?}");
-    assert!(summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"), "{:?}", summary.findings);
+    assert!(
+        summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),
+        "{:?}",
+        summary.findings
+    );
     assert!(summary.findings.iter().any(|finding| finding.code == 130), "{:?}", summary.findings);
 }
 
@@ -202,6 +206,10 @@ pub fn scenario_on_a_full_disk() {
 
 fn tells_both(summary: &Summary) {
     assert_eq!(summary.exit, 12, "{summary:#?}");
-    assert!(summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"), "{:?}", summary.findings);
+    assert!(
+        summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),
+        "{:?}",
+        summary.findings
+    );
     assert!(summary.findings.iter().any(|finding| finding.code == 13), "{:?}", summary.findings);
 }

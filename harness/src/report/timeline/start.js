@@ -1,4 +1,4 @@
-// The beginning. What was drawn stands in data attributes, where a test can read it.
+// Starts the timeline. Data attributes expose what was drawn to tests.
 
 figure.hidden = false;
 readColors();
@@ -8,20 +8,20 @@ if (failing.length > 0) {
 } else {
   document.querySelectorAll("[data-for=failing]").forEach((button) => (button.hidden = true));
   whole();
-  tell();
+  updatePanel();
 }
 draw();
 new ResizeObserver(() => {
   fit();
-  ask();
+  redraw();
 }).observe(canvas.parentElement);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => setTheme(document.documentElement.dataset.theme ?? ""));
 
 Object.assign(figure.dataset, {
-  lanes: lanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,
-  points: columns.point.filter((point) => point >= 0).length, bands: source.bands.length,
+  lanes: clientLanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,
+  points: columns.point.filter((point) => point >= 0).length, bands: bands.length,
 });
-// How long a frame takes, over the whole way in and out: asked for by the address, #measure.
+// With #measure in the URL, times the frames of a zoom out and back in.
 if (location.hash === "#measure") {
   const took = [];
   for (let frame = 0; frame < 120; frame++) {

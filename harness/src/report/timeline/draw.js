@@ -1,4 +1,4 @@
-// The drawing itself. It costs what is seen: of a lane the operations in sight, and of those that fall on one pixel one.
+// Draws the canvas. The cost depends on the view only: at most one operation is drawn per pixel of a lane.
 
 const MAP = 44;
 const FONT = "12px system-ui, sans-serif";
@@ -8,7 +8,7 @@ const counts = { drawn: 0, marks: 0, points: 0 };
 
 function readColors() {
   const style = getComputedStyle(document.documentElement);
-  const names = ["bg", "fg", "dim", "rule", "ok", "unknown", "fail", "card", "kill", "pause", "partition", "members",
+  const names = ["bg", "fg", "dim", "rule", "ok", "unknown", "fail", "card", "pause", "partition", "members",
     "transfer", "fault", "found", "v0", "v1", "v2", "v3", "v4", "v5"];
   colors = Object.fromEntries(names.map((name) => [name, style.getPropertyValue(`--${name}`).trim()]));
 }
@@ -54,7 +54,7 @@ function drawTicks(pen) {
   const step = stepNs();
   const digits = Math.min(9, Math.max(0, 9 - Math.floor(Math.log10(step))));
   pen.textAlign = "center";
-  // Counted from the first one: times since 1970 are too large to add one to.
+  // Ticks are counted, because adding a small step to a Unix time in nanoseconds loses precision.
   const first = Math.ceil((view.from + source.base) / step) * step;
   for (let tick = 0; first - source.base + tick * step <= view.until; tick++) {
     const px = Math.round(x(first - source.base + tick * step)) + 0.5;
@@ -67,13 +67,12 @@ function drawTicks(pen) {
 }
 
 const bandUntil = (band) => (band.until < 0 ? length + marginNs() : band.until);
-const bandColor = (kind) => colors[kind] ?? colors.fault;
 function drawShades(pen) {
-  for (const band of source.bands) {
+  for (const band of bands) {
     const [left, right] = [x(band.from), x(bandUntil(band))];
-    if (right < LEFT || left > view.width) continue;
+    if (!band.isFault || right < LEFT || left > view.width) continue;
     pen.globalAlpha = 0.07;
-    pen.fillStyle = bandColor(band.kind);
+    pen.fillStyle = colors[band.color];
     pen.fillRect(left, AXIS, Math.max(right - left, 1), view.height);
     pen.globalAlpha = 1;
   }
@@ -81,6 +80,9 @@ function drawShades(pen) {
 function head(pen, left, right, py, color, label) {
   if (right < LEFT || left > view.width) return;
   const [from, until] = [Math.max(left, LEFT), Math.min(right, view.width)];
+  // Opaque, so that it hides the label of an overlapping band.
+  pen.fillStyle = colors.card;
+  pen.fillRect(from - 1, py, until - from + 1, BAND);
   pen.globalAlpha = 0.42;
   pen.fillStyle = color;
   pen.fillRect(from, py + 1, Math.max(until - from, 1.5), BAND - 3);
@@ -97,13 +99,13 @@ function head(pen, left, right, py, color, label) {
 function drawHeads(pen) {
   pen.fillStyle = colors.card;
   pen.fillRect(LEFT, AXIS, view.width, top() - AXIS - 4);
-  for (const band of source.bands) {
-    const row = bandKinds.indexOf(band.kind);
-    head(pen, x(band.from), x(bandUntil(band)), AXIS + row * BAND, bandColor(band.kind), band.name);
+  for (const band of bands) {
+    const row = visibleKinds.indexOf(band.kind);
+    if (row >= 0) head(pen, x(band.from), x(bandUntil(band)), AXIS + row * BAND, colors[band.color], band.name);
   }
   for (const lead of source.leaders) {
-    const row = bandKinds.length + groups.indexOf(lead.group);
-    const color = colors[`v${(lead.tint + 5) % 6}`];
+    const row = visibleKinds.length + groups.indexOf(lead.group);
+    const color = colors[`v${(Number(lead.node.replace(/\D/g, "")) + 5) % 6}`];
     head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, `${lead.node} · term ${lead.term}`);
   }
 }
@@ -113,16 +115,15 @@ function drawNames(pen, first, until) {
   pen.fillRect(0, 0, LEFT, view.height);
   pen.fillStyle = colors.dim;
   pen.textAlign = "right";
-  bandKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * BAND + BAND / 2));
+  visibleKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * BAND + BAND / 2));
   groups.forEach((group, row) => {
-    const name = groups.length > 1 ? `leads g${group}` : "leader";
-    pen.fillText(name, LEFT - 10, AXIS + (bandKinds.length + row) * BAND + BAND / 2);
+    const name = groups.length > 1 ? `leader g${group}` : "leader";
+    pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * BAND + BAND / 2);
   });
-  const guilty = new Set(view.part < 0 ? [] : failing[view.part].ops.map((op) => columns.lane[op]));
   for (let row = first; row < until; row++) {
     if (y(row) < top() - view.lane / 2) continue;
-    pen.fillStyle = guilty.has(row) ? colors.fg : colors.dim;
-    pen.font = guilty.has(row) ? `bold ${FONT}` : FONT;
+    pen.fillStyle = row < pinned.length ? colors.fg : colors.dim;
+    pen.font = row < pinned.length ? `bold ${FONT}` : FONT;
     pen.fillText(lanes[row].name, LEFT - 10, y(row) + view.lane / 2);
   }
   pen.font = FONT;
@@ -133,12 +134,17 @@ function drawLane(pen, row) {
   const py = y(row);
   pen.fillStyle = colors.rule;
   pen.fillRect(LEFT, py + view.lane - 1, view.width, 1);
+  if (row < pinned.length) {
+    pen.fillStyle = colors.dim;
+    if (row === pinned.length - 1) pen.fillRect(LEFT, py + view.lane - 1, view.width, 1);
+    return;
+  }
   const { ops } = lanes[row];
   const pixel = (view.until - view.from) / (view.width - LEFT);
   const key = view.focus ? partKey() : -1;
   const special = view.part < 0 || !view.focus ? [] : failing[view.part].ops;
   let painted = -1;
-  // One that was called long before may still be under way; no client has two at once, but crashed ones were folded.
+  // Start a little early: an operation invoked before the range may still be running.
   let place = Math.max(0, firstAfter(ops, view.from) - 2);
   while (place < ops.length) {
     const op = ops[place];
@@ -146,7 +152,7 @@ function drawLane(pen, row) {
     const left = x(at[op]);
     const right = x(end[op]);
     if (right - left < 1.5 && left < painted + 1 && !special.includes(op)) {
-      // Nothing new on this pixel: on to the next one.
+      // This pixel is painted already.
       place = Math.max(place + 1, firstAfter(ops, at[op] + pixel * 0.5));
       continue;
     }
@@ -159,9 +165,9 @@ function drawLane(pen, row) {
 }
 function drawOperation(pen, op, left, width, py, strength) {
   counts.drawn++;
-  const state = columns.came[op];
+  const state = columns.status[op];
   const color = state === OK ? colors.ok : state === FAILED ? colors.fail : colors.unknown;
-  const isWrite = columns.call[op] !== READ;
+  const isWrite = text(columns.call, op) !== "read";
   pen.fillStyle = color;
   pen.globalAlpha = strength * (state === FAILED ? 0.12 : isWrite ? 0.6 : 0.26);
   pen.fillRect(left, py + 5, width, view.lane - 11);
@@ -169,7 +175,7 @@ function drawOperation(pen, op, left, width, py, strength) {
   if (isOpen(op)) {
     // It may take effect at any later time.
     pen.globalAlpha = strength * 0.5;
-    for (let px = Math.max(left + width, LEFT); px < Math.min(view.width, x(length)); px += 9) pen.fillRect(px, py + view.lane - 8, 5, 1.5);
+    for (let px = Math.max(left + width, LEFT); px < Math.min(view.width, left + width + 36); px += 9) pen.fillRect(px, py + view.lane - 8, 5, 1.5);
   }
   if (width > 4) {
     pen.globalAlpha = strength;
@@ -199,7 +205,7 @@ function drawOperation(pen, op, left, width, py, strength) {
     pen.globalAlpha = Math.min(1, strength + 0.15);
     pen.fillStyle = colors.fg;
     const key = source.keys.length > 1 && partKey() !== columns.key[op] ? `${source.keys[columns.key[op]]} ` : "";
-    pen.fillText(`${key}${asked(op)} ${came(op)}`, from + 7, py + view.lane / 2);
+    pen.fillText(`${key}${callText(op)} ${resultText(op)}`, from + 7, py + view.lane / 2);
     pen.restore();
   }
   pen.globalAlpha = 1;
@@ -213,12 +219,12 @@ function tints(part) {
 function drawPart(pen) {
   if (view.part < 0 || !view.focus) return;
   const part = failing[view.part];
-  if (part.ops.length <= 12) drawOrder(pen, part);
+  if (part.ops.length <= PINNED_MAX) drawOrder(pen, part);
   const tint = tints(part);
   pen.font = `bold ${FONT}`;
-  part.ops.forEach((op, place) => {
+  part.ops.forEach((op) => {
     const [left, right] = [x(at[op]), Math.max(x(end[op]), x(at[op]) + 4)];
-    const py = y(columns.lane[op]);
+    const py = y(rowOf(op));
     const isShown = op === part.shows;
     pen.lineWidth = isShown ? 3 : 2;
     pen.strokeStyle = isShown ? colors.fail : colors.fg;
@@ -228,13 +234,14 @@ function drawPart(pen) {
     pen.globalAlpha = 1;
     pen.strokeRect(left - 1, py + 3, right - left + 2, view.lane - 7);
     counts.marks++;
-    drawLabel(pen, `${place + 1}  ${asked(op)} ${came(op)}`, left, right, py, isShown, tint.get(valueOf(op)));
+    if (!pinned.includes(op) || right < LEFT || left > view.width) return;
+    drawLabel(pen, `c${columns.client[op]} ${callText(op)} ${resultText(op)}`, left, right, py, isShown, tint.get(valueOf(op)));
   });
   pen.font = FONT;
   pen.lineWidth = 1;
 }
 function drawLabel(pen, label, left, right, py, isShown, tint) {
-  const short = label.length > 44 ? `${label.slice(0, 43)}…` : label;
+  const short = label.length > 44 ? `${label.slice(0, 20)}…${label.slice(-23)}` : label;
   const wide = pen.measureText(short).width + 22;
   const px = right + 6 + wide < view.width ? right + 6 : Math.max(LEFT + 4, left - 6 - wide);
   pen.fillStyle = colors.bg;
@@ -246,22 +253,22 @@ function drawLabel(pen, label, left, right, py, isShown, tint) {
   pen.fillStyle = isShown ? colors.fail : colors.fg;
   pen.fillText(short, px + 11, py + view.lane / 2);
 }
-// Who had returned before whom was called: arrows, each with the time between.
+// Draws real-time precedence as arrows.
 function drawOrder(pen, part) {
   const isBefore = (one, other) => !isOpen(one) && !part.open.includes(columns.id[one]) && end[one] < at[other];
   for (const one of part.ops) {
     for (const other of part.ops) {
       const isDirect = isBefore(one, other) && !part.ops.some((middle) => isBefore(one, middle) && isBefore(middle, other));
-      if (!isDirect || columns.lane[one] === columns.lane[other]) continue;
-      const [fromX, untilX] = [Math.max(x(end[one]), x(at[one]) + 4), x(at[other])];
-      const [fromY, untilY] = [y(columns.lane[one]) + view.lane / 2, y(columns.lane[other]) + view.lane / 2];
-      const bend = Math.max(24, (untilX - fromX) / 2);
+      if (!isDirect) continue;
+      const [fromX, untilX] = [x(end[one]), x(at[other])];
+      const [fromY, untilY] = [y(rowOf(one)) + view.lane - 4, y(rowOf(other)) + view.lane / 2];
       pen.strokeStyle = colors.fg;
       pen.globalAlpha = 0.6;
       pen.lineWidth = 1.5;
       pen.beginPath();
       pen.moveTo(fromX, fromY);
-      pen.bezierCurveTo(fromX + bend, fromY, untilX - bend, untilY, untilX - 2, untilY);
+      pen.lineTo(fromX, untilY);
+      pen.lineTo(untilX, untilY);
       pen.stroke();
       pen.fillStyle = colors.fg;
       pen.beginPath();
@@ -270,15 +277,15 @@ function drawOrder(pen, part) {
       pen.lineTo(untilX - 9, untilY + 4);
       pen.fill();
       pen.globalAlpha = 1;
-      drawGap(pen, span(at[other] - end[one]), fromX, untilX, (fromY + untilY) / 2);
+      if (!part.ops.some((op) => isBefore(op, other) && end[op] > end[one])) drawGap(pen, span(at[other] - end[one]), fromX, untilX, untilY);
     }
   }
 }
-// The time between, on the middle of an arrow that is long enough.
+// Labels an arrow with the time that it spans, if the label fits.
 function drawGap(pen, label, fromX, untilX, py) {
   const wide = pen.measureText(label).width + 10;
   if (untilX - fromX < wide + 40) return;
-  const px = Math.max((fromX + untilX) / 2, LEFT + 40) - wide / 2;
+  const px = untilX - wide - 20;
   pen.fillStyle = colors.bg;
   pen.fillRect(px, py - 9, wide, 18);
   pen.strokeStyle = colors.rule;
@@ -293,7 +300,7 @@ function drawFound(pen) {
   pen.lineWidth = 2;
   for (const op of view.found) {
     if (end[op] < view.from || at[op] > view.until) continue;
-    const py = y(columns.lane[op]);
+    const py = y(rowOf(op));
     if (py < top() - view.lane || py > view.height) continue;
     pen.strokeRect(x(at[op]) - 1, py + 2, Math.max(x(end[op]) - x(at[op]), 3) + 2, view.lane - 5);
   }
@@ -302,7 +309,7 @@ function drawFound(pen) {
 function drawChosen(pen) {
   for (const [op, dash] of [[view.hovered, [2, 2]], [view.chosen, []]]) {
     if (op < 0 || isHidden(op)) continue;
-    const py = y(columns.lane[op]);
+    const py = y(rowOf(op));
     pen.strokeStyle = colors.fg;
     pen.setLineDash(dash);
     pen.strokeRect(x(at[op]) - 3.5, py + 1.5, Math.max(x(end[op]) - x(at[op]), 4) + 7, view.lane - 4);
@@ -310,7 +317,7 @@ function drawChosen(pen) {
   }
 }
 
-// The whole of it, small: how much went on, faults, what fails, and where we are.
+// Draws the minimap: load, faults, anomalies and the current range.
 function drawMap() {
   const pen = map.getContext("2d");
   const wide = Math.ceil(view.width - LEFT);
@@ -318,15 +325,15 @@ function drawMap() {
     density = new Float64Array(wide);
     for (let op = 0; op < total; op++) density[Math.min(wide - 1, Math.floor((at[op] / length) * wide))]++;
   }
-  // One burst must not flatten all else.
+  // Scale to the 98th percentile, so that one burst does not flatten the rest.
   const most = Math.max(1, [...density].sort((one, other) => one - other)[Math.floor(wide * 0.98)] * 1.15);
   const place = (ns) => LEFT + (ns / length) * (view.width - LEFT);
   pen.font = FONT;
   pen.textBaseline = "middle";
   pen.fillStyle = colors.card;
   pen.fillRect(0, 0, view.width, MAP);
-  for (const band of source.bands) {
-    pen.fillStyle = bandColor(band.kind);
+  for (const band of bands) {
+    pen.fillStyle = colors[band.color];
     pen.globalAlpha = 0.4;
     pen.fillRect(place(band.from), 0, Math.max(1, place(bandUntil(band)) - place(band.from)), 4);
   }

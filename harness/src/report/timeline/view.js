@@ -1,24 +1,25 @@
-// What is seen: a stretch of time, some lanes, and what is chosen.
+// The state of the view: time range, lanes and selection.
 
 const figure = document.getElementById("picture");
 const canvas = document.getElementById("lanes");
 const map = document.getElementById("map");
 const LEFT = 92;
 const AXIS = 24;
-const BAND = 20;
-const LANE_MIN = 30;
-const LANE_MAX = 46;
+const BAND = 17;
+const LANE_MIN = 26;
+const LANE_MAX = 40;
+const PINNED_MAX = 12;
 const SHORTEST = 200; // nanoseconds on the whole width
 
 const view = {
   from: 0,
   until: length,
   scroll: 0,
-  lane: LANE_MIN, // height of one
+  lane: LANE_MIN, // the height of a lane
   width: 800,
   height: 400,
-  part: failing.length > 0 ? 0 : -1, // which failing part is told
-  focus: failing.length > 0, // others are faint
+  part: failing.length > 0 ? 0 : -1, // the current counterexample
+  focus: failing.length > 0, // whether other keys are dimmed
   onlyKey: false,
   chosen: -1,
   hovered: -1,
@@ -26,64 +27,81 @@ const view = {
   foundAt: -1,
 };
 
+// Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps all
+// of them in view, and their labels apart.
+let pinned = [];
+let lanes = clientLanes;
+const rowOf = (op) => (pinned.includes(op) ? pinned.indexOf(op) : pinned.length + columns.lane[op]);
+function pin(ops) {
+  pinned = ops;
+  lanes = [...ops.map((op) => ({ name: `#${columns.id[op]}`, ops: [op] })), ...clientLanes];
+  fit();
+}
+
+// Only the kinds of fault that are in view get a row.
+let visibleKinds = bandKinds;
+
 const marginNs = () => length * 0.02;
-const top = () => AXIS + (bandKinds.length + groups.length) * BAND + 6;
+const top = () => AXIS + (visibleKinds.length + groups.length) * BAND + 6;
 const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 8 - view.height);
 const x = (ns) => LEFT + ((ns - view.from) / (view.until - view.from)) * (view.width - LEFT);
 const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.until - view.from);
 const y = (lane) => top() + lane * view.lane - view.scroll;
 
-function see(from, until) {
+function setRange(from, until) {
   const wide = Math.min(Math.max(until - from, SHORTEST), length + 2 * marginNs());
   const middle = (from + until) / 2;
   const low = Math.min(Math.max(middle - wide / 2, -marginNs()), length + marginNs() - wide);
   view.from = low;
   view.until = low + wide;
-  ask();
+  const visible = new Set(bands.filter((band) => band.from <= view.until && bandUntil(band) >= low).map((band) => band.kind));
+  // While dragging, the lanes must not move under the pointer.
+  if (!drag) visibleKinds = bandKinds.filter((kind) => visible.has(kind));
+  redraw();
 }
-const whole = () => see(-marginNs(), length + marginNs());
+const whole = () => setRange(-marginNs(), length + marginNs());
 function zoom(factor, px = (view.width + LEFT) / 2) {
   const middle = timeAt(px);
-  see(middle - (middle - view.from) * factor, middle + (view.until - middle) * factor);
+  setRange(middle - (middle - view.from) * factor, middle + (view.until - middle) * factor);
 }
 const pan = (part) => {
   const by = (view.until - view.from) * part;
-  see(view.from + by, view.until + by);
+  setRange(view.from + by, view.until + by);
 };
 function scrollTo(px) {
   view.scroll = Math.min(Math.max(px, 0), scrollMax());
-  ask();
+  redraw();
 }
 
-// The stretch of time of some operations, with room for their labels.
-function seeOperations(ops) {
+// Shows the time range of some operations, with space for their labels.
+function zoomToOperations(ops) {
   if (ops.length === 0) return;
   const from = Math.min(...ops.map((op) => at[op]));
   const until = Math.max(...ops.map((op) => end[op]));
   const wide = Math.max(until - from, 1000);
-  see(from - wide * 0.25, until + wide * 0.35);
-  const rows = ops.map((op) => columns.lane[op]);
-  const high = Math.min(...rows) * view.lane;
-  const low = (Math.max(...rows) + 1) * view.lane;
-  const room = view.height - top();
-  if (high < view.scroll || low > view.scroll + room) scrollTo((high + low - room) / 2);
+  setRange(from - wide * 0.1, until + wide * 0.7);
 }
 function showPart(place) {
   if (failing.length === 0) return;
   view.part = (place + failing.length) % failing.length;
   view.focus = true;
-  view.chosen = failing[view.part].shows ?? -1;
-  seeOperations(failing[view.part].ops);
-  tell();
+  view.chosen = -1;
+  const { ops, shows } = failing[view.part];
+  pin(ops.filter((op, place) => op === shows || place >= ops.length - PINNED_MAX));
+  zoomToOperations(pinned);
+  scrollTo(0);
+  figure.dataset.highlighted = ops.map((op) => columns.id[op]).join(" ");
+  figure.dataset.culprit = columns.id[shows];
+  updatePanel();
 }
 
-// Draws once, however often it was asked.
-let isAsked = false;
-function ask() {
-  if (isAsked) return;
-  isAsked = true;
+// Coalesces requests into one drawing per frame.
+let isScheduled = false;
+function redraw() {
+  if (isScheduled) return;
+  isScheduled = true;
   requestAnimationFrame(() => {
-    isAsked = false;
+    isScheduled = false;
     draw();
   });
 }
@@ -92,8 +110,10 @@ function fit() {
   const ratio = window.devicePixelRatio || 1;
   view.width = Math.max(360, canvas.parentElement.clientWidth);
   const room = Math.max(260, Math.round(window.innerHeight * 0.66));
-  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((room - top() - 8) / lanes.length)));
-  view.height = Math.min(top() + lanes.length * view.lane + 8, room);
+  const header = AXIS + (bandKinds.length + groups.length) * BAND + 14;
+  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((room - header) / lanes.length)));
+  view.height = Math.min(header + lanes.length * view.lane, Math.max(room, header + 6 * view.lane));
+  panel.style.maxHeight = `${Math.max(view.height, room) + MAP}px`;
   for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
     element.style.height = `${height}px`;
     element.width = Math.round(view.width * ratio);
@@ -104,13 +124,13 @@ function fit() {
   density = undefined;
 }
 
-// The operation at a place of the canvas: of the lane the one that is nearest.
+// Returns the operation nearest to a point of the canvas, or -1.
 function operationAt(px, py) {
   const row = Math.floor((py - top() + view.scroll) / view.lane);
   if (py < top() || row < 0 || row >= lanes.length || px < LEFT) return -1;
   const { ops } = lanes[row];
   let best = -1;
-  let nearest = 7; // pixels that a hand may miss by
+  let nearest = 7; // the tolerance in pixels
   for (let place = Math.max(0, firstAfter(ops, timeAt(px)) - 40); place < ops.length; place++) {
     const op = ops[place];
     if (x(at[op]) > px + nearest) break;
@@ -119,7 +139,7 @@ function operationAt(px, py) {
   }
   return best;
 }
-// Of operations by ascending call the first that is called after this moment.
+// Returns the index of the first operation invoked after `ns`.
 function firstAfter(ops, ns) {
   let low = 0;
   let high = ops.length;
@@ -130,5 +150,5 @@ function firstAfter(ops, ns) {
   }
   return low;
 }
-const partKey = () => (view.part < 0 ? -1 : failing[view.part].place);
+const partKey = () => (view.part < 0 ? -1 : failing[view.part].key);
 const isHidden = (op) => view.onlyKey && columns.key[op] !== (view.part >= 0 ? partKey() : columns.key[view.chosen]);

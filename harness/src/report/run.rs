@@ -1,0 +1,123 @@
+//! The sections that only a run has: its settings, metrics, coverage and faults.
+
+use std::fmt::Write;
+
+use super::markup::{self, cell};
+use crate::artifacts::{Coverage, Event, FaultSpan, Summary};
+use crate::lab::LabKind;
+use crate::plan::seconds;
+
+const FAULTS_MAX: usize = 300;
+
+pub(super) fn settings(page: &mut String, summary: &Summary) {
+    let settings = &summary.settings;
+    let network = match summary.lab {
+        Some(LabKind::Kernel) => "kernel network",
+        Some(LabKind::Proxy) => "proxy network",
+        None => "unknown network",
+    };
+    let (load, command) = match &summary.scenario {
+        Some(name) => (format!("scenario {name}"), format!("run --scenario {name} --seed {}", settings.seed)),
+        None => {
+            let (clients, time) = (settings.clients, seconds(settings.time_ms));
+            let load = format!(
+                "{clients} clients, {time}, workload {}, {} reads",
+                settings.workload, settings.read_level
+            );
+            (load, format!("replay {}", summary.run))
+        }
+    };
+    let _ = writeln!(
+        page,
+        "<p class=\"dim\">{} · {network} · {} nodes, {} · seed {} · exit code {}<br>To repeat it: <code>ordeal {}</code></p>",
+        cell(&summary.system),
+        settings.nodes,
+        cell(&load),
+        settings.seed,
+        summary.exit,
+        cell(&command),
+    );
+}
+
+/// Lists the findings that the headline does not state, and the warnings.
+pub(super) fn warnings(page: &mut String, summary: &Summary) {
+    let findings = summary.findings.iter().filter(|finding| finding.what != summary.sentence);
+    let findings = findings.map(|finding| format!("{} (exit code {})", finding.what, finding.code));
+    markup::list(page, "Warnings", &Vec::from_iter(findings.chain(summary.warnings.iter().cloned())));
+}
+
+pub(super) fn metrics(page: &mut String, summary: &Summary) {
+    page.push_str("<h2>Metrics</h2>\n");
+    let figures = [
+        ("completed", summary.operations.completed.to_string()),
+        ("failed", summary.operations.failed.to_string()),
+        ("unknown", summary.operations.unknown.to_string()),
+        ("per second", format!("{:.0}", summary.ok_per_s)),
+        ("latency p50", format!("{:.1} ms", summary.latency_ms.p50)),
+        ("latency p99", format!("{:.1} ms", summary.latency_ms.p99)),
+        ("longest outage", seconds(summary.gap_longest_ms)),
+        ("final recovery", summary.recovery_ms.map_or("not measured".to_owned(), seconds)),
+        ("keys", summary.keys.to_string()),
+        ("to check", seconds(summary.check_ms)),
+    ];
+    markup::figures(page, figures);
+    let limits =
+        summary.measures.iter().map(|limit| format!("{} {limit}", if limit.holds() { "✓" } else { "✗" }));
+    let frames = summary.wire.iter().map(|wire| format!("frames on the wire: {}", wire.frames));
+    markup::list(page, "Limits of the scenario", &Vec::from_iter(limits.chain(frames)));
+}
+
+pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
+    page.push_str("<h2>Coverage</h2>\n");
+    let counts = [
+        ("episodes", Some(coverage.episodes.len() as u64).filter(|&count| count > 0)),
+        ("leader changes", Some(coverage.leader_changes)),
+        ("completed during faults", Some(coverage.operations_during_faults)),
+        ("reads sent to a deposed leader", coverage.deposed_leader_reads),
+        ("snapshots installed", coverage.snapshots_installed),
+    ];
+    let counts = counts.into_iter().filter_map(|(label, count)| Some((label, count?.to_string())));
+    markup::figures(
+        page,
+        counts.chain(coverage.failover_ms.map(|ms| ("median failover", format!("{ms} ms")))),
+    );
+    if !coverage.never_reached.is_empty() {
+        let names = markup::sentence(&coverage.never_reached.join(", "));
+        let _ = writeln!(page, "<p><b>Not reached:</b> {names}.</p>");
+    }
+    markup::foldable(page, "Situations reached", coverage.reached.len(), |page| {
+        let rows = coverage.reached.iter().map(|(name, count)| [name.clone(), count.to_string()]);
+        markup::table(page, ["situation", "times"], rows);
+    });
+}
+
+pub(super) fn faults(page: &mut String, spans: &[FaultSpan], events: &[Event]) {
+    page.push_str("<h2>Faults</h2>\n");
+    if spans.is_empty() {
+        page.push_str("<p>No fault was injected.</p>\n");
+    }
+    let at = |ns: u64| seconds(ns / 1_000_000);
+    markup::foldable(page, "Injected and verified", spans.len(), |page| {
+        let rows = spans.iter().take(FAULTS_MAX).map(|span| {
+            let healed = span.undone_ns().map_or("never".to_owned(), at);
+            [
+                span.name.clone(),
+                at(span.asked_ns()),
+                at(span.applied_ns()),
+                at(span.verified_ns()),
+                healed,
+                span.proof(),
+            ]
+        });
+        markup::table(page, ["fault", "requested", "applied", "verified", "healed", "evidence"], rows);
+        markup::omitted(page, spans.len(), FAULTS_MAX);
+    });
+    let missed = events.iter().filter_map(|event| match event {
+        Event::FaultMissed { at_ns, name, reason, .. } => {
+            Some(format!("{name}, at {}: {reason}", at(*at_ns)))
+        }
+        _ => None,
+    });
+    let missed: Vec<String> = missed.collect();
+    markup::foldable(page, "Abandoned", missed.len(), |page| markup::items(page, &missed, missed.len()));
+}
