@@ -71,6 +71,8 @@ pub struct KernelLab {
 struct State {
     cut: BTreeSet<Link>,
     treated: BTreeSet<Link>,
+    /// Whether unimpaired links also pass through the shaper.
+    queues_all: bool,
     /// What each node was last told; absent when setting it failed, so that it is set again.
     rules: BTreeMap<NodeId, Rules>,
     /// Started by the first treatment.
@@ -172,12 +174,16 @@ impl KernelLab {
         if let Some(journal) = &state.journal {
             journal.lock().unwrap_or_else(PoisonError::into_inner).in_force(&state.cut, &state.treated);
         }
+        let all = all_links(&Vec::from_iter(self.seats.keys().copied()));
         let mut changes: Vec<(NodeId, Rules)> = Vec::new();
         for &node in self.seats.keys() {
             let senders = |links: &BTreeSet<Link>| {
                 links.iter().filter(|link| link.to == node).map(|link| self.seat(link.from).address).collect()
             };
-            let rules = Rules { silenced: senders(&state.cut), treated: senders(&state.treated) };
+            let rules = Rules {
+                silenced: senders(&state.cut),
+                treated: senders(if state.queues_all { &all } else { &state.treated }),
+            };
             if state.rules.get(&node) != Some(&rules) {
                 state.rules.remove(&node);
                 changes.push((node, rules));
@@ -293,6 +299,7 @@ impl Lab for KernelLab {
     }
 
     fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
+        self.state().queues_all = false;
         self.impair(&same_impairment(links, treatment, seed))
     }
 
@@ -311,15 +318,9 @@ impl Lab for KernelLab {
         if let Some(shaper) = &state.shaper {
             shaper.treat(impairments.clone())?;
         }
-        // Replacing rules is slow and may drop queued packets. So a hold queues every link, and links stay
-        // queued until the last impairment ends.
-        if links.is_empty() {
-            state.treated.clear();
-        } else if impairments.values().any(|(treatment, _)| treatment.hold) {
-            state.treated = all_links(&Vec::from_iter(self.seats.keys().copied()));
-        } else {
-            state.treated.extend(links);
-        }
+        // Replacing rules is slow and may drop queued packets, so after the first hold every link stays queued.
+        state.queues_all |= impairments.values().any(|(treatment, _)| treatment.hold);
+        state.treated = links;
         self.apply(&mut state)
     }
 
