@@ -1,25 +1,32 @@
-//! What nodes say of themselves, each view held against all before it. Two leaders in one term, or two states at one applied index,
-//! break a promise of safety that no client may ever notice.
+//! Checks the status that nodes report against Raft's safety properties (Figure 3), which clients may never see
+//! broken: one leader per term, leader completeness, and equal state and voters at equal log positions.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ordeal_client::wire::NodeId;
 
-use crate::system::NodeView;
+use crate::system::{GroupView, NodeView};
 
 /// States of a group that are remembered, the newest of them: 7 nodes looked at 20 times a second for ten minutes.
 const STATES_MAX: usize = 100_000;
 /// Broken promises that are kept: replicas that differ go on to do so at every index.
 const BROKEN_MAX: usize = 10;
 
-/// What was seen so far.
+/// A leader is compared with this many preceding terms, which bounds the cost in a long run.
+const TERMS_COMPARED: usize = 16;
+
+/// Everything that nodes have reported so far.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     leaders: BTreeMap<(u32, u64), NodeId>,
     /// By group and index.
     states: BTreeMap<u32, BTreeMap<u64, (u64, NodeId)>>,
+    /// By group and term: the highest index that a node in that term had applied.
+    applied: BTreeMap<(u32, u64), (u64, NodeId)>,
+    /// By group and index: the voters according to a fully applied log that ends there.
+    voters: BTreeMap<u32, BTreeMap<u64, (BTreeSet<NodeId>, NodeId)>>,
     /// States of two nodes at one index that were found equal.
     pub(crate) compared: u64,
     /// The longest log of anybody, in bytes of commands.
@@ -45,6 +52,11 @@ impl Ledger {
                     ));
                 }
             }
+            // A probe that does not report log positions leaves `last` at zero.
+            if of.last > 0 {
+                self.check_completeness(view.node, of);
+                self.check_voters(view.node, of);
+            }
             self.log_bytes_max = self.log_bytes_max.max(of.log_bytes);
             self.snapshot_max = self.snapshot_max.max(of.snapshot);
             let states = self.states.entry(of.group).or_default();
@@ -67,6 +79,40 @@ impl Ledger {
                     }
                 }
             }
+        }
+    }
+
+    /// An entry that was applied in some term is in the log of every later leader.
+    fn check_completeness(&mut self, node: NodeId, of: &GroupView) {
+        let GroupView { group, term, last, .. } = *of;
+        let highest = self.applied.entry((group, term)).or_insert((of.applied, node));
+        *highest = (*highest).max((of.applied, node));
+        let earlier =
+            self.applied.range((group, 0)..(group, term)).rev().take(TERMS_COMPARED).map(|(_, seen)| *seen);
+        if of.leads
+            && let Some((index, other)) = earlier.max().filter(|(index, _)| *index > last)
+        {
+            self.find(format!(
+                "{node} leads g{group} in term {term} without entry {index}, which {other} had applied"
+            ));
+        }
+    }
+
+    fn check_voters(&mut self, node: NodeId, of: &GroupView) {
+        // A joining node knows no voters until it reaches the entry that adds it.
+        if of.applied != of.last || of.voters.is_empty() {
+            return;
+        }
+        let seen = self.voters.entry(of.group).or_default();
+        if seen.len() >= STATES_MAX {
+            seen.pop_first();
+        }
+        let (voters, other) = seen.entry(of.last).or_insert_with(|| (of.voters.clone(), node)).clone();
+        if voters != of.voters {
+            self.find(format!(
+                "{other} and {node} have the same log of g{} but different voters: {voters:?} and {:?}",
+                of.group, of.voters
+            ));
         }
     }
 
@@ -98,6 +144,24 @@ mod tests {
         let voters = [1, 2].map(NodeId).into();
         let group = GroupView { group: 1, term, leads, voters, applied, digest, ..GroupView::default() };
         NodeView { node: NodeId(node), groups: vec![group] }
+    }
+
+    #[test]
+    fn a_later_leader_has_every_applied_entry_and_equal_logs_have_equal_voters() {
+        let violations = |term, applied, last, voters: &[u32]| {
+            let (mut first, mut second) = (view(1, 4, false, 10, 7), view(2, term, true, applied, 7));
+            (first.groups[0].last, second.groups[0].last) = (10, last);
+            second.groups[0].voters = voters.iter().copied().map(NodeId).collect();
+            let mut monitor = Ledger::default();
+            monitor.note(&first);
+            monitor.note(&second);
+            monitor.broken.len()
+        };
+        assert_eq!(violations(5, 10, 10, &[1, 2]), 0);
+        assert_eq!(violations(5, 8, 9, &[1, 2]), 1);
+        assert_eq!(violations(3, 8, 9, &[1, 2]), 0, "a deposed leader may lag");
+        assert_eq!(violations(5, 10, 10, &[1, 2, 3]), 1);
+        assert_eq!(violations(5, 10, 11, &[1, 2, 3]), 0, "entry 11 may change the voters");
     }
 
     #[test]
