@@ -10,14 +10,14 @@ use rand_pcg::Pcg64Mcg;
 const CHOICES: &[&[&str]] = &[
     &["--heartbeat=20ms --election-timeout=100ms", "--heartbeat=20ms --election-timeout=120ms"],
     // A snapshot can overwrite a diverged replica, so some seeds take few.
-    &["--snapshot-entries=50", "--snapshot-entries=100", "--snapshot-entries=200"],
+    &["--snapshot-entries=60", "--snapshot-entries=100", "--snapshot-entries=150"],
     &["--kept-changes=1", "--kept-changes=16"],
 ];
 /// Rows with flags that the first release does not have.
 const NEWER_CHOICES: &[&[&str]] = &[
-    &["--append-bytes=1", "--append-bytes=150", "--append-bytes=300"],
+    &["--append-bytes=1", "--append-bytes=200", "--append-bytes=300"],
     &["--trailing-entries=10", "--trailing-entries=40"],
-    &["--snapshot-chunk-bytes=16384", "--snapshot-chunk-bytes=65536"],
+    &["--snapshot-chunk-bytes=4096", "--snapshot-chunk-bytes=16384"],
     &["--segment-bytes=262144", "--segment-bytes=1048576"],
 ];
 
@@ -31,6 +31,8 @@ pub(crate) fn draw(rng: &mut Pcg64Mcg, node_bin: Option<&Path>, given: &[String]
     let is_supported =
         |row: &&&[&str]| binary.as_ref().is_none_or(|binary| binary.contains(&name(row[0])[2..]));
     let rows = CHOICES.iter().chain(NEWER_CHOICES.iter().filter(is_supported));
+    // A lease does not fit into the short election timeouts of the first row.
+    let rows = rows.skip(usize::from(given.iter().any(|arg| name(arg) == "--reads")));
     let drawn = rows.map(|row| row.choose(rng).expect("rows are not empty").split(' '));
     let free =
         drawn.filter(|args| args.clone().all(|arg| given.iter().all(|other| name(other) != name(arg))));

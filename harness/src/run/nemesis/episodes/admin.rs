@@ -46,29 +46,45 @@ fn change_members(cx: &mut Context<'_>) -> Step {
         false => admin.remove(contact, group, subject),
     };
     let since_ns = cx.run.session.now_ns();
-    if cx.can_split() {
-        let (hurried, majority) = (contact(cx, 2.0), cx.others(&sides.leading));
+    let bystander = *cx.others(&[old, subject]).first().ok_or(Halt::NotReached)?;
+    // Only a cluster that grows keeps its quorum without the bystander.
+    let misses_change = adds && cx.allows(FaultKind::Kill) && cx.coin();
+    if misses_change {
+        cx.crash(&[bystander])?;
+    } else if cx.can_split() {
+        // The request times out before a successor could receive it.
+        let (hurried, majority) = (contact(cx, 0.9), cx.others(&sides.leading));
         cx.slow_links()?;
         std::thread::scope(|scope| {
             scope.spawn(|| change(&hurried));
-            cx.wait_up_to(4.0 * HOP)?;
-            cx.isolate(&majority)?;
-            // A change that got far enough leaves neither side with a quorum.
-            if cx.elected_within(2.5, &majority).is_ok() {
-                cx.replaced(old, &majority)?;
-            }
-            cx.heal()
+            let hops = if cx.coin() { 0.5 } else { 6.0 };
+            cx.wait_up_to(hops * HOP)?;
+            cx.isolate(&majority)
         })?;
+        // A change that got far enough leaves neither side with a quorum.
+        if cx.elected_within(2.0, &majority).is_ok() {
+            cx.replaced(old, &majority)?;
+        }
+        cx.heal()?;
+        compare_replicas(cx)?;
     }
     cx.until(20.0, || change(&contact(cx, 4.0)).ok())?;
-    if cx.can_split() {
-        // Splits the new configuration evenly. A node that counts the old one would see a quorum.
-        let leader = cx.elected(&cx.cluster.all_nodes())?;
-        let followers = cx.others(&[leader, subject]);
-        cx.isolate(&followers[..followers.len().min(cx.nodes.len() / 2 + usize::from(adds))])?;
-        cx.wait(1.5)?;
+    // The bystander must find the change in its log, in its own snapshot, or in the leader's.
+    if misses_change || cx.coin() {
+        cx.serve(40)?;
+        cx.next_snapshot(if misses_change { old } else { bystander })?;
+    }
+    if misses_change {
+        cx.heal()?;
     } else {
-        cx.serve(100)?;
+        cx.restart(&[bystander])?;
+    }
+    compare_replicas(cx)?;
+    if adds && cx.can_split() {
+        // Splits the new configuration evenly. A node that counts the old one would see a quorum.
+        let followers = cx.others(&[cx.elected(&cx.cluster.all_nodes())?]);
+        cx.isolate(&followers[..=cx.nodes.len() / 2])?;
+        cx.wait(1.5)?;
     }
     let name = format!("{} {subject} in g{group}", if adds { "add" } else { "remove" });
     cx.log(FaultKind::Members, name, since_ns, "the leader committed the change")
@@ -177,4 +193,17 @@ fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
 
 fn stuck(name: &str, reason: NotVerified) -> ScheduleError {
     ScheduleError::new(Cause::Cluster, name.to_owned(), reason)
+}
+
+/// Probes until the replicas are seen at the same position, so that the monitor can compare them.
+fn compare_replicas(cx: &Context<'_>) -> Step {
+    let mut level = 0;
+    cx.linger(3.0, || {
+        let mut views: Vec<_> = cx.nodes.iter().filter_map(|&node| cx.view(node)).collect();
+        let voters = views.iter().find(|view| view.leads).map_or(usize::MAX, |view| view.voters.len());
+        let newest = views.iter().map(|view| view.last).max();
+        views.retain(|view| Some(view.applied) == newest);
+        level += usize::from(views.len() >= voters.min(cx.nodes.len()));
+        level >= 2
+    })
 }

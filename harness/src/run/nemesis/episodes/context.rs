@@ -163,7 +163,7 @@ impl<'a> Context<'a> {
         self.until(left.max(PATIENCE), || (self.clients.writes() >= before + 3).then_some(()))?;
         let applied = || self.nodes.iter().map(|&node| self.view(node).map(|view| view.applied));
         let target = applied().max().flatten();
-        self.until(PATIENCE, || applied().all(|index| index >= target).then_some(()))
+        self.linger(PATIENCE, || applied().min().flatten() >= target)
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {
@@ -429,6 +429,21 @@ impl Context<'_> {
         })
     }
 
+    /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
+    pub(super) fn first_commit(&self, leader: NodeId) -> Step {
+        let progress =
+            || (self.view(leader).map(|view| view.applied), self.clients.writes_acknowledged(leader));
+        let before = progress();
+        self.until(PATIENCE, || (progress() != before).then_some(()))
+    }
+
+    /// Lets clients write until `node` has taken a snapshot, if it takes them often enough.
+    pub(super) fn next_snapshot(&self, node: NodeId) -> Step {
+        let snapshot = || self.view(node).map_or(0, |view| view.snapshot);
+        let before = snapshot();
+        self.linger(if before == 0 { 0.7 } else { 6.0 }, || snapshot() > before || self.wait(0.1).is_err())
+    }
+
     /// Waits for one of `nodes` to campaign in a term after `term`.
     pub(super) fn candidate(&self, nodes: &[NodeId], term: u64) -> Step<NodeId> {
         self.until(PATIENCE, || nodes.iter().copied().find(|&node| self.term(node) > term))
@@ -438,7 +453,13 @@ impl Context<'_> {
     pub(super) fn replaced(&mut self, old: NodeId, nodes: &[NodeId]) -> Step<NodeId> {
         let leader = self.elected(nodes)?;
         self.deposed = Some((old, self.clients.reads_sent(old)));
-        self.serve(6)?;
+        let target = self.clients.writes() + 6;
+        // A new leader's first commits are where it may diverge from the old one, so the monitor must see them.
+        self.view(old);
+        self.linger(PATIENCE, || {
+            self.view(leader);
+            self.clients.writes() >= target
+        })?;
         self.clients.burst(old);
         Ok(leader)
     }

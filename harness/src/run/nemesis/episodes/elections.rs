@@ -5,6 +5,7 @@ use std::time::Instant;
 use ordeal_client::wire::NodeId;
 
 use super::context::{Context, HOP, Sides, Step};
+use crate::lab::clocks::Wrong;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// Isolates a leader that keeps accepting writes, then its successor.
@@ -108,6 +109,36 @@ pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
         cx.nodes.iter().filter_map(|&node| cx.view(node)).filter(|view| view.leads).count() > 1
     })?;
     cx.serve(5)
+}
+
+/// Gives a node that lacks committed entries every chance to win: the only voter that has them cannot campaign,
+/// because its clock is slow. The candidate's log is either shorter, or longer but from an older term.
+pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
+    let sides = cx.sides();
+    let (away, voter) = if cx.coin() {
+        cx.isolate(&sides.rest)?;
+        cx.serve(10)?;
+        (sides.leading, sides.pivot)
+    } else {
+        cx.slow_links()?;
+        cx.isolate(&sides.leading)?;
+        cx.clients.burst(cx.leader);
+        let second = cx.elected(&cx.others(&sides.leading))?;
+        cx.first_commit(second)?;
+        let sides = cx.sides_around(second, &cx.others(&[&sides.leading[..], &[second]].concat()));
+        (sides.leading, sides.pivot)
+    };
+    cx.block(|_, _| true)?;
+    // After a restart the voter no longer waits for its leader.
+    cx.restart(&voter)?;
+    if cx.allows(FaultKind::Clocks) && !cx.cluster.system().assumes_bounded_drift() {
+        cx.inject(&Fault::Clocks { victims: Victims::Nodes(voter), wrong: Wrong::Pace { percent: 5 } })?;
+    }
+    cx.isolate(&away)?;
+    if cx.elected_within(2.5, &cx.others(&away)).is_ok() {
+        cx.replaced(away[0], &cx.others(&away))?;
+    }
+    Ok(())
 }
 
 /// With the leading side isolated, waits for a new leader and blocks every link before it replicates anything.

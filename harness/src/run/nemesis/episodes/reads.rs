@@ -37,8 +37,7 @@ pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
         cx.inject(&fault)?;
         return cx.wait(2.0);
     }
-    // Queues the links first, so that blocking them takes no time.
-    cx.slow_links()?;
+
     cx.isolate(&minority)?;
     cx.inject(&fault)?;
     cx.replaced(old, &cx.others(&minority))?;

@@ -1,6 +1,6 @@
 //! Episodes that attack replication, commit and catch-up (Raft §5.3, §5.4.2, §7).
 
-use std::time::Instant;
+use rand::RngExt;
 
 use super::context::{Context, HOP, Sides, Step};
 use super::elections::stop_next_leader;
@@ -17,10 +17,7 @@ pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
     cx.isolate(&second)?;
     cx.wait(HOP)?;
     let third = cx.elected(&cx.others(&second))?;
-    let progress =
-        |cx: &Context<'_>| (cx.view(third).map(|view| view.applied), cx.clients.writes_acknowledged(third));
-    let before = progress(cx);
-    cx.until(3.0, || (progress(cx) != before).then_some(()))?;
+    cx.first_commit(third)?;
     let cut_off = if sides.leading.contains(&third) { sides.leading } else { vec![third] };
     cx.isolate(&cut_off)?;
     cx.replaced(third, &cx.others(&cut_off)).map(drop)
@@ -29,7 +26,9 @@ pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
 /// Commits on a bare quorum, then swaps its leader for the nodes that lag. Only the pivot has the latest writes.
 pub(super) fn swap_quorum(cx: &mut Context<'_>) -> Step {
     let mut sides = cx.sides();
-    cx.slow_links()?;
+    if cx.rng.random_bool(0.7) {
+        cx.slow_links()?;
+    }
     cx.isolate(&sides.rest)?;
     for _ in 0..2 {
         let old = sides.leading[0];
@@ -66,19 +65,19 @@ pub(super) fn late_acks(cx: &mut Context<'_>) -> Step {
 
 /// Delivers a deposed leader's messages in the next term, and answers them before it hears of its successor.
 pub(super) fn late_appends(cx: &mut Context<'_>) -> Step {
-    let (old, followers, since) = (cx.leader, cx.others(&[cx.leader]), Instant::now());
+    let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
+    cx.slow_links()?;
     cx.isolate(&[old])?;
     cx.clients.burst(old);
-    cx.measure_failover(since, &followers)?;
-    cx.slow_links()?;
-    let new = cx.replaced(old, &followers)?;
+    let new = cx.elected(&followers)?;
+    cx.wait_up_to(4.0 * HOP)?;
     cx.block(|from, to| from == new && to == old)?;
     cx.wait(2.0 * HOP)?;
     cx.isolate(&[new])?;
     cx.replaced(new, &cx.others(&[new])).map(drop)
 }
 
-/// Keeps a follower away until the leader has compacted its log, interrupts its catch-up, and makes it leader.
+/// Keeps a follower away until the leader has compacted its log, lets it catch up, and makes it leader.
 pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     let (leader, follower) = (cx.leader, pivot[0]);
@@ -88,12 +87,9 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     } else {
         cx.isolate(&pivot)?;
     }
-    // A log is usually kept for one snapshot interval, so it takes two snapshots to get out of reach.
-    let snapshot = |cx: &Context<'_>| cx.view(leader).map_or(0, |view| view.snapshot);
-    for _ in 0..2 {
-        let before = snapshot(cx);
-        cx.linger(if before == 0 { 0.7 } else { 3.0 }, || snapshot(cx) > before)?;
-    }
+    // A snapshot compacts the log only up to some entries before its end.
+    cx.serve(40)?;
+    cx.next_snapshot(leader)?;
     let target = cx.view(leader).map(|view| view.applied);
     cx.heal()?;
     cx.linger(4.0, || cx.view(follower).map(|view| view.applied) >= target)?;
@@ -107,4 +103,26 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
     cx.isolate(&leading)?;
     cx.replaced(leader, &cx.others(&leading)).map(drop)
+}
+
+/// Stalls a snapshot or log transfer until the leader retransmits, and then relies on its recipient for a quorum.
+pub(super) fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
+    let Sides { leading, pivot, rest } = cx.sides();
+    let crash = cx.crash(&pivot)?;
+    cx.serve(40)?;
+    cx.next_snapshot(cx.leader)?;
+    cx.slow_links()?;
+    cx.undo(crash)?;
+    cx.wait_up_to(1.5)?;
+    cx.block(|from, _| pivot.contains(&from))?;
+    cx.wait(1.1)?;
+    cx.isolate(&rest)?;
+    cx.wait(3.0 * HOP)?;
+    cx.first_commit(cx.leader)?;
+    cx.block(|_, _| true)?;
+    if cx.coin() {
+        cx.restart(&pivot)?;
+    }
+    cx.isolate(&leading)?;
+    cx.replaced(cx.leader, &cx.others(&leading)).map(drop)
 }
