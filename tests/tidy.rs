@@ -45,7 +45,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("rng", &[]),
     ("latch", &[]),
     ("lab", &["rng"]),
-    ("system", &[]),
+    ("system", &["lab"]),
     ("cluster", &["lab", "system"]),
     ("plan", &["lab", "cluster", "rng"]),
     ("workload", &["system", "plan", "rng", "latch"]),
@@ -86,7 +86,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("shrink", &["plan", "rng"]),
-    ("doctor", &["lab", "exit"]),
+    ("doctor", &["lab", "system", "exit"]),
     ("manual", &["cluster", "system", "lab", "rng"]),
     (
         "cli",

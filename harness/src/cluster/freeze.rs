@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ordeal_client::wire::NodeId;
 
-use super::proof::{self, Threads};
 use super::running::Seat;
 use super::{Cluster, NodeState};
 
@@ -16,8 +15,6 @@ use super::{Cluster, NodeState};
 const TURN_TIME_MAX: Duration = Duration::from_millis(50);
 /// Between two looks whether it is over.
 const LOOK: Duration = Duration::from_millis(1);
-/// A thread in the middle of a disk write stops after it.
-const STOP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Nodes at a standstill. They go on when it is dropped.
 #[derive(Default)]
@@ -83,14 +80,11 @@ impl<'a> Frozen<'a> {
 
     /// Waits until all threads of all that were stopped are, and tells what was seen.
     fn prove(&mut self) {
-        for (node, pid) in self.still.iter().filter_map(|still| Some((still.node, still.pid?))) {
-            let is_still = |seen: &Option<Threads>| seen.is_none_or(|threads| threads.stopped == threads.all);
-            let told = match proof::until(STOP_TIME_MAX, || proof::threads(pid), is_still) {
-                (Some(threads), true) => format!("pid {pid} is stopped, all {} threads of it", threads.all),
-                (Some(threads), false) => {
-                    format!("pid {pid} is NOT stopped: {} of {} threads are", threads.stopped, threads.all)
-                }
-                (None, _) => format!("pid {pid} has just ended"),
+        for &Still { node, seat, pid, .. } in &self.still {
+            let Some(pid) = pid else { continue };
+            let told = match seat.process.verify_stopped() {
+                Ok(proof) => format!("pid {pid} is stopped, {proof}"),
+                Err(error) => format!("pid {pid} is NOT stopped: {error}"),
             };
             self.told.push((node, told));
         }

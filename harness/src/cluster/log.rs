@@ -5,12 +5,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::system::printable;
+
 /// At this size a log becomes `log.old` and a new one begins: per node twice this at most, enough for some 100,000 lines.
 const LOG_BYTES_MAX: u64 = 8 << 20;
 /// Lines kept for the moment when a node crashes: a panic message with its backtrace.
 const LAST_LINES: usize = 40;
-/// Longer lines are cut in memory, not in the file.
-const LAST_LINE_CHARS: usize = 400;
 
 /// A node's log.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub(super) struct NodeLog {
     path: PathBuf,
     file: File,
     bytes: u64,
+    /// The offset of the node's last start.
+    start: u64,
     last: VecDeque<String>,
 }
 
@@ -26,13 +28,22 @@ impl NodeLog {
     pub(super) fn open(path: &Path) -> io::Result<NodeLog> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let bytes = file.metadata()?.len();
-        Ok(NodeLog { path: path.to_owned(), file, bytes, last: VecDeque::new() })
+        Ok(NodeLog { path: path.to_owned(), file, bytes, start: bytes, last: VecDeque::new() })
     }
 
     /// A new life of the node begins: a line in between, and its last words start afresh.
     pub(super) fn begin(&mut self, line: &str) -> io::Result<()> {
         self.last.clear();
-        self.note(line)
+        self.note(line)?;
+        self.start = self.bytes;
+        Ok(())
+    }
+
+    /// Returns the output since the last start, or since the last rotation.
+    pub(super) fn since_start(&self) -> String {
+        let bytes = std::fs::read(&self.path).unwrap_or_default();
+        let recent = usize::try_from(self.start).ok().and_then(|start| bytes.get(start..));
+        String::from_utf8_lossy(recent.unwrap_or_default()).into_owned()
     }
 
     /// A line of ours in between.
@@ -43,7 +54,7 @@ impl NodeLog {
     /// Adds a line as it came, with its end.
     pub(super) fn add(&mut self, line: &[u8]) -> io::Result<()> {
         let text = String::from_utf8_lossy(line);
-        self.last.push_back(text.trim_end().chars().take(LAST_LINE_CHARS).collect());
+        self.last.push_back(printable(text.trim_end()));
         if self.last.len() > LAST_LINES {
             self.last.pop_front();
         }
@@ -51,7 +62,7 @@ impl NodeLog {
     }
 
     /// The last lines of this life.
-    pub(super) fn last_words(&self) -> Vec<String> {
+    pub(super) fn tail(&self) -> Vec<String> {
         self.last.iter().cloned().collect()
     }
 
@@ -85,9 +96,9 @@ mod tests {
         let size = |name: &str| dir.path().join(name).metadata().unwrap().len();
         assert!(size("log") <= LOG_BYTES_MAX + 64 * 1024, "{}", size("log"));
         assert!(size("log.old") <= LOG_BYTES_MAX + 64 * 1024, "{}", size("log.old"));
-        assert_eq!(log.last_words().last().map(String::as_str), Some("the end"));
-        assert!(log.last_words().len() <= LAST_LINES);
-        assert!(log.last_words()[0].len() <= LAST_LINE_CHARS);
+        assert_eq!(log.tail().last().map(String::as_str), Some("the end"));
+        assert!(log.tail().len() <= LAST_LINES);
+        assert!(log.tail()[0].len() < line.len());
     }
 
     #[test]

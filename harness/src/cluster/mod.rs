@@ -12,6 +12,7 @@
 //! * `spawner`: the one thread that starts processes, because they die with the thread that started them.
 //! * `log`: what a node says, kept in a file of bounded size. `proof`: what /proc says of a process.
 
+mod external;
 mod faults;
 mod freeze;
 mod log;
@@ -19,6 +20,7 @@ mod process;
 mod proof;
 pub mod running;
 mod spawner;
+mod tree;
 
 use std::collections::BTreeSet;
 use std::fmt;

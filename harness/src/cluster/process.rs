@@ -1,15 +1,17 @@
-//! One node's process: its state, its end, and who invited it.
+//! Supervises the processes of one node and records whether their exit was expected or a crash.
+//!
+//! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are killed.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Child, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
@@ -18,97 +20,101 @@ use ordeal_client::wire::NodeId;
 
 use super::NodeState;
 use super::log::NodeLog;
-use super::spawner::Spawner;
-use crate::lab::clocks::Page;
+use super::proof::{self, Threads};
+use super::tree::ProcessTree;
+use crate::system::{System, printable, quote_tail};
 
-/// How long a dead node's last words may take to come through its pipes; longer only if a child of its own holds them.
-const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
-/// Longest line that is read as one.
+/// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
+/// Longer lines of output are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
-/// From the end of its stdout, or from a SIGKILL, to its own.
-const END_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a process may take to exit after a SIGKILL or after closing its stdout.
+const END_TIME_MAX: Duration = Duration::from_secs(4);
+/// How long a process may take to stop or continue. A thread finishes its disk write first.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long after a disk or resource fault the exit of an external system is still attributed to the fault.
+const AFTERMATH: Duration = Duration::from_secs(10);
 
-/// A node and its process, if it has one.
-#[derive(Debug)]
+/// The supervisor of a node.
 pub(super) struct Process {
     node: NodeId,
+    system: Arc<dyn System>,
+    /// Present for external systems. Other nodes are one process group.
+    tree: Option<ProcessTree>,
     log: Mutex<NodeLog>,
     life: Mutex<Life>,
     changed: Condvar,
 }
 
-#[derive(Debug)]
 struct Life {
     state: NodeState,
-    /// Counts its processes, so that a waiter of an earlier one changes nothing.
-    number: u64,
-    /// The signal by which we have asked for the end of the present process.
-    asked: Option<Signal>,
-    /// Why it may end by itself, and how it likes.
-    excuses: BTreeSet<Excuse>,
-    /// Whether the present one may end before it listens.
-    may_refuse: bool,
-    /// Whether the last one ended by itself, and was invited to.
-    left: bool,
-    /// How processes of this node ended without our doing, oldest first.
+    /// Counts the node's starts.
+    generation: u64,
+    /// Unexpected exits, oldest first.
     crashes: Vec<Crash>,
-    /// How the last process ended.
+    /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
+    corrupted: bool,
+    current: Incarnation,
+}
+
+/// State that is reset at each start.
+#[derive(Default)]
+struct Incarnation {
+    /// The processes that the harness started, the main one first.
+    roots: Vec<i32>,
+    /// The processes that were sent SIGKILL.
+    killed: BTreeSet<i32>,
+    /// The signal with which the harness asked the node to exit.
+    asked: Option<Signal>,
+    excuses: BTreeSet<Excuse>,
+    excused_until: Option<Instant>,
+    /// Whether the node may exit with an error code instead of becoming ready.
+    may_refuse: bool,
+    /// Whether the node exited because of an injected fault.
+    failed_stop: bool,
+    logged_crash: bool,
     ended: Option<ExitStatus>,
 }
 
-/// An end that was not of our doing.
+/// An unexpected exit, or a log line that matches a crash pattern.
 #[derive(Debug, Clone)]
 pub(super) struct Crash {
-    /// Exit code or signal, in words.
+    /// The exit code, signal or log line.
     pub(super) how: String,
-    /// Whether it is the end of a node that somebody has told to end.
+    /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
     pub(super) in_order: bool,
 }
 
-/// What may end a process without being a crash. It has to end in order then, with an exit code: one that dies of a signal has panicked,
-/// or worse.
+/// An injected fault that allows a node to exit. An external system may exit in any way; other nodes must use
+/// an exit code, since a signal means a panic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Excuse {
-    /// Its disk is in trouble.
+    /// Its disk fails or is full.
     Disk,
-    /// It gets no memory. Who finds none to go on with has none for an end in order either.
-    Memory,
-    /// One of its syncs has failed: whenever it finds out, until it is started again.
+    /// It is out of memory or descriptors. This also excuses an abort.
+    Resources,
+    /// A sync has failed. The node may notice that at any time until it restarts.
     FailedSync,
 }
 
-/// What a start needs.
-pub(super) struct Start<'a> {
-    pub(super) spawner: &'a Spawner,
-    pub(super) command: &'a Command,
-    pub(super) namespace: Option<&'a Path>,
-    /// Its clocks, if they are not the machine's.
-    pub(super) clocks: Option<Arc<Page>>,
-    pub(super) ready: &'a dyn Fn(&str) -> Option<SocketAddr>,
-    pub(super) timeout: Duration,
-    /// Whether it may end before it listens, with an exit code: its files were damaged.
-    pub(super) may_refuse: bool,
-    /// Called when this process has ended, invited or not, before its end is seen by anybody.
-    pub(super) on_end: Box<dyn FnOnce() + Send>,
-}
-
 impl Process {
-    pub(super) fn new(node: NodeId, log: &Path) -> anyhow::Result<Arc<Process>> {
-        let log = NodeLog::open(log).with_context(|| format!("open {}", log.display()))?;
-        let life = Life {
+    pub(super) fn new(
+        node: NodeId,
+        log: &Path,
+        system: Arc<dyn System>,
+        tree: Option<ProcessTree>,
+    ) -> anyhow::Result<Arc<Process>> {
+        let log = Mutex::new(NodeLog::open(log).with_context(|| format!("open {}", log.display()))?);
+        let life = Mutex::new(Life {
             state: NodeState::Down,
-            number: 0,
-            asked: None,
-            excuses: BTreeSet::new(),
-            may_refuse: false,
-            left: false,
+            generation: 0,
             crashes: Vec::new(),
-            ended: None,
-        };
-        Ok(Arc::new(Process { node, log: Mutex::new(log), life: Mutex::new(life), changed: Condvar::new() }))
+            corrupted: false,
+            current: Incarnation::default(),
+        });
+        Ok(Arc::new(Process { node, system, tree, log, life, changed: Condvar::new() }))
     }
 
-    /// How its processes ended without our doing, oldest first.
     pub(super) fn crashes(&self) -> Vec<Crash> {
         self.life().crashes.clone()
     }
@@ -117,136 +123,169 @@ impl Process {
         self.life().state.clone()
     }
 
-    /// Starts it and waits until it says that it listens; returns its pid and address. A process that does not is
-    /// killed again.
-    pub(super) fn start(self: &Arc<Self>, start: Start<'_>) -> anyhow::Result<(i32, SocketAddr)> {
-        let (child, lines, said_all, number) = {
-            let mut life = self.life();
-            if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
-                bail!("it runs already, as pid {pid}");
+    /// Starts the node by consuming `spawns`, and returns the main pid and the lines of stdout. `on_end` runs
+    /// when the node has exited, before its state changes.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        mut spawns: impl Iterator<Item = anyhow::Result<Child>>,
+        may_refuse: bool,
+        on_end: impl FnOnce() + Send + 'static,
+    ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
+        let mut life = self.life();
+        if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
+            bail!("it runs already, as pid {pid}");
+        }
+        let ((lines, stdout), (open, drained), (exited, exits)) =
+            (mpsc::channel(), mpsc::channel(), mpsc::channel());
+        let mut children: Vec<Child> = Vec::new();
+        let spawned = spawns.try_for_each(|child| {
+            let index = children.len();
+            children.push(child?);
+            let child = &mut children[index];
+            let (pid, exited) = (Pid::from_raw(child.id().cast_signed()), exited.clone());
+            if index == 0 {
+                let _ = self.log().begin(&format!("{} starts as pid {pid}", self.node));
             }
-            let mut child = start.spawner.start(start.command, start.namespace, start.clocks)?;
-            life.state = NodeState::Up { pid: i32::try_from(child.id())? };
-            life.number += 1;
-            life.asked = None;
-            life.excuses.clear();
-            life.may_refuse = start.may_refuse;
-            life.left = false;
-            life.ended = None;
-            let _ = self.log().begin(&format!("{} starts as pid {}", self.node, child.id()));
-            let (lines, said_all) = match self.listen(&mut child) {
-                Ok(channels) => channels,
-                Err(error) => {
-                    let _ = child.kill().and_then(|()| child.wait());
-                    life.state = NodeState::Down;
-                    return Err(error);
+            self.copy(
+                child.stdout.take().context("stdout is not piped")?,
+                open.clone(),
+                Some(lines.clone()),
+            )?;
+            self.copy(child.stderr.take().context("stderr is not piped")?, open.clone(), None)?;
+            self.thread("wait", move || {
+                while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {
                 }
-            };
-            (child, lines, said_all, life.number)
-        };
-        let pid = i32::try_from(child.id())?;
-        let (this, on_end) = (Arc::clone(self), start.on_end);
-        let waiter = std::thread::Builder::new().name(format!("wait {}", self.node));
-        waiter.spawn(move || {
-            this.wait(child, &said_all, number, on_end);
+                let _ = exited.send(index);
+            })
+        });
+        if let Err(error) = spawned {
+            children.iter_mut().for_each(|child| _ = child.kill().and_then(|()| child.wait()));
+            return Err(error);
+        }
+        let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
+        let pid = roots[0];
+        life.state = NodeState::Up { pid };
+        life.generation += 1;
+        life.current = Incarnation { roots, may_refuse, ..Incarnation::default() };
+        let this = Arc::clone(self);
+        self.thread("reap", move || {
+            let first = this.await_exit(&exits);
+            // Nothing is ever sent: the channel closes when all pipes have.
+            let _ = drained.recv_timeout(DRAIN_TIME_MAX);
+            on_end();
+            this.reap(children, first);
         })?;
-        let deadline = Instant::now() + start.timeout;
-        loop {
-            match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+        Ok((pid, stdout))
+    }
+
+    /// Waits for the node's ready line and returns its address. A node that hangs is killed and has crashed.
+    pub(super) fn await_ready_line(
+        &self,
+        stdout: &mpsc::Receiver<String>,
+        timeout: Duration,
+    ) -> anyhow::Result<SocketAddr> {
+        let deadline = Instant::now() + timeout;
+        let ended = loop {
+            match stdout.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
-                    if let Some(address) = (start.ready)(&line) {
-                        self.life().may_refuse = false;
-                        return Ok((pid, address));
+                    if let Some(address) = self.system.ready(&line) {
+                        self.life().current.may_refuse = false;
+                        return Ok(address);
                     }
                 }
-                Err(why) => bail!("{}{}", self.never_listened(why, start.timeout), self.words()),
+                Err(mpsc::RecvTimeoutError::Timeout) => break None,
+                Err(mpsc::RecvTimeoutError::Disconnected) => break self.wait_for_end(END_TIME_MAX),
             }
-        }
-    }
-
-    /// What became of a process that has not said that it listens. One that does not end either is killed, and has crashed.
-    fn never_listened(&self, why: mpsc::RecvTimeoutError, timeout: Duration) -> String {
-        let ended = match why {
-            mpsc::RecvTimeoutError::Timeout => None,
-            // Its stdout is closed: it has ended or is about to.
-            mpsc::RecvTimeoutError::Disconnected => self.wait_for_end(END_TIME_MAX),
         };
         if let Some(status) = ended {
-            return format!("it ended before it listened: {}", describe(status));
+            bail!("it exited during start-up: {}{}", describe(status), self.last_error());
         }
         let _ = self.end(Signal::SIGKILL, END_TIME_MAX);
-        let how = format!("killed, as it neither ended nor said within {timeout:?} that it listens");
+        let how = format!("killed, because it was not ready within {timeout:?}");
         self.life().crashes.push(Crash { how: how.clone(), in_order: false });
-        how
+        bail!("{how}{}", self.last_error())
     }
 
-    /// Sends a signal to the whole group of the running process; returns its pid.
+    /// Signals all processes of the node and returns the main pid.
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<i32> {
-        let life = self.life();
-        self.signal_locked(&life, signal)
+        self.signal_locked(&mut self.life(), signal)
     }
 
-    /// The state is locked, so the process cannot be reaped and its pid cannot be a stranger's.
-    fn signal_locked(&self, life: &Life, signal: Signal) -> anyhow::Result<i32> {
-        let pid = match &life.state {
-            NodeState::Up { pid } | NodeState::Paused { pid } => *pid,
-            NodeState::Down => bail!("{} is down", self.node),
-            NodeState::Crashed { how, .. } => bail!("{} has crashed: {how}", self.node),
-        };
-        match killpg(Pid::from_raw(pid), signal) {
-            // All of them are zombies: it has just ended, and the waiter will say so.
-            Ok(()) | Err(Errno::ESRCH) => Ok(pid),
-            Err(error) => Err(error).with_context(|| format!("send {signal} to pid {pid}")),
-        }
-    }
-
-    /// Sends the signal that is meant to end it and waits for the end.
+    /// Sends a signal that should end the node, and waits for the exit.
     pub(super) fn end(&self, signal: Signal, timeout: Duration) -> Option<ExitStatus> {
         let mut life = self.life();
-        life.asked = Some(signal);
-        let number = life.number;
-        if self.signal_locked(&life, signal).is_err() {
-            return life.ended;
+        // An external system's shutdown that has to be forced is still a shutdown.
+        if self.tree.is_none() || life.current.asked.is_none() {
+            life.current.asked = Some(signal);
         }
-        self.ended(life, number, timeout)
+        if self.signal_locked(&mut life, signal).is_err() {
+            return life.current.ended;
+        }
+        self.ended(life, timeout)
     }
 
-    fn ended(&self, life: MutexGuard<'_, Life>, number: u64, timeout: Duration) -> Option<ExitStatus> {
-        let running = |life: &mut Life| life.number == number && life.ended.is_none();
-        let (life, _) =
-            self.changed.wait_timeout_while(life, timeout, running).unwrap_or_else(PoisonError::into_inner);
-        life.ended
-    }
-
-    /// Waits for an end that others have brought about.
     pub(super) fn wait_for_end(&self, timeout: Duration) -> Option<ExitStatus> {
-        let life = self.life();
-        let number = life.number;
-        self.ended(life, number, timeout)
+        self.ended(self.life(), timeout)
     }
 
-    /// It may end by itself from now on.
-    pub(super) fn invite(&self, excuse: Excuse) {
-        self.life().excuses.insert(excuse);
+    /// Returns all processes of the node.
+    pub(super) fn pids(&self) -> BTreeSet<i32> {
+        let roots = self.life().current.roots.clone();
+        self.tree.as_ref().map_or_else(|| roots.iter().copied().collect(), |tree| tree.members(&roots))
     }
 
-    /// It may not any more, or not for this. How it ended before that stands.
-    pub(super) fn uninvite(&self, excuse: Excuse) {
-        self.life().excuses.remove(&excuse);
+    /// Waits until every thread has obeyed a SIGSTOP, and describes the evidence.
+    pub(super) fn verify_stopped(&self) -> anyhow::Result<String> {
+        self.await_threads(Signal::SIGSTOP, |threads| threads.stopped == threads.all)
+            .map(|all| format!("all {all} threads are in state T"))
     }
 
-    /// Whether it ended by itself, as it was invited to, and has not been started since.
-    pub(super) fn has_left(&self) -> bool {
-        self.life().left
+    /// Waits until every thread has obeyed a SIGCONT, and describes the evidence.
+    pub(super) fn verify_running(&self) -> anyhow::Result<String> {
+        match self.await_threads(Signal::SIGCONT, |threads| threads.stopped == 0) {
+            Ok(all) => Ok(format!("none of {all} threads is in state T")),
+            Err(_) if proof::threads(self.pids()).is_none() => Ok("it continued and exited".to_owned()),
+            Err(error) => Err(error),
+        }
     }
 
-    /// Whether it ended by itself long after a sync had failed, so that nobody waits for it any more.
-    pub(super) fn has_left_late(&self) -> bool {
-        let life = self.life();
-        life.left && life.excuses.iter().all(|excuse| *excuse == Excuse::FailedSync)
+    /// Allows the node to exit.
+    pub(super) fn excuse(&self, excuse: Excuse) {
+        self.life().current.excuses.insert(excuse);
     }
 
-    /// Notes that it was paused or resumed, if it still runs.
+    /// Withdraws an excuse. An earlier exit stays excused.
+    pub(super) fn withdraw(&self, excuse: Excuse) {
+        let current = &mut self.life().current;
+        if current.excuses.remove(&excuse) && self.tree.is_some() {
+            current.excused_until = Some(Instant::now() + AFTERMATH);
+        }
+    }
+
+    pub(super) fn mark_corrupted(&self) {
+        self.life().corrupted = true;
+    }
+
+    pub(super) fn is_corrupted(&self) -> bool {
+        self.life().corrupted
+    }
+
+    /// Returns whether an injected fault allows the node to exit now.
+    pub(super) fn is_excused(&self) -> bool {
+        self.life().is_excused()
+    }
+
+    /// Returns whether the node is down because it exited over an injected fault.
+    pub(super) fn has_failed_stop(&self) -> bool {
+        self.life().current.failed_stop
+    }
+
+    /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart it.
+    pub(super) fn has_failed_late(&self) -> bool {
+        let current = &self.life().current;
+        current.failed_stop && current.excuses.iter().all(|excuse| *excuse == Excuse::FailedSync)
+    }
+
     pub(super) fn set_paused(&self, paused: bool) {
         let mut life = self.life();
         if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
@@ -254,83 +293,157 @@ impl Process {
         }
     }
 
-    /// Its last lines, for the end of an error message: from the one on that says what is wrong, if any does.
-    fn words(&self) -> String {
-        let words = self.log().last_words();
-        let wrong = words.iter().rposition(|line| line.starts_with("error:"));
-        let from = wrong.unwrap_or(words.len().saturating_sub(3));
-        if words.is_empty() {
-            String::new()
-        } else {
-            format!("; its last words: {}", words[from..].join(" / "))
+    /// Returns the node's output since its last start.
+    pub(super) fn output(&self) -> String {
+        self.log().since_start()
+    }
+
+    /// Returns the end of the node's output, to be appended to an error message.
+    pub(super) fn log_tail(&self) -> String {
+        quote_tail(&self.log().tail().join("\n"))
+    }
+
+    /// Like `log_tail`, but on one line, and starting at the last `error:` if there is one.
+    fn last_error(&self) -> String {
+        let lines = self.log().tail();
+        let error = lines.iter().rposition(|line| line.starts_with("error:"));
+        let lines = &lines[error.unwrap_or(lines.len().saturating_sub(3))..];
+        if lines.is_empty() { String::new() } else { format!("; last output: {}", lines.join(" / ")) }
+    }
+
+    /// Holding the lock keeps the processes from being reaped, and thus their pids from being reused.
+    fn signal_locked(&self, life: &mut Life, signal: Signal) -> anyhow::Result<i32> {
+        let pid = match &life.state {
+            NodeState::Up { pid } | NodeState::Paused { pid } => *pid,
+            NodeState::Down => bail!("{} is down", self.node),
+            NodeState::Crashed { how, .. } => bail!("{} has crashed: {how}", self.node),
+        };
+        // On SIGTERM, a server shuts its children down itself.
+        if let Some(tree) = self.tree.as_ref().filter(|_| signal != Signal::SIGTERM) {
+            let signalled = tree.signal(&life.current.roots, signal);
+            if signal == Signal::SIGKILL {
+                life.current.killed.extend(signalled);
+            }
+            return Ok(pid);
         }
+        for &root in &life.current.roots {
+            match killpg(Pid::from_raw(root), signal) {
+                // The process has just exited.
+                Ok(()) | Err(Errno::ESRCH) => {}
+                Err(error) => return Err(error).with_context(|| format!("send {signal} to pid {root}")),
+            }
+        }
+        Ok(pid)
     }
 
-    /// Copies what it says to the log. Lines of its stdout go to the first receiver too; the second one is
-    /// disconnected when both pipes are at their end.
-    fn listen(
-        self: &Arc<Self>,
-        child: &mut Child,
-    ) -> anyhow::Result<(mpsc::Receiver<String>, mpsc::Receiver<()>)> {
-        let (lines, heard) = mpsc::channel();
-        let (open, said_all) = mpsc::channel::<()>();
-        let stdout = child.stdout.take().context("its stdout is no pipe")?;
-        let stderr = child.stderr.take().context("its stderr is no pipe")?;
-        self.copy(stdout, open.clone(), move |line| {
-            // After the first ready line nobody listens any more.
-            let _ = lines.send(String::from_utf8_lossy(line).trim_end().to_owned());
-        })?;
-        self.copy(stderr, open, |_| {})?;
-        Ok((heard, said_all))
+    fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<usize> {
+        let look = || {
+            let threads = proof::threads(self.pids());
+            if self.tree.is_some() && !threads.is_none_or(is_done) {
+                // A child that was being forked has missed the signal.
+                let _ = self.signal(signal);
+            }
+            threads
+        };
+        let (threads, done) = proof::until(STOP_TIME_MAX, look, |threads| threads.is_none_or(is_done));
+        let Threads { stopped, all } = threads.context("it has exited")?;
+        ensure!(done, "after {signal}, {stopped} of {all} threads are in state T");
+        Ok(all)
     }
 
+    fn ended(&self, life: MutexGuard<'_, Life>, timeout: Duration) -> Option<ExitStatus> {
+        let generation = life.generation;
+        let running = |life: &mut Life| life.generation == generation && life.current.ended.is_none();
+        let (life, _) =
+            self.changed.wait_timeout_while(life, timeout, running).unwrap_or_else(PoisonError::into_inner);
+        life.current.ended
+    }
+
+    /// Copies a pipe to the log, and to `lines`, in the background. Drops `open` at the end of the pipe.
     fn copy(
         self: &Arc<Self>,
         pipe: impl Read + Send + 'static,
         open: mpsc::Sender<()>,
-        mut also: impl FnMut(&[u8]) + Send + 'static,
+        lines: Option<mpsc::Sender<String>>,
     ) -> anyhow::Result<()> {
         let this = Arc::clone(self);
-        let thread = std::thread::Builder::new().name(format!("log {}", self.node));
-        thread.spawn(move || {
+        self.thread("log", move || {
             let mut pipe = BufReader::new(pipe);
             let mut line = Vec::new();
             while pipe.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|count| count > 0)
             {
-                // A full disk must not stop the node by a full pipe.
+                // Keep reading even if the log cannot be written, or the node would block.
                 let _ = this.log().add(&line);
-                also(&line);
+                let text = String::from_utf8_lossy(&line);
+                this.check_crash_patterns(text.trim_end());
+                if let Some(lines) = &lines {
+                    // The receiver is dropped once the node is ready.
+                    let _ = lines.send(text.trim_end().to_owned());
+                }
                 line.clear();
             }
             drop(open);
-        })?;
-        Ok(())
+        })
     }
 
-    /// Waits for the end of a process, and reaps it under the lock.
-    fn wait(&self, mut child: Child, said_all: &mpsc::Receiver<()>, number: u64, on_end: impl FnOnce()) {
-        let pid = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
-        while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {}
-        // `said_all` never gets a message, it only ends.
-        let _ = said_all.recv_timeout(LAST_WORDS_TIME_MAX);
-        on_end();
+    fn check_crash_patterns(&self, line: &str) {
+        if !self.system.external().is_some_and(|system| system.is_crash_line(line)) {
+            return;
+        }
         let mut life = self.life();
-        let status = child.wait().ok();
-        assert!(life.number == number, "{}: a process was replaced before its end was seen", self.node);
-        let how = status.map_or_else(|| "its end could not be read".to_owned(), describe);
+        if !life.is_excused() && !life.current.logged_crash && life.current.asked != Some(Signal::SIGTERM) {
+            life.current.logged_crash = true;
+            let how = format!("its log matches a crash pattern: {}", printable(line));
+            life.crashes.push(Crash { how, in_order: false });
+        }
+    }
+
+    /// Waits until one process exits, kills the others, and returns the index of the first.
+    fn await_exit(&self, exits: &mpsc::Receiver<usize>) -> usize {
+        let first = exits.recv().unwrap_or(0);
+        let Some(tree) = &self.tree else { return first };
+        if self.life().current.asked == Some(Signal::SIGTERM) {
+            exits.iter().for_each(drop);
+        }
+        let (roots, killed) = {
+            let current = &self.life().current;
+            (current.roots.clone(), current.killed.clone())
+        };
+        tree.destroy(&roots, killed, END_TIME_MAX);
+        first
+    }
+
+    /// Reaps the children and classifies the exit of the one at index `first`.
+    fn reap(&self, mut children: Vec<Child>, first: usize) {
+        let mut life = self.life();
+        let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
+        let status = statuses[first];
+        let how = status.map_or_else(|| "unknown exit status".to_owned(), describe);
         let _ = self.log().note(&format!("{} has ended: {how}", self.node));
-        life.ended = status.or(Some(ExitStatus::from_raw(0)));
-        let as_asked = life.asked.is_some_and(|signal| status.is_some_and(|status| follows(signal, status)));
-        if as_asked || status.is_some_and(|status| life.was_invited_to(status)) {
-            life.left = !as_asked && !life.may_refuse;
+        life.current.roots.clear();
+        life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
+        let is_external = self.tree.is_some();
+        let obeys = |signal| status.is_some_and(|status| results_from(signal, status));
+        let as_asked = life
+            .current
+            .asked
+            .is_some_and(|signal| obeys(signal) || (is_external && signal == Signal::SIGTERM));
+        let may_abort = is_external || life.current.excuses.contains(&Excuse::Resources);
+        let has_code = status.is_some_and(|status| status.code().is_some());
+        if as_asked || (life.is_excused() && (has_code || may_abort)) {
+            life.current.failed_stop = !as_asked && !life.current.may_refuse && !life.corrupted;
             life.state = NodeState::Down;
         } else {
-            let told_to = |signal| status.is_some_and(|status| follows(signal, status));
-            let in_order = told_to(Signal::SIGTERM) || told_to(Signal::SIGINT);
+            let in_order = obeys(Signal::SIGTERM) || obeys(Signal::SIGINT);
             life.crashes.push(Crash { how: how.clone(), in_order });
-            life.state = NodeState::Crashed { how, last_words: self.log().last_words() };
+            life.state = NodeState::Crashed { how, last_words: self.log().tail() };
         }
         self.changed.notify_all();
+    }
+
+    fn thread(&self, role: &str, work: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
+        std::thread::Builder::new().name(format!("{role} {}", self.node)).spawn(work)?;
+        Ok(())
     }
 
     fn life(&self) -> MutexGuard<'_, Life> {
@@ -343,25 +456,16 @@ impl Process {
 }
 
 impl Life {
-    /// Whether it may end by itself, and like this.
-    fn was_invited_to(&self, end: ExitStatus) -> bool {
-        let is_in_order = end.code().is_some();
-        let is_excused = self.may_refuse || !self.excuses.is_empty();
-        self.excuses.contains(&Excuse::Memory) || (is_in_order && is_excused)
+    fn is_excused(&self) -> bool {
+        let Incarnation { may_refuse, excuses, excused_until, .. } = &self.current;
+        self.corrupted
+            || *may_refuse
+            || !excuses.is_empty()
+            || excused_until.is_some_and(|until| Instant::now() < until)
     }
 }
 
-/// Whether this is the end that such a signal leads to. A node that panics just before it is killed was not killed.
-fn follows(signal: Signal, status: ExitStatus) -> bool {
-    if signal == Signal::SIGKILL {
-        return status.signal() == Some(Signal::SIGKILL as i32);
-    }
-    // 128 + 15 is how shells and virtual machines say that they followed SIGTERM.
-    status.signal() == Some(signal as i32)
-        || status.code().is_some_and(|code| code == 0 || code == 128 + signal as i32)
-}
-
-/// In words.
+/// Describes an exit code or signal.
 pub(super) fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
@@ -371,4 +475,14 @@ pub(super) fn describe(status: ExitStatus) -> String {
         }
         (None, None) => status.to_string(),
     }
+}
+
+/// Returns whether `signal` explains `status`. A node that panics just before it is killed has still crashed.
+fn results_from(signal: Signal, status: ExitStatus) -> bool {
+    if signal == Signal::SIGKILL {
+        return status.signal() == Some(Signal::SIGKILL as i32);
+    }
+    // Shells and the JVM report a handled signal as 128 plus its number.
+    status.signal() == Some(signal as i32)
+        || status.code().is_some_and(|code| code == 0 || code == 128 + signal as i32)
 }

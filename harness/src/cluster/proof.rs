@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
-
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -20,25 +18,22 @@ pub(super) fn is_gone(pid: i32) -> bool {
     !PathBuf::from(format!("/proc/{pid}")).exists()
 }
 
-/// Counts its threads; `None` when it is gone.
-pub(super) fn threads(pid: i32) -> Option<Threads> {
+/// Counts the live threads of some processes. Returns `None` if there are none.
+pub(super) fn threads(pids: impl IntoIterator<Item = i32>) -> Option<Threads> {
     let mut count = Threads { stopped: 0, all: 0 };
-    for task in std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten() {
-        // A thread may end between the two reads.
+    let tasks = pids.into_iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
+    for task in tasks.flatten().flatten() {
+        // A thread may exit between the two reads.
         let Ok(stat) = std::fs::read_to_string(task.path().join("stat")) else { continue };
-        count.all += 1;
+        count.all += usize::from(!matches!(state_of(&stat), Some('Z' | 'X')));
         count.stopped += usize::from(state_of(&stat) == Some('T'));
     }
     (count.all > 0).then_some(count)
 }
 
-/// Waits until no thread of a process is stopped; the proof of it, in words.
-pub(super) fn goes_on(pid: i32, timeout: Duration) -> anyhow::Result<String> {
-    let is_so = |seen: &Option<Threads>| seen.is_none_or(|threads| threads.stopped == 0);
-    let (threads, none) = until(timeout, || threads(pid), is_so);
-    let threads = threads.with_context(|| format!("pid {pid} has ended"))?;
-    ensure!(none, "pid {pid}: {} of {} threads are still in state T", threads.stopped, threads.all);
-    Ok(format!("pid {pid}: none of {} threads is in state T", threads.all))
+pub(super) fn parent(pid: i32) -> Option<i32> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// The state letter behind the name, which stands in brackets and may itself hold brackets and spaces.
@@ -73,11 +68,11 @@ mod tests {
     #[test]
     fn we_run_and_a_pid_beyond_all_is_gone() {
         let own = i32::try_from(std::process::id()).unwrap();
-        let threads = threads(own).unwrap();
+        let threads = threads([own]).unwrap();
         assert!(threads.all >= 1);
         assert_eq!(threads.stopped, 0);
         assert!(!is_gone(own));
         assert!(is_gone(i32::MAX));
-        assert!(super::threads(i32::MAX).is_none());
+        assert!(super::threads([i32::MAX]).is_none());
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -11,13 +11,14 @@ use nix::sys::signal::Signal;
 use ordeal_client::wire::NodeId;
 
 use super::faults::limits::Taken;
-use super::process::{Crash, Process, Start};
+use super::process::{Crash, Process};
 use super::spawner::Spawner;
+use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
 use crate::lab::Lab;
 use crate::lab::clocks::Page;
-use crate::lab::disk::{Disk, Disks, reference};
-use crate::system::{NodeView, Place, System, leaders};
+use crate::lab::disk::{Disk, DiskModel, Disks, reference};
+use crate::system::{ExternalSystem, NodeView, Place, System, leaders};
 
 /// Nanoseconds since the run began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -26,6 +27,8 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 const VIEW_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a node may take to end by itself.
 const TERM_TIME_MAX: Duration = Duration::from_secs(5);
+/// The same for external systems, whose leaders often wait to hand over to peers that are stopping too.
+const EXTERNAL_TERM_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long the kernel may take to end a process.
 pub(super) const KILL_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -49,7 +52,7 @@ pub(super) struct Seat {
     /// What it is short of at present.
     pub(super) taken: Mutex<Option<Taken>>,
     /// The clocks of its last process, if they are not the machine's.
-    pub(super) clocks: Mutex<Option<Arc<Page>>>,
+    pub(super) clocks: Mutex<Vec<Arc<Page>>>,
     /// Under its data directory, unless that is the machine's own.
     pub(super) disk: Option<Disk>,
     /// When it was started, each time.
@@ -57,13 +60,13 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    fn new(process: Arc<Process>, disk: Option<Disk>) -> Seat {
+    fn new(process: Arc<Process>) -> Seat {
         Seat {
             process,
             turn: Arc::default(),
             taken: Mutex::default(),
             clocks: Mutex::default(),
-            disk,
+            disk: None,
             births: Mutex::default(),
         }
     }
@@ -80,6 +83,17 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
+        Cluster::start_unless(config, lab, system, clock, &|| false)
+    }
+
+    /// Like [`start`](Self::start), but stops waiting for an external system when `give_up` returns true.
+    pub(crate) fn start_unless(
+        config: ClusterConfig,
+        lab: Arc<dyn Lab>,
+        system: Arc<dyn System>,
+        clock: Clock,
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<Cluster> {
         if config.disks == Disks::Forgetting {
             reference::prove(&config.dir.join("self-test"))?;
         }
@@ -87,15 +101,26 @@ impl Cluster {
         for &node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
             std::fs::create_dir_all(dir.join("data")).with_context(|| format!("create {}", dir.display()))?;
-            let disk = match config.disks {
-                Disks::Plain => None,
-                Disks::Forgetting => Some(Disk::open(&dir.join("data"))?),
-            };
-            let process = Process::new(node, &dir.join("log"))?;
-            seats.insert(node, Seat::new(process, disk));
+            let tree = system.external().map(|_| {
+                ProcessTree::new(
+                    &lab.namespace(node).context("a system file needs the kernel network backend")?,
+                )
+            });
+            let process = Process::new(node, &dir.join("log"), Arc::clone(&system), tree.transpose()?)?;
+            seats.insert(node, Seat::new(process));
         }
         let spawner = Spawner::new()?;
-        let cluster = Cluster { config, lab, system, clock, spawner, seats, network: Mutex::new(()) };
+        let mut cluster = Cluster { config, lab, system, clock, spawner, seats, network: Mutex::new(()) };
+        if let Some(system) = cluster.system.external() {
+            cluster.prepare_external(system)?;
+        }
+        if cluster.config.disks == Disks::Forgetting {
+            cluster.mount_disks()?;
+        }
+        if let Some(system) = cluster.system.external() {
+            cluster.boot_external(system, give_up)?;
+            return Ok(cluster);
+        }
         let started: Vec<_> = std::thread::scope(|scope| {
             let start = |&node: &NodeId| {
                 scope.spawn({
@@ -112,33 +137,51 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the process of a node that has none. One that may refuse, with a reason, has not crashed when it does.
+    fn mount_disks(&mut self) -> anyhow::Result<()> {
+        let model = self.system.external().map_or(DiskModel::Strict, ExternalSystem::disk_model);
+        for node in self.all_nodes() {
+            let disk = Disk::with_model(&self.data_dir(node), model)?;
+            self.seats.entry(node).and_modify(|seat| seat.disk = Some(disk));
+        }
+        Ok(())
+    }
+
+    /// Starts a node and waits until it listens. With `may_refuse`, an error exit before that is not a crash.
     pub(super) fn start_node(&self, node: NodeId, may_refuse: bool) -> anyhow::Result<(i32, SocketAddr)> {
-        // Whoever starts a node sees to its disk first.
-        self.seat(node)?.disk.iter().for_each(Disk::mend);
-        let command = self.system.command(&self.place(node));
-        let namespace = self.lab.namespace(node);
-        let lab = Arc::clone(&self.lab);
-        let seat = self.seat(node)?;
-        // Of a new machine, so to say: they go right.
-        let clocks = if self.config.clocks { Some(Arc::new(Page::new()?)) } else { None };
-        seat.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&clocks);
-        seat.births.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
-        let (pid, address) = seat.process.start(Start {
-            spawner: &self.spawner,
-            command: &command,
-            namespace: namespace.as_deref(),
-            clocks,
-            ready: &|line| self.system.ready(line),
-            timeout: self.config.ready_timeout,
-            may_refuse,
-            on_end: Box::new(move || lab.ended(node)),
-        })?;
+        let (pid, stdout) = self.spawn_node(node, may_refuse)?;
+        let address = match self.system.external() {
+            Some(system) => self.await_port(system, node)?,
+            None => self.seat(node)?.process.await_ready_line(&stdout, self.config.ready_timeout)?,
+        };
         self.lab.listening(node, address);
         Ok((pid, address))
     }
 
-    fn place(&self, node: NodeId) -> Place {
+    /// Spawns a node's processes with a healthy disk and correct clocks. Returns the main pid and their stdout.
+    pub(super) fn spawn_node(
+        &self,
+        node: NodeId,
+        may_refuse: bool,
+    ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
+        let (seat, place) = (self.seat(node)?, self.place(node));
+        seat.disk.iter().for_each(Disk::mend);
+        let (commands, non_root) = match self.system.external() {
+            Some(system) => (system.commands(&place)?, system.is_non_root()),
+            None => (vec![self.system.command(&place)], false),
+        };
+        let pages = commands.iter().filter(|_| self.config.clocks).map(|_| Page::new().map(Arc::new));
+        let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
+        let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));
+        let spawns = commands.iter().enumerate().map(|(index, command)| {
+            self.spawner.start(command, namespace.as_deref(), non_root, pages.get(index).cloned())
+        });
+        seat.births.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
+        let started = seat.process.start(spawns, may_refuse, move || lab.ended(node))?;
+        *seat.clocks.lock().unwrap_or_else(PoisonError::into_inner) = pages;
+        Ok(started)
+    }
+
+    pub(super) fn place(&self, node: NodeId) -> Place {
         Place {
             node,
             dir: self.data_dir(node),
@@ -246,7 +289,8 @@ impl Cluster {
     /// Where this process reaches a node.
     #[must_use]
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        self.lab.reached().get(&node)?.parse().ok()
+        let address: SocketAddr = self.lab.reached().get(&node)?.parse().ok()?;
+        Some(self.system.external().map_or(address, |system| system.client_address(address.ip())))
     }
 
     /// What the nodes that run, spare ones too, say of themselves; those that do not answer soon are left out.
@@ -278,6 +322,7 @@ impl Cluster {
 
     /// The same without giving the cluster up: states, logs and crashes can still be read. Nothing can be started after.
     pub fn stop(&self) {
+        let patience = if self.system.external().is_some() { EXTERNAL_TERM_TIME_MAX } else { TERM_TIME_MAX };
         std::thread::scope(|scope| {
             for seat in self.seats.values() {
                 scope.spawn(|| {
@@ -286,7 +331,7 @@ impl Cluster {
                     let process = &seat.process;
                     // A paused one hears nothing else. Those that are down already refuse, as they should.
                     let _ = process.signal(Signal::SIGCONT);
-                    if process.end(Signal::SIGTERM, TERM_TIME_MAX).is_none() {
+                    if process.end(Signal::SIGTERM, patience).is_none() {
                         let _ = process.end(Signal::SIGKILL, KILL_TIME_MAX);
                     }
                 });

@@ -2,7 +2,6 @@
 //! so that thread must live as long as the cluster. It is also the only one that may trace them, which it does once: to give a node clocks
 //! of its own before it begins.
 
-use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,8 +11,7 @@ use std::thread::JoinHandle;
 use anyhow::Context;
 
 use crate::lab::clocks::{self, Page};
-use crate::lab::sandbox::enter::VARIABLES;
-use crate::lab::sandbox::exec;
+use crate::lab::sandbox::exec::Launch;
 
 struct Order {
     command: Command,
@@ -50,6 +48,7 @@ impl Spawner {
         &self,
         command: &Command,
         namespace: Option<&Path>,
+        non_root: bool,
         clocks: Option<Arc<Page>>,
     ) -> anyhow::Result<Child> {
         let name = command.get_program().display().to_string();
@@ -57,7 +56,10 @@ impl Spawner {
         {
             let orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
             let orders = orders.as_ref().context("the cluster is shut down")?;
-            let command = wrapped(command, namespace, clocks.is_some());
+            let launch = Launch { namespace, non_root, clocks: clocks.as_deref().map(Page::path) };
+            let mut command = launch.wrap(command);
+            // In its own group, a node does not receive the terminal's Ctrl-C.
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
             orders.send(Order { command, clocks, answer }).context("the spawner thread has ended")?;
         }
         child.recv().context("the spawner thread has ended")?.with_context(|| format!("start {name}"))
@@ -70,35 +72,4 @@ impl Spawner {
             let _ = thread.join();
         }
     }
-}
-
-/// The same command behind `lab-exec`, which enters the namespace, binds its life to ours and then becomes it.
-fn wrapped(command: &Command, namespace: Option<&Path>, traced: bool) -> Command {
-    let mut outer = exec::this_program();
-    outer.arg("lab-exec");
-    if let Some(namespace) = namespace {
-        outer.arg("--netns").arg(namespace);
-    }
-    outer.arg("--die-with-parent").arg(std::process::id().to_string());
-    if traced {
-        outer.arg("--traced");
-    }
-    let rest: Vec<OsString> = command.get_args().map(ToOwned::to_owned).collect();
-    outer.arg("--").arg(command.get_program()).args(rest);
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => outer.env(name, value),
-            None => outer.env_remove(name),
-        };
-    }
-    for name in VARIABLES {
-        outer.env_remove(name);
-    }
-    if let Some(place) = command.get_current_dir() {
-        outer.current_dir(place);
-    }
-    outer.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // Ctrl-C at the terminal is for the harness, which then ends the nodes in order.
-    outer.process_group(0);
-    outer
 }

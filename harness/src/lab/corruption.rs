@@ -70,6 +70,12 @@ impl Harm {
 /// # Errors
 /// When too little was written there, or a file cannot be read or written.
 pub fn harm(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyhow::Result<String> {
+    run(&["backup".into(), dir.into()])?;
+    corrupt(dir, endings, harm, seed)
+}
+
+/// Like [`harm`], but keeps no copy for [`mend`].
+pub(crate) fn corrupt(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyhow::Result<String> {
     let words = ["harm".into(), dir.into(), endings.into(), harm.to_string().into(), seed.to_string().into()];
     run(&words).map(|told| String::from_utf8_lossy(&told).trim().to_owned())
 }
@@ -108,6 +114,13 @@ pub(in crate::lab) fn main(words: &[OsString]) -> anyhow::Result<()> {
             println!("{}", harm_here(Path::new(dir), endings, harm, seed.parse()?)?);
             Ok(())
         }
+        ["backup", dir] => {
+            let aside = copy_of(Path::new(dir));
+            fs::create_dir_all(&aside)
+                .and_then(|()| empty(&aside))
+                .and_then(|()| copy(Path::new(dir), &aside))
+                .with_context(|| format!("copy {dir}"))
+        }
         ["mend", dir] => {
             let dir = Path::new(dir);
             empty(dir)
@@ -119,11 +132,6 @@ pub(in crate::lab) fn main(words: &[OsString]) -> anyhow::Result<()> {
 }
 
 fn harm_here(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyhow::Result<String> {
-    let aside = copy_of(dir);
-    fs::create_dir_all(&aside)
-        .and_then(|()| empty(&aside))
-        .and_then(|()| copy(dir, &aside))
-        .with_context(|| format!("copy {}", dir.display()))?;
     let mut files = Vec::new();
     read(dir, endings, &mut files).with_context(|| format!("read {}", dir.display()))?;
     files.sort();
@@ -143,7 +151,9 @@ fn read(dir: &Path, endings: &str, files: &mut Vec<Named>) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             read(&entry.path(), endings, files)?;
-        } else if endings.split(' ').any(|ending| entry.file_name().to_string_lossy().ends_with(ending)) {
+        } else if entry.file_type()?.is_file()
+            && endings.split(' ').any(|ending| entry.file_name().to_string_lossy().ends_with(ending))
+        {
             files.push((entry.path(), fs::read(entry.path())?));
         }
     }

@@ -1,6 +1,7 @@
 //! What is tested, behind one small trait: how to start a node, how to tell that it is ready, how to ask it something.
 //! Our own cluster is [`ordeal::OrdealSystem`]; other systems can follow.
 
+pub(crate) mod external;
 pub mod ordeal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use std::time::Duration;
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
+pub use external::ExternalSystem;
 pub use ordeal::{OrdealOptions, OrdealSystem};
 
 /// A system under test.
@@ -86,6 +88,18 @@ pub trait System: Send + Sync {
 
     /// How who belongs to it and who leads is changed, where that can be done at all.
     fn steward(&self) -> Option<&dyn Steward> {
+        None
+    }
+
+    /// Returns whether the views must satisfy Raft's invariants: one leader per term, and equal digests at
+    /// equal applied indexes.
+    fn has_raft_invariants(&self) -> bool {
+        true
+    }
+
+    /// Returns the system file behind this system, if any. The file then decides how nodes are prepared,
+    /// started and probed, in place of [`command`](Self::command) and [`ready`](Self::ready).
+    fn external(&self) -> Option<&ExternalSystem> {
         None
     }
 }
@@ -320,4 +334,17 @@ pub fn leaders(views: &BTreeMap<NodeId, NodeView>) -> BTreeMap<u32, (u64, NodeId
         }
     }
     leaders
+}
+
+/// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
+pub(crate) fn printable(line: &str) -> String {
+    let escape =
+        |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.into() };
+    line.chars().take(400).map(escape).collect()
+}
+
+/// Formats the last lines of a program's output for the end of an error message.
+pub(crate) fn quote_tail(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
+    lines[lines.len().saturating_sub(10)..].iter().map(|line| format!("\n  | {}", printable(line))).collect()
 }

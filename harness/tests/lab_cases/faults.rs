@@ -97,7 +97,7 @@ pub fn damaged() {
     assert_eq!(crashes_when_told_to("refuse"), Vec::<String>::new());
     assert_eq!(crashes_when_told_to("panic"), ["signal 6 (SIGABRT)"]);
     let crashes = crashes_when_told_to("hang");
-    assert!(crashes.len() == 2 && crashes[1].starts_with("killed, as it neither ended nor "), "{crashes:?}");
+    assert!(crashes.len() == 2 && crashes[1].starts_with("killed, because it was not ready"), "{crashes:?}");
 }
 
 /// n13 does not start.
@@ -107,6 +107,6 @@ pub fn no_start() {
     let lab = Arc::new(ProxyLab::new(&nodes).unwrap());
     let Err(error) = cluster_in(lab, nodes, dir.path()) else { panic!("n13 cannot start") };
     let text = format!("{error:#}");
-    assert!(text.contains("start n13: it ended before it listened: exit code 3"), "{text}");
+    assert!(text.contains("start n13: it exited during start-up: exit code 3"), "{text}");
     assert!(text.contains("n13: I will not start"), "{text}");
 }

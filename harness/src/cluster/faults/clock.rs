@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use ordeal_client::wire::NodeId;
 
 use super::{Proven, in_words};
-use crate::cluster::{Action, Cluster, NodeState};
+use crate::cluster::{Action, Cluster, NodeState, Unmet};
 use crate::lab::clocks::{Page, Wrong};
 
 /// How long a node may go without asking for the time: far longer than any that has timeouts to keep.
@@ -17,22 +17,34 @@ impl Cluster {
     pub(crate) fn set_clocks(&self, node: NodeId, wrong: Wrong) -> Proven {
         let state = self.seat(node)?.process.state();
         let NodeState::Up { pid } = state else { anyhow::bail!("it does not run: {}", in_words(&state)) };
-        let page = self.clocks(node)?;
-        page.set(Some(wrong))?;
+        let pages = self.clocks(node)?;
+        pages.iter().try_for_each(|page| page.set(Some(wrong)))?;
         // Who waits for a sync that is held asks for no time.
         self.hold_sync(node, None);
         let applied = (self.clock)();
-        let proof = page.prove(Some(wrong), ASK_TIME_MAX).with_context(|| format!("pid {pid}"))?;
+        let proof = match pages[0].prove(Some(wrong), ASK_TIME_MAX) {
+            // Another system's server need not read its clock while it is idle or blocked.
+            Err(error) if self.system.external().is_some() => {
+                pages.iter().try_for_each(|page| page.set(None))?;
+                return Err(error.context(Unmet("the node did not observe the clock fault")));
+            }
+            proof => proof.with_context(|| format!("pid {pid}"))?,
+        };
         Ok((applied, format!("pid {pid}: {proof}")))
     }
 
     pub(crate) fn right_clocks(&self, node: NodeId) -> Proven {
-        let page = self.clocks(node)?;
-        page.set(None)?;
+        let pages = self.clocks(node)?;
+        pages.iter().try_for_each(|page| page.set(None))?;
         let applied = (self.clock)();
         let proof = match self.seat(node)?.process.state() {
             NodeState::Up { pid } => {
-                let proof = page.prove(None, ASK_TIME_MAX).with_context(|| format!("pid {pid}"))?;
+                let proof = match pages[0].prove(None, ASK_TIME_MAX) {
+                    Err(error) if self.system.external().is_some() => {
+                        format!("its clocks are reset; {error}")
+                    }
+                    proof => proof.with_context(|| format!("pid {pid}"))?,
+                };
                 format!("pid {pid}: {proof}")
             }
             NodeState::Paused { pid } => {
@@ -53,22 +65,17 @@ impl Cluster {
             if seat.taken.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
                 remedies.push(Action::Relieve { node });
             }
-            if seat
-                .clocks
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .as_ref()
-                .is_some_and(|page| page.is_wrong())
-            {
+            if seat.clocks.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|page| page.is_wrong()) {
                 remedies.push(Action::RightClocks { node });
             }
         }
         remedies
     }
 
-    fn clocks(&self, node: NodeId) -> anyhow::Result<Arc<Page>> {
+    fn clocks(&self, node: NodeId) -> anyhow::Result<Vec<Arc<Page>>> {
         ensure!(self.config.clocks, "the nodes of this cluster have no clocks of their own");
         let clocks = self.seat(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        clocks.context("it has not been started yet")
+        ensure!(!clocks.is_empty(), "it has not been started yet");
+        Ok(clocks)
     }
 }

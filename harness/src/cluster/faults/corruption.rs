@@ -6,20 +6,41 @@ use anyhow::Context;
 use ordeal_client::wire::NodeId;
 
 use super::Proven;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Unmet};
 use crate::lab::corruption;
 use crate::lab::corruption::Harm;
 
 impl Cluster {
     pub(crate) fn damage(&self, node: NodeId, harm: Harm, seed: u64) -> Proven {
+        let mut others = self.seats.iter().filter(|(other, _)| **other != node);
+        if others.any(|(_, seat)| seat.process.is_corrupted()) {
+            return Err(Unmet("another node already has corrupted files").into());
+        }
         let (applied, killed) = self.kill(node)?;
-        // Damage is synced, too, and would wait behind a sync that is held.
+        // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
-        let told = corruption::harm(&self.data_dir(node), self.system.damaged_endings(), harm, seed)?;
-        Ok((applied, format!("{killed}; {told}")))
+        let dir = self.data_dir(node);
+        let Some(system) = self.system.external() else {
+            let done = corruption::harm(&dir, self.system.damaged_endings(), harm, seed)?;
+            return Ok((applied, format!("{killed}; {done}")));
+        };
+        match corruption::corrupt(&dir, &system.data_files().join(" "), harm, seed) {
+            Ok(done) => {
+                self.seat(node)?.process.mark_corrupted();
+                Ok((applied, format!("{killed}; {done}")))
+            }
+            Err(error) => {
+                self.start_again(node)?;
+                Err(error.context(Unmet("no file could be corrupted")))
+            }
+        }
     }
 
-    pub(crate) fn start_damaged(&self, node: NodeId) -> Proven {
+    pub(super) fn start_damaged(&self, node: NodeId) -> Proven {
+        // An external node may vote or accept writes before it notices, and restoring its files would undo that.
+        if self.system.external().is_some() {
+            return self.start_again(node);
+        }
         let dir = self.data_dir(node);
         let proof = match self.start_node(node, true) {
             Ok((pid, address)) => format!("pid {pid} listens on {address} with what is left"),

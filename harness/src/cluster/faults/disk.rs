@@ -26,7 +26,7 @@ impl Cluster {
         ensure!(matches!(state, NodeState::Up { .. }), "it does not run: {}", in_words(&state));
         match trouble {
             Trouble::Errors { .. } => return self.fail_syncs(node, disk, trouble),
-            Trouble::Full => seat.process.invite(Excuse::Disk),
+            Trouble::Full => seat.process.excuse(Excuse::Disk),
             Trouble::Slow { .. } => {}
         }
         disk.spoil(trouble);
@@ -41,7 +41,7 @@ impl Cluster {
             }
             (Trouble::Errors { .. } | Trouble::Full | Trouble::Slow { .. }, answer) => {
                 disk.mend();
-                seat.process.uninvite(Excuse::Disk);
+                seat.process.withdraw(Excuse::Disk);
                 anyhow::bail!("a probe of the disk was {answer}")
             }
         };
@@ -51,7 +51,7 @@ impl Cluster {
     /// Syncs fail until one of the node has. A node that is not there any more then ended with it.
     fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: Trouble) -> Proven {
         let process = &self.seat(node)?.process;
-        process.invite(Excuse::Disk);
+        process.excuse(Excuse::Disk);
         let before = disk.failed();
         disk.spoil(trouble);
         // One that is held is the first that can fail.
@@ -62,16 +62,16 @@ impl Cluster {
         }
         // Counted again: one may have failed just before that.
         if disk.failed() == before {
-            process.uninvite(Excuse::Disk);
+            process.withdraw(Excuse::Disk);
             return Err(Unmet("the node synced nothing that could fail").into());
         }
         let applied = (self.clock)();
-        process.invite(Excuse::FailedSync);
+        process.excuse(Excuse::FailedSync);
         // Meanwhile no sync succeeds: a node that goes on all the same loses whatever it says to be durable.
         let ended = process.wait_for_end(END_TIME_MAX);
         disk.mend();
         if ended.is_none() {
-            process.uninvite(Excuse::Disk);
+            process.withdraw(Excuse::Disk);
         }
         let then = ended.map_or_else(
             || "the node goes on".to_owned(),
@@ -84,8 +84,8 @@ impl Cluster {
     pub(crate) fn mend(&self, node: NodeId) -> Proven {
         let seat = self.seat(node)?;
         seat.disk()?.mend();
-        seat.process.uninvite(Excuse::Disk);
-        if seat.process.has_left() {
+        seat.process.withdraw(Excuse::Disk);
+        if seat.process.has_failed_stop() {
             return self.start_again(node);
         }
         let applied = (self.clock)();
@@ -99,10 +99,10 @@ impl Cluster {
     /// # Errors
     /// When one does not start.
     pub fn start_late(&self) -> anyhow::Result<()> {
-        for (&node, _) in self.seats.iter().filter(|(_, seat)| seat.process.has_left_late()) {
+        for (&node, _) in self.seats.iter().filter(|(_, seat)| seat.process.has_failed_late()) {
             self.in_turn(node, |this, node| {
                 // Somebody else may have been faster.
-                let left = this.seat(node)?.process.has_left_late();
+                let left = this.seat(node)?.process.has_failed_late();
                 if left { this.start_again(node) } else { Ok((0, String::new())) }
             })
             .with_context(|| format!("start {node}, which had ended because of a failed sync"))?;
@@ -113,7 +113,9 @@ impl Cluster {
     /// Whether all nodes run, but for spare ones.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        self.states().values().all(|state| matches!(state, NodeState::Up { .. }))
+        self.states().iter().all(|(node, state)| {
+            matches!(state, NodeState::Up { .. }) || self.seats[node].process.is_corrupted()
+        })
     }
 
     /// Nothing is wrong with any disk any more.

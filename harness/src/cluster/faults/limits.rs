@@ -3,7 +3,7 @@
 //! Processor time is taken by a thread of the harness that stops and continues the node. It holds the node's turn while the node is stopped,
 //! so that no other action, and no look at all nodes, ever meets it half way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -17,13 +17,11 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use super::{Proven, in_words};
 use crate::cluster::process::{Excuse, Process};
 use crate::cluster::running::Seat;
-use crate::cluster::{Cluster, NodeState, proof};
+use crate::cluster::{Cluster, NodeState};
 use crate::lab::limits::Strain;
 
 /// A node that gets a part of the time is stopped once in so long.
 const ROUND: Duration = Duration::from_millis(50);
-/// How long a process may take to stop or to go on: a thread in the middle of a disk write stops after it.
-const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// What was taken from a node.
 #[derive(Debug)]
@@ -31,7 +29,7 @@ pub(crate) enum Taken {
     /// Processor time. It is given back when this is dropped.
     Time(Slowing),
     /// Descriptors or memory; this is how much it could have before.
-    Limited(Limited, Rlimit),
+    Limited { what: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
 }
 
 /// What the kernel limits for a process.
@@ -78,29 +76,39 @@ impl Cluster {
                 ensure!((1..100).contains(&percent), "{percent} % is no part of the time");
                 let pid = running(seat)?;
                 let (slowing, proven) = Slowing::start(seat, percent)?;
-                *taken = Some(Taken::Time(slowing));
+
                 let applied = (self.clock)();
                 let proof = proven.recv().context("the thread that stops it has ended")??;
+                *taken = Some(Taken::Time(slowing));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
             Strain::Files { more } => {
                 let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(seat)?;
-                let open = descriptors(pid)?;
-                // Below it are those that are open, wherever they are, and so many free ones.
-                let free = (0..).filter(|number| !open.contains(number)).nth(usize::try_from(more)?);
-                let limit = free.context("a free descriptor")?;
-                *taken = Some(lower(pid, Limited::Files, limit)?);
-                let proof =
-                    format!("pid {pid} has {} descriptors open, and gets none from {limit} on", open.len());
+                if self.system.external().is_some() {
+                    seat.process.excuse(Excuse::Resources);
+                }
+                // The limit applies to descriptor numbers, so it must leave `more` gaps below it.
+                let limit_for = |pid| {
+                    let open = descriptors(pid)?;
+                    (0..)
+                        .filter(|number| !open.contains(number))
+                        .nth(more as usize)
+                        .context("a free descriptor")
+                };
+                let open = descriptors(pid)?.len();
+                let (limited, limit) = lower_all(&seat.process, pid, Limited::Files, limit_for)?;
+                *taken = Some(limited);
+                let proof = format!("pid {pid} has {open} descriptors open, and gets none from {limit} on");
                 Ok(((self.clock)(), proof))
             }
             Strain::Memory { more_mb } => {
                 let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(seat)?;
-                seat.process.invite(Excuse::Memory);
+                seat.process.excuse(Excuse::Resources);
                 let has = address_space(pid)?;
-                *taken = Some(lower(pid, Limited::Memory, has + (u64::from(more_mb) << 20))?);
+                let limit_for = |pid| Ok(address_space(pid)? + (u64::from(more_mb) << 20));
+                *taken = Some(lower_all(&seat.process, pid, Limited::Memory, limit_for)?.0);
                 let proof =
                     format!("pid {pid} has {} MB of address space, and gets {more_mb} more", has >> 20);
                 Ok(((self.clock)(), proof))
@@ -117,42 +125,54 @@ impl Cluster {
                 drop(slowing);
                 None
             }
-            Taken::Limited(what, before) => Some((what, before)),
+            Taken::Limited { what, main, before } => Some((what, main, before)),
         };
         let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let applied = (self.clock)();
-        if limited.is_some_and(|(what, _)| what == Limited::Memory) {
-            seat.process.uninvite(Excuse::Memory);
-            if seat.process.has_left() {
+        if limited.is_some() {
+            seat.process.withdraw(Excuse::Resources);
+            if seat.process.has_failed_stop() {
                 return self.start_again(node);
             }
         }
-        let pid = match seat.process.state() {
-            NodeState::Up { pid } => pid,
-            state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-                if let (NodeState::Paused { pid }, Some((what, before))) = (&state, limited) {
-                    set_limit(*pid, what, before)?;
+        let proof = match (seat.process.state(), limited) {
+            // A node that has restarted since has its original limits.
+            (NodeState::Up { pid } | NodeState::Paused { pid }, Some((what, main, before)))
+                if pid == main =>
+            {
+                for member in seat.process.pids() {
+                    // A process that was forked during the fault has inherited the lower limit.
+                    let restored = set_limit(member, what, *before.get(&member).unwrap_or(&before[&main]));
+                    if member == main && !seat.process.is_excused() {
+                        restored?;
+                    }
                 }
-                return Ok((applied, format!("nothing is kept from it any more; {}", in_words(&state))));
+                format!("pid {pid} has its limits as before")
             }
+            (NodeState::Up { pid }, None) => format!("pid {pid}: {}", seat.process.verify_running()?),
+            (state, _) => format!("the limit is lifted; {}", in_words(&state)),
         };
-        if let Some((what, before)) = limited {
-            set_limit(pid, what, before)?;
-            let now = limit_of(pid, what)?;
-            ensure!(now == before, "pid {pid} has another limit than before: {:?}", now.current);
-            return Ok((applied, format!("pid {pid} has its limits as before")));
-        }
-        Ok((applied, proof::goes_on(pid, STOP_TIME_MAX)?))
+        Ok((applied, proof))
     }
 }
 
-/// Sets a limit, and sees to it that it is one.
-fn lower(pid: i32, what: Limited, limit: u64) -> anyhow::Result<Taken> {
-    let before = limit_of(pid, what)?;
-    set_limit(pid, what, Rlimit { current: Some(limit), maximum: before.maximum })?;
-    let now = limit_of(pid, what)?.current;
-    ensure!(now == Some(limit), "{} of pid {pid} is {now:?} instead of {limit}", what.name());
-    Ok(Taken::Limited(what, before))
+/// Lowers a limit for every process of a node. Also returns the new limit of `main`.
+fn lower_all(
+    process: &Process,
+    main: i32,
+    what: Limited,
+    limit_for: impl Fn(i32) -> anyhow::Result<u64>,
+) -> anyhow::Result<(Taken, u64)> {
+    let lower = |pid| -> anyhow::Result<_> {
+        let (before, limit) = (limit_of(pid, what)?, limit_for(pid)?);
+        set_limit(pid, what, Rlimit { current: Some(limit), ..before })?;
+        Ok((before, limit))
+    };
+    let (original, limit) = lower(main).inspect_err(|_| process.withdraw(Excuse::Resources))?;
+    // The other processes may exit at any time.
+    let others = process.pids().into_iter().filter(|&pid| pid != main);
+    let before = others.filter_map(|pid| Some((pid, lower(pid).ok()?.0))).chain([(main, original)]).collect();
+    Ok((Taken::Limited { what, main, before }, limit))
 }
 
 impl Slowing {
@@ -198,7 +218,9 @@ fn slow(
             if round == 0 {
                 // Whoever asked may have gone.
                 let _ = tell.send(
-                    pid.as_ref().map_err(|error| anyhow::anyhow!("{error:#}")).and_then(|&pid| stops(pid)),
+                    pid.as_ref()
+                        .map_err(|error| anyhow::anyhow!("{error:#}"))
+                        .and_then(|_| process.verify_stopped()),
                 );
             }
             let over = is_over(ROUND - runs);
@@ -214,18 +236,6 @@ fn slow(
             return;
         }
     }
-}
-
-/// The proof that it stands still.
-fn stops(pid: i32) -> anyhow::Result<String> {
-    let (threads, all) = proof::until(
-        STOP_TIME_MAX,
-        || proof::threads(pid),
-        |seen| seen.is_some_and(|threads| threads.stopped == threads.all),
-    );
-    let threads = threads.context("it has ended")?;
-    ensure!(all, "{} of {} threads are in state T", threads.stopped, threads.all);
-    Ok(format!("all {} threads are in state T", threads.all))
 }
 
 fn running(seat: &Seat) -> anyhow::Result<i32> {
@@ -267,5 +277,7 @@ fn set_limit(pid: i32, what: Limited, limit: Rlimit) -> anyhow::Result<()> {
     let process = Pid::from_raw(pid).context("a pid")?;
     prlimit(Some(process), what.resource(), limit)
         .with_context(|| format!("set `{}` of pid {pid}", what.name()))?;
+    let now = limit_of(pid, what)?.current;
+    ensure!(now == limit.current, "`{}` of pid {pid} is {now:?} instead of {:?}", what.name(), limit.current);
     Ok(())
 }

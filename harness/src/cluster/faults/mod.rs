@@ -11,7 +11,6 @@ pub(super) mod power;
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
@@ -19,11 +18,8 @@ use ordeal_client::wire::NodeId;
 
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
-use super::{Action, Cluster, Evidence, NodeState, NotVerified, proof};
+use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
 use crate::lab::{Link, PATIENCE, Treatment, all_links};
-
-/// How long a process may take to stop or to go on: a thread in the middle of a disk write stops after it.
-const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// When it had been carried out, and the proof.
 pub(super) type Proven = anyhow::Result<(u64, String)>;
@@ -72,8 +68,28 @@ impl Cluster {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
+            Err(error) if self.has_lost_victim(action) => Err(NotVerified::because(
+                action,
+                &error.context(Unmet("the node has exited over an earlier fault")),
+            )),
             Err(error) => Err(NotVerified::because(action, &error)),
         }
+    }
+
+    /// Returns whether the node that a fault aims at has exited because of another fault.
+    fn has_lost_victim(&self, action: &Action) -> bool {
+        let (Action::Kill { node }
+        | Action::Pause { node }
+        | Action::SpoilDisk { node, .. }
+        | Action::Damage { node, .. }
+        | Action::SetClocks { node, .. }
+        | Action::Strain { node, .. }) = action
+        else {
+            return false;
+        };
+        self.seats.get(node).is_some_and(|seat| {
+            seat.process.is_excused() && seat.process.wait_for_end(KILL_TIME_MAX).is_some()
+        })
     }
 
     pub(super) fn in_turn(&self, node: NodeId, work: impl FnOnce(&Self, NodeId) -> Proven) -> Proven {
@@ -102,8 +118,16 @@ impl Cluster {
     }
 
     pub(super) fn start_again(&self, node: NodeId) -> Proven {
-        let (pid, address) = self.start_node(node, false)?;
-        Ok(((self.clock)(), format!("pid {pid} listens on {address}")))
+        let process = &self.seat(node)?.process;
+        let proof = match (self.start_node(node, false), self.system.external()) {
+            (Ok((pid, address)), Some(system)) if !system.is_listening(address.ip()) => {
+                format!("pid {pid} is running, and has no port open yet")
+            }
+            (Ok((pid, address)), _) => format!("pid {pid} listens on {address}"),
+            (Err(_), _) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
+            (Err(error), _) => return Err(error),
+        };
+        Ok(((self.clock)(), proof))
     }
 
     fn pause(&self, node: NodeId) -> Proven {
@@ -114,19 +138,10 @@ impl Cluster {
         // A thread that waits for a sync that is held stops only after it.
         self.hold_sync(node, None);
         let applied = (self.clock)();
-        let (threads, all) = proof::until(
-            STOP_TIME_MAX,
-            || proof::threads(pid),
-            |seen| seen.is_some_and(|threads| threads.stopped == threads.all),
-        );
-        if !all {
-            // Half stopped is neither: let it go on.
-            let _ = process.signal(Signal::SIGCONT);
-        }
-        let threads = threads.with_context(|| format!("pid {pid} has ended"))?;
-        ensure!(all, "pid {pid}: {} of {} threads are in state T", threads.stopped, threads.all);
+        // Do not leave the node half stopped.
+        let proof = process.verify_stopped().inspect_err(|_| _ = process.signal(Signal::SIGCONT))?;
         process.set_paused(true);
-        Ok((applied, format!("pid {pid}: {} of {} threads are in state T", threads.stopped, threads.all)))
+        Ok((applied, format!("pid {pid}: {proof}")))
     }
 
     fn resume(&self, node: NodeId) -> Proven {
@@ -135,7 +150,7 @@ impl Cluster {
         ensure!(matches!(state, NodeState::Paused { .. }), "it is not paused: {}", in_words(&state));
         let pid = process.signal(Signal::SIGCONT)?;
         let applied = (self.clock)();
-        let proof = proof::goes_on(pid, STOP_TIME_MAX)?;
+        let proof = format!("pid {pid}: {}", process.verify_running()?);
         process.set_paused(false);
         Ok((applied, proof))
     }

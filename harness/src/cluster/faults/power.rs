@@ -20,7 +20,10 @@ impl Cluster {
         let _turns: Vec<_> =
             seats.iter().map(|(_, seat)| seat.turn.lock().unwrap_or_else(PoisonError::into_inner)).collect();
         let killed = self.at_once(&seats, |node, seat| match seat.process.state() {
-            NodeState::Up { .. } | NodeState::Paused { .. } => Ok(self.kill(node)?.1),
+            NodeState::Up { .. } | NodeState::Paused { .. } => match self.kill(node) {
+                Err(_) if seat.process.state() == NodeState::Down => Ok("it had just exited".to_owned()),
+                killed => Ok(killed?.1),
+            },
             NodeState::Down | NodeState::Crashed { .. } => Ok("it was down".to_owned()),
         })?;
         let applied = (self.clock)();

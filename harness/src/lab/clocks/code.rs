@@ -197,6 +197,9 @@ fn of_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
         ; mov ecx, 1000
         ; div ecx
         ; mov [r14 + 8], rax
+        ; cmp BYTE [rbp + ASKED], 0
+        ; je >over
+        ; call ->answer
         ; over:
         ; xor eax, eax
     );

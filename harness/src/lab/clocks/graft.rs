@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use anyhow::{Context, bail, ensure};
 use nix::libc::{self, user_regs_struct};
@@ -22,6 +22,8 @@ use super::{Page, Wrong};
 
 /// `jmp [rip]`, and behind it the address.
 const JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
+/// `jmp rel32`.
+const NEAR_JUMP: u8 = 0xe9;
 
 /// Waits until a child of this thread, which has said PTRACE_TRACEME, becomes another program, gives that one the clocks of `page`, has it
 /// look at them once, and lets it go. One that ends before is left to whoever waits for it.
@@ -112,13 +114,7 @@ impl Program {
         let anonymous = [libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1];
         let base = self.map(0, size + 2 * PAGE_BYTES, libc::PROT_READ | libc::PROT_WRITE, anonymous)?;
         let (code_at, page_at) = (base + size, base + size + PAGE_BYTES);
-        // Nothing is there yet: room for the name of the page.
-        let mut path = page.path().as_os_str().as_bytes().to_vec();
-        path.push(0);
-        self.write(base, &path)?;
-        let flags = libc::O_RDWR | libc::O_CLOEXEC;
-        let file = self.call(libc::SYS_openat, [word(libc::AT_FDCWD), base, word(flags), 0, 0, 0]);
-        let file = i32::try_from(file.context("open the page of clocks")?)?;
+        let file = self.open(page, base)?;
         self.map(
             page_at,
             PAGE_BYTES,
@@ -143,6 +139,7 @@ impl Program {
             gettimeofday: own("__vdso_gettimeofday")?,
         })?;
         let mut image = self.image.clone();
+        image.extend(&code.bytes);
         for &(name, at, size) in &functions {
             let target = match name.trim_start_matches("__vdso_") {
                 "clock_gettime" => code.clock_gettime,
@@ -150,19 +147,30 @@ impl Program {
                 "time" => code.time,
                 _ => self.vdso + at,
             };
-            ensure!(size >= 14, "{name} in its vDSO is too short for a jump");
-            let at = usize::try_from(at)?;
-            image[at..at + 6].copy_from_slice(&JUMP);
-            image[at + 6..at + 14].copy_from_slice(&target.to_le_bytes());
+            redirect(&mut image, at, size, target).with_context(|| format!("vDSO function {name}"))?;
         }
+        ensure!(image.len() as u64 <= size + PAGE_BYTES, "the vDSO has too many functions");
         self.write(base, &image)?;
-        self.write(code_at, &code.bytes)?;
         let executable = word(libc::PROT_READ | libc::PROT_EXEC);
         self.call(libc::SYS_mprotect, [base, size + PAGE_BYTES, executable, 0, 0, 0])?;
         self.write(self.told_at, &base.to_le_bytes())?;
         let clock_gettime = functions.iter().find(|(name, ..)| *name == "__vdso_clock_gettime");
         let (_, at, _) = clock_gettime.context("found before")?;
         Ok(Clocks { clock_gettime: base + at, trap: code.trap })
+    }
+
+    /// Returns the program's descriptor of `page`: an inherited one, or else one opened via memory at `scratch`.
+    fn open(&self, page: &Page, scratch: u64) -> anyhow::Result<i32> {
+        let identity = |path| std::fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
+        let wanted = identity(page.path())?;
+        let mut descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten();
+        if let Some(inherited) = descriptors.find(|entry| identity(entry.path()).ok() == Some(wanted)) {
+            return Ok(inherited.file_name().to_string_lossy().parse()?);
+        }
+        self.write(scratch, &[page.path().as_os_str().as_bytes(), &[0]].concat())?;
+        let flags = libc::O_RDWR | libc::O_CLOEXEC;
+        let file = self.call(libc::SYS_openat, [word(libc::AT_FDCWD), scratch, word(flags), 0, 0, 0]);
+        Ok(file.context("open the clock page")?.try_into()?)
     }
 
     /// Has it ask for the time as any program does.
@@ -217,6 +225,18 @@ impl Program {
     }
 }
 
+/// Makes the function of `size` bytes at offset `at` jump to the address `target`. On some kernels a function is
+/// only a five-byte jump, so it gets a near jump to a trampoline that is appended to `image`.
+fn redirect(image: &mut Vec<u8>, at: u64, size: u64, target: u64) -> anyhow::Result<()> {
+    ensure!(size >= 5, "{size} bytes are too short for a jump");
+    let at = usize::try_from(at)?;
+    let distance = image.len().checked_sub(at + 5).context("it lies outside the vDSO")?;
+    image[at] = NEAR_JUMP;
+    image[at + 1..at + 5].copy_from_slice(&i32::try_from(distance)?.to_le_bytes());
+    image.extend(JUMP.into_iter().chain(target.to_le_bytes()));
+    Ok(())
+}
+
 /// A number as a register holds it.
 fn word(number: i32) -> u64 {
     i64::from(number).cast_unsigned()
@@ -242,5 +262,20 @@ fn find_vdso(memory: &File, stack: u64) -> anyhow::Result<(u64, u64)> {
             (libc::AT_SYSINFO_EHDR, vdso) => return Ok((at - 8, vdso)),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_five_byte_function_is_redirected_and_a_shorter_one_is_refused() {
+        let mut image = vec![0x90; 8];
+        redirect(&mut image, 1, 5, 0x1122).unwrap();
+        assert_eq!(image[..8], [0x90, NEAR_JUMP, 2, 0, 0, 0, 0x90, 0x90]);
+        assert_eq!(image[8..], [&JUMP[..], &0x1122_u64.to_le_bytes()].concat());
+        assert!(redirect(&mut image, 6, 2, 0).is_err());
+        assert!(redirect(&mut image, 4096, 5, 0).is_err());
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Content {
     size: usize,
     blocks: Vec<Block>,
     size_synced: usize,
+    /// The smallest size since the last sync. Everything beyond it was appended.
+    size_min: usize,
     before: BTreeMap<usize, Block>,
 }
 
@@ -96,12 +98,13 @@ impl Content {
             self.write_block(count - 1, within, &ZEROS[within..]);
         }
         self.size = size;
+        self.size_min = self.size_min.min(size);
     }
 
     /// All of it is durable from now on.
     pub(super) fn sync(&mut self) {
         self.before.clear();
-        self.size_synced = self.size;
+        (self.size_synced, self.size_min) = (self.size, self.size);
     }
 
     /// A sync that fails as it does on ext4, XFS and btrfs: the page cache of the kernel goes on showing what it has and counts
@@ -112,7 +115,36 @@ impl Content {
                 *block = old;
             }
         }
-        self.size_synced = self.size;
+        (self.size_synced, self.size_min) = (self.size, self.size);
+    }
+
+    /// Like `lose_power`, but the size on disk never covers appended data that was lost.
+    pub(super) fn lose_power_ordered(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
+        if self.size_min < self.size_synced && !stays() {
+            // The truncation was lost, and with it everything that was written later.
+            return self.lose_power(torn, &mut || false);
+        }
+        let (start, size) = (self.size_min, self.size);
+        let mut end = start;
+        while end < size && stays() {
+            end = size.min((end + 1).next_multiple_of(torn.bytes()));
+        }
+        let appended = self.read(start, end - start);
+        self.resize(start);
+        self.size_synced = start;
+        let mut lost = self.lose_power(torn, stays);
+        self.write(start, &appended);
+        self.sync();
+        lost += Lost { bytes: size - end, bytes_kept: end - start, ..Lost::default() };
+        lost
+    }
+
+    /// Zeroes a range, up to the end of the file.
+    pub(super) fn zero(&mut self, offset: usize, length: usize) {
+        let end = offset.saturating_add(length).min(self.size);
+        for at in (offset..end).step_by(BLOCK) {
+            self.write(at, &ZEROS[..BLOCK.min(end - at)]);
+        }
     }
 
     /// The power fails. All that is left is durable.

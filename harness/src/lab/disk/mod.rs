@@ -40,6 +40,18 @@ pub enum Disks {
     Forgetting,
 }
 
+/// The guarantees that a disk gives for data that was not synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DiskModel {
+    /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive independently.
+    /// A failed sync discards its data.
+    Strict,
+    /// Like ext4 with `data=ordered`: any sync commits all names, an unsynced append survives as a prefix, and
+    /// renaming over a file flushes the new one. A failed sync leaves its data unsynced.
+    Ext4,
+}
+
 /// What a loss of power asks about each thing that was not synced: does it stay?
 type Stays<'a> = dyn FnMut() -> bool + 'a;
 

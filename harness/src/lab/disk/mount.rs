@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
@@ -12,8 +12,10 @@ use fuser::{BackgroundSession, Config, MountOption, Session};
 use super::serve::Served;
 use super::state::State;
 use super::tree::Tree;
-use super::{Loss, Lost, Trouble};
-use crate::lab::{LabKind, is_inside};
+use super::{DiskModel, Loss, Lost, Trouble};
+use crate::lab::sandbox::enter::entering;
+use crate::lab::sandbox::exec;
+use crate::lab::{Choice, LabKind, is_inside};
 
 const DEVICE: &str = "/dev/fuse";
 /// One answers while another waits for a slow sync, or copies a megabyte.
@@ -25,8 +27,22 @@ pub fn refused(lab: LabKind) -> Option<String> {
     if lab == LabKind::Proxy {
         return Some("the proxy lab has no mount namespace of its own".to_owned());
     }
-    let opened = fs::OpenOptions::new().read(true).write(true).open(DEVICE);
-    opened.err().map(|error| format!("{DEVICE} cannot be opened: {error}"))
+    if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(DEVICE) {
+        return Some(format!("{DEVICE} cannot be opened: {error}"));
+    }
+    // A security module or a container may allow opening the device and still forbid the mount.
+    static REFUSED: OnceLock<Option<String>> = OnceLock::new();
+    REFUSED
+        .get_or_init(|| try_mount().err().map(|error| format!("FUSE cannot be mounted: {error:#}")))
+        .clone()
+}
+
+/// Mounts and unmounts a disk in a throwaway namespace.
+fn try_mount() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir().context("create a mount point")?;
+    let choice = Choice { kind: LabKind::Kernel, why: String::new(), pids: false, untreated: None };
+    let words = ["lab-exec".into(), "disk".into(), "mount".into(), dir.path().into()];
+    exec::stdout_of(&mut entering(&choice, &words)?).map(drop)
 }
 
 /// The disk of one node.
@@ -45,10 +61,14 @@ impl Disk {
     /// # Errors
     /// When not in such a namespace, or the kernel refuses it.
     pub fn open(dir: &Path) -> anyhow::Result<Disk> {
+        Disk::with_model(dir, DiskModel::Strict)
+    }
+
+    pub(crate) fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
         if !is_inside() {
             bail!("a disk is only mounted in namespaces of the harness's own, never among the host's");
         }
-        let tree = Tree::read(dir).with_context(|| format!("read {}", dir.display()))?;
+        let tree = Tree::read(dir, model).with_context(|| format!("read {}", dir.display()))?;
         let disk = Disk {
             dir: dir.to_owned(),
             state: Arc::new(Mutex::new(State::new(tree))),
@@ -72,7 +92,7 @@ impl Disk {
     }
 
     /// Whatever the kernel still has to write comes before the end.
-    fn unmount(&self) -> anyhow::Result<()> {
+    pub(super) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session().take() else { return Ok(()) };
         let ended = session.umount_and_join();
         ended.with_context(|| format!("unmount {}: who has a file there open?", self.dir.display()))
@@ -111,6 +131,11 @@ impl Disk {
         self.state().tree.write(&new)?;
         fs::remove_dir_all(&self.dir)?;
         fs::rename(&new, &self.dir)
+    }
+
+    /// Makes everything on the disk durable.
+    pub(crate) fn sync_all(&self) {
+        self.state().tree.sync_all();
     }
 
     /// Something is wrong with it, until it is mended.

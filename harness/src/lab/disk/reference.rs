@@ -84,6 +84,7 @@ pub(in crate::lab) fn main(what: &str, dir: &Path) -> anyhow::Result<()> {
     match what {
         "write" => write(dir).context("the reference program cannot write"),
         "read" => read(dir),
+        "mount" => Disk::open(dir)?.unmount(),
         "probe" => Ok(serde_json::to_writer(std::io::stdout(), &ask(dir)?)?),
         what => bail!("the reference program does not know `{what}`"),
     }

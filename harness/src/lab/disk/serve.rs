@@ -3,9 +3,11 @@
 //! Nobody changes it but by way of this mount, so the kernel may believe what it was told for as long as it is mounted.
 
 use std::ffi::OsStr;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
     BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, KernelConfig,
@@ -13,6 +15,7 @@ use fuser::{
     ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 use nix::errno::Errno;
+use nix::libc;
 use nix::sys::signal::Signal;
 
 use super::content::BLOCK;
@@ -41,9 +44,9 @@ impl Served {
     }
 
     fn attributes(&self, ino: u64, node: &Node) -> FileAttr {
-        let (kind, size, mode) = match node {
-            Node::File { content, mode, .. } => (FileType::RegularFile, content.size() as u64, *mode),
-            Node::Directory { mode, .. } => (FileType::Directory, 0, *mode),
+        let (size, mode, nlink) = match node {
+            Node::File { content, mode, links, .. } => (content.size() as u64, *mode, *links),
+            Node::Directory { mode, .. } => (0, *mode, 1),
         };
         FileAttr {
             ino: INodeNo(ino),
@@ -53,9 +56,9 @@ impl Served {
             mtime: self.since,
             ctime: self.since,
             crtime: self.since,
-            kind,
+            kind: file_type(node),
             perm: u16::try_from(mode & 0o7777).expect("twelve bits"),
-            nlink: 1,
+            nlink,
             uid: 0,
             gid: 0,
             rdev: 0,
@@ -74,11 +77,8 @@ impl Served {
     /// A slow disk keeps its caller waiting, and nobody else. A sync that is held waits until it may go on; that of a caller who is being
     /// killed never comes to be.
     fn wait(&self, caller: u32) -> Result<(), Errno> {
-        let delay = self.state().delay;
-        if !delay.is_zero() {
-            std::thread::sleep(delay);
-        }
-        while self.state().is_held() {
+        let due = Instant::now() + self.state().delay;
+        while Instant::now() < due || self.state().is_held() {
             if is_being_killed(caller) {
                 return Err(Errno::EINTR);
             }
@@ -94,6 +94,22 @@ fn is_being_killed(thread: u32) -> bool {
     let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
     let mut signals = pending.filter_map(|(_, set)| u64::from_str_radix(set.trim(), 16).ok());
     signals.any(|set| set & 1 << (Signal::SIGKILL as i32 - 1) != 0)
+}
+
+fn file_type(node: &Node) -> FileType {
+    let Node::File { mode, .. } = node else { return FileType::Directory };
+    match mode & libc::S_IFMT {
+        libc::S_IFLNK => FileType::Symlink,
+        libc::S_IFSOCK => FileType::Socket,
+        libc::S_IFIFO => FileType::NamedPipe,
+        _ => FileType::RegularFile,
+    }
+}
+
+/// Returns the position of a directory entry. It does not change when other entries are removed, and the hash
+/// distinguishes hard links.
+fn cookie(name: &OsStr, ino: u64) -> u64 {
+    ino << 24 | BuildHasherDefault::<DefaultHasher>::new().hash_one(name) >> 40
 }
 
 fn code(error: Errno) -> fuser::Errno {
@@ -133,7 +149,7 @@ impl Filesystem for Served {
         &self,
         _: &Request,
         ino: INodeNo,
-        _mode: Option<u32>,
+        mode: Option<u32>,
         _uid: Option<u32>,
         _gid: Option<u32>,
         size: Option<u64>,
@@ -150,7 +166,8 @@ impl Filesystem for Served {
     ) {
         let mut state = self.state();
         let resized = size.map_or(Ok(()), |size| state.resize(ino.0, place(size)));
-        match resized.and_then(|()| state.tree.node(ino.0)) {
+        let changed = resized.and_then(|()| mode.map_or(Ok(()), |mode| state.tree.chmod(ino.0, mode)));
+        match changed.and_then(|()| state.tree.node(ino.0)) {
             Ok(node) => reply.attr(&FOR_EVER, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
         }
@@ -169,6 +186,59 @@ impl Filesystem for Served {
         let mut state = self.state();
         let room = state.grow(true);
         self.entry(room.and_then(|()| state.tree.make_directory(parent.0, name, mode)), reply);
+    }
+
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _umask: u32,
+        _device: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        if matches!(mode & libc::S_IFMT, libc::S_IFBLK | libc::S_IFCHR) {
+            return reply.error(fuser::Errno::EPERM);
+        }
+        self.entry(self.state().tree.make_node(parent.0, name, mode), reply);
+    }
+
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        self.entry(self.state().tree.symlink(parent.0, name, target), reply);
+    }
+
+    fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
+        match self.state().tree.file(ino.0) {
+            Ok(target) => reply.data(&target.read(0, usize::MAX)),
+            Err(error) => reply.error(code(error)),
+        }
+    }
+
+    fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.entry(self.state().tree.link(ino.0, parent.0, name), reply);
+    }
+
+    fn fallocate(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        done(self.state().allocate(ino.0, place(offset), place(length), mode), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -190,7 +260,8 @@ impl Filesystem for Served {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        if !flags.is_empty() {
+        // The kernel has already checked RENAME_NOREPLACE.
+        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
             return reply.error(fuser::Errno::EINVAL);
         }
         done(self.state().tree.rename((parent.0, name), (to.0, new_name)), reply);
@@ -291,15 +362,12 @@ impl Filesystem for Served {
             Ok(names) => names,
             Err(error) => return reply.error(code(error)),
         };
-        // By their numbers, which stay as they are while the reader removes some of them.
-        let mut children: Vec<_> = names.iter().filter(|(_, child)| **child > offset).collect();
-        children.sort_unstable_by_key(|(_, child)| **child);
-        for (name, &child) in children {
-            let kind = match state.tree.node(child) {
-                Ok(Node::Directory { .. }) => FileType::Directory,
-                Ok(Node::File { .. }) | Err(_) => FileType::RegularFile,
-            };
-            if reply.add(INodeNo(child), child, kind, name) {
+        let mut entries: Vec<_> =
+            names.iter().map(|(name, &child)| (cookie(name, child), name, child)).collect();
+        entries.sort_unstable();
+        for (cookie, name, child) in entries.into_iter().filter(|(cookie, ..)| *cookie > offset) {
+            let kind = state.tree.node(child).map_or(FileType::RegularFile, file_type);
+            if reply.add(INodeNo(child), cookie, kind, name) {
                 break;
             }
         }
@@ -310,7 +378,7 @@ impl Filesystem for Served {
         let state = self.state();
         let used = state.tree.bytes().div_ceil(BLOCK);
         let all = if state.full { used } else { BYTES / BLOCK };
-        let (all, free) = (all as u64, (all - used) as u64);
+        let (all, free) = (all as u64, all.saturating_sub(used) as u64);
         reply.statfs(all, free, free, all, free, 4096, NAME_BYTES_MAX, 4096);
     }
 }

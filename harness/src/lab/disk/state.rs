@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::fcntl::FallocateFlags;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::tree::Tree;
-use super::{Loss, Lost, Trouble};
+use super::{DiskModel, Loss, Lost, Trouble};
 
 /// As large as it says it is: more than any run writes.
 pub(super) const BYTES: usize = 1 << 40;
+/// The largest file. Even a sparse one costs 2 MiB of memory per GiB.
+const FILE_BYTES_MAX: usize = 64 << 30;
 
 /// A disk, and how it is.
 #[derive(Debug)]
@@ -80,28 +83,61 @@ impl State {
     }
 
     pub(super) fn write(&mut self, ino: u64, offset: usize, bytes: &[u8]) -> Result<(), Errno> {
-        let grows = offset + bytes.len() > self.tree.file(ino)?.size();
-        self.grow(grows)?;
+        self.make_room(ino, offset.saturating_add(bytes.len()))?;
         self.tree.file(ino)?.write(offset, bytes);
         Ok(())
     }
 
     pub(super) fn resize(&mut self, ino: u64, size: usize) -> Result<(), Errno> {
-        let grows = size > self.tree.file(ino)?.size();
-        self.grow(grows)?;
+        self.make_room(ino, size)?;
         self.tree.file(ino)?.resize(size);
         Ok(())
     }
 
-    pub(super) fn sync(&mut self, ino: u64) -> Result<(), Errno> {
-        let fails = self.count_sync();
-        let file = self.tree.file(ino)?;
-        if fails {
-            file.fail_sync();
-            return Err(Errno::EIO);
+    /// Implements `fallocate`: preallocation, hole punching and zeroing.
+    pub(super) fn allocate(
+        &mut self,
+        ino: u64,
+        offset: usize,
+        length: usize,
+        mode: i32,
+    ) -> Result<(), Errno> {
+        let mode = FallocateFlags::from_bits_retain(mode);
+        let zeroing = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE;
+        if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
+            return Err(Errno::EOPNOTSUPP);
         }
-        file.sync();
+        let end = offset.saturating_add(length);
+        if !mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) {
+            self.make_room(ino, end)?;
+        }
+        let file = self.tree.file(ino)?;
+        if mode.intersects(zeroing) {
+            file.zero(offset, length);
+        }
+        if !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) && end > file.size() {
+            file.resize(end);
+        }
         Ok(())
+    }
+
+    /// Checks that a file may extend to `end`.
+    fn make_room(&mut self, ino: u64, end: usize) -> Result<(), Errno> {
+        if end > FILE_BYTES_MAX {
+            return Err(Errno::EFBIG);
+        }
+        let grows = end > self.tree.file(ino)?.size();
+        self.grow(grows)
+    }
+
+    pub(super) fn sync(&mut self, ino: u64) -> Result<(), Errno> {
+        if !self.count_sync() {
+            return self.tree.sync_file(ino);
+        }
+        if self.tree.model == DiskModel::Strict {
+            self.tree.file(ino)?.fail_sync();
+        }
+        Err(Errno::EIO)
     }
 
     pub(super) fn sync_names(&mut self, ino: u64) -> Result<(), Errno> {

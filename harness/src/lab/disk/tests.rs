@@ -6,8 +6,8 @@ use nix::errno::Errno;
 
 use super::content::{BLOCK, Content};
 use super::state::State;
-use super::tree::{ROOT, Tree};
-use super::{Loss, Lost, Torn, Trouble};
+use super::tree::{Node, ROOT, Tree};
+use super::{DiskModel, Loss, Lost, Torn, Trouble};
 
 fn name(text: &str) -> &OsStr {
     OsStr::new(text)
@@ -15,7 +15,11 @@ fn name(text: &str) -> &OsStr {
 
 /// A disk with a file `f` of two synced blocks of `a`.
 fn with_file() -> (State, u64) {
-    let mut state = State::new(Tree::new());
+    with_file_on(DiskModel::Strict)
+}
+
+fn with_file_on(model: DiskModel) -> (State, u64) {
+    let mut state = State::new(Tree::new(model));
     let (ino, _) = state.tree.create(ROOT, name("f"), 0o644).unwrap();
     state.write(ino, 0, &[b'a'; 2 * BLOCK]).unwrap();
     state.sync(ino).unwrap();
@@ -124,7 +128,7 @@ fn a_tree_is_written_as_plain_files_and_read_again() {
     let place = tempfile::tempdir().unwrap();
     state.tree.write(place.path()).unwrap();
     assert_eq!(std::fs::read(place.path().join("f")).unwrap(), [b'a'; 2 * BLOCK]);
-    let mut again = Tree::read(place.path()).unwrap();
+    let mut again = Tree::read(place.path(), DiskModel::Strict).unwrap();
     let (dir, _) = again.lookup(ROOT, name("dir")).unwrap();
     let (ino, _) = again.lookup(dir, name("sparse")).unwrap();
     let bytes = again.file(ino).unwrap().read(0, usize::MAX);
@@ -141,4 +145,81 @@ fn a_file_of_any_length_reads_as_it_was_written() {
         assert_eq!(content.read(length / 2, 5), bytes[length / 2..(length / 2 + 5).min(length)]);
         assert!(content.read(length + 1, 5).is_empty());
     }
+}
+
+#[test]
+fn syncing_a_file_saves_its_path_only_on_ext4() {
+    for (model, survives) in [(DiskModel::Ext4, true), (DiskModel::Strict, false)] {
+        let (mut state, _) = with_file_on(model);
+        let (dir, _) = state.tree.make_directory(ROOT, name("dir"), 0o755).unwrap();
+        let (ino, _) = state.tree.create(dir, name("log"), 0o644).unwrap();
+        state.sync(ino).unwrap();
+        state.tree.create(ROOT, name("later"), 0o644).unwrap();
+        state.lose_power(&Loss::ALL);
+        assert_eq!(state.tree.lookup(dir, name("log")).is_ok(), survives, "{model:?}");
+        assert!(state.tree.lookup(ROOT, name("later")).is_err(), "{model:?}");
+    }
+}
+
+#[test]
+fn on_ext4_an_unsynced_append_survives_as_a_prefix() {
+    let mut lengths = std::collections::BTreeSet::new();
+    for seed in 0..50 {
+        let (mut state, ino) = with_file_on(DiskModel::Ext4);
+        state.resize(ino, 100).unwrap();
+        state.sync(ino).unwrap();
+        state.write(ino, 100, &[b'b'; BLOCK]).unwrap();
+        let written = all(&mut state, ino);
+        state.lose_power(&Loss { keep_percent: 70, torn: Torn::Sector, seed });
+        let left = all(&mut state, ino);
+        assert!(written.starts_with(&left), "seed {seed}");
+        lengths.insert(left.len());
+    }
+    assert!(lengths.first() == Some(&100) && lengths.len() > 3, "{lengths:?}");
+}
+
+#[test]
+fn on_ext4_replacing_a_file_by_rename_is_atomic() {
+    for seed in 0..20 {
+        let (mut state, _) = with_file_on(DiskModel::Ext4);
+        let (new, _) = state.tree.create(ROOT, name("tmp"), 0o644).unwrap();
+        state.write(new, 0, b"new").unwrap();
+        state.tree.rename((ROOT, name("tmp")), (ROOT, name("f"))).unwrap();
+        state.lose_power(&Loss { keep_percent: 50, torn: Torn::Sector, seed });
+        let (ino, _) = state.tree.lookup(ROOT, name("f")).unwrap();
+        let left = all(&mut state, ino);
+        assert!(left == b"new" || left == [b'a'; 2 * BLOCK], "seed {seed}");
+    }
+}
+
+#[test]
+fn links_and_modes_survive_a_baseline_and_a_copy() {
+    let (mut state, ino) = with_file();
+    state.tree.link(ino, ROOT, name("hard")).unwrap();
+    state.tree.symlink(ROOT, name("soft"), "hard".as_ref()).unwrap();
+    state.tree.chmod(ino, 0o600).unwrap();
+    state.tree.sync_all();
+    state.lose_power(&Loss::ALL);
+    assert!(matches!(state.tree.node(ino), Ok(Node::File { links: 2, .. })));
+    state.tree.remove(ROOT, name("f")).unwrap();
+    let place = tempfile::tempdir().unwrap();
+    state.tree.write(place.path()).unwrap();
+    assert_eq!(std::fs::read(place.path().join("soft")).unwrap(), [b'a'; 2 * BLOCK]);
+    let copy = Tree::read(place.path(), DiskModel::Strict).unwrap();
+    assert!(matches!(copy.lookup(ROOT, name("hard")), Ok((_, Node::File { mode: 0o100_600, .. }))));
+    assert!(matches!(copy.lookup(ROOT, name("soft")), Ok((_, Node::File { mode: 0o120_777, .. }))));
+}
+
+#[test]
+fn fallocate_extends_and_punches_holes() {
+    use nix::libc::{FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE};
+    let (mut state, ino) = with_file();
+    state.allocate(ino, 0, 3 * BLOCK, 0).unwrap();
+    state.allocate(ino, 0, 9 * BLOCK, FALLOC_FL_KEEP_SIZE).unwrap();
+    state.allocate(ino, 1, 2, FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE).unwrap();
+    let bytes = all(&mut state, ino);
+    assert_eq!((bytes.len(), &bytes[..4]), (3 * BLOCK, &b"a\0\0a"[..]));
+    assert_eq!(state.allocate(ino, 0, usize::MAX, 0), Err(Errno::EFBIG));
+    state.full = true;
+    assert_eq!(state.allocate(ino, 0, 4 * BLOCK, 0), Err(Errno::ENOSPC));
 }

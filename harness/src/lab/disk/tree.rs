@@ -3,15 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
+use std::fs::{self, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use nix::errno::Errno;
+use nix::libc::{S_IFLNK, S_IFMT, S_IFREG};
 
 use super::content::Content;
-use super::{Lost, Stays, Torn};
+use super::{DiskModel, Lost, Stays, Torn};
 
 /// The number of the root, by the protocol.
 pub(super) const ROOT: u64 = 1;
@@ -23,35 +25,49 @@ type Names = BTreeMap<OsString, u64>;
 pub(super) struct Tree {
     nodes: BTreeMap<u64, Node>,
     next: u64,
+    pub(super) model: DiskModel,
+    /// The directories whose names may have changed since they were synced.
+    dirty: BTreeSet<u64>,
 }
 
 /// A file or a directory.
 #[derive(Debug)]
 pub(super) enum Node {
-    /// A file, and how often it is open.
-    File { content: Content, mode: u32, open: u64 },
+    /// Anything but a directory; `mode` has the type. The content of a symbolic link is its target.
+    File { content: Content, mode: u32, open: u64, links: u32 },
     /// A directory: what its names mean now, and what they would mean after a loss of power.
     Directory { names: Names, synced: Names, mode: u32 },
 }
 
 impl Node {
+    fn file(mode: u32, bytes: &[u8]) -> Node {
+        Node::File { content: Content::of(bytes), mode, open: 0, links: 1 }
+    }
+
     fn directory(mode: u32) -> Node {
         Node::Directory { names: Names::new(), synced: Names::new(), mode }
     }
 }
 
 impl Tree {
-    pub(super) fn new() -> Tree {
-        Tree { nodes: BTreeMap::from([(ROOT, Node::directory(0o755))]), next: ROOT + 1 }
+    pub(super) fn new(model: DiskModel) -> Tree {
+        Tree {
+            nodes: BTreeMap::from([(ROOT, Node::directory(0o755))]),
+            next: ROOT + 1,
+            model,
+            dirty: BTreeSet::new(),
+        }
     }
 
     /// What a directory holds, all of it durable.
     ///
     /// # Errors
     /// When something in it cannot be read.
-    pub(super) fn read(dir: &Path) -> io::Result<Tree> {
-        let mut tree = Tree::new();
+    pub(super) fn read(dir: &Path, model: DiskModel) -> io::Result<Tree> {
+        let mut tree = Tree::new(model);
         tree.read_into(ROOT, dir)?;
+        tree.chmod(ROOT, dir.metadata()?.permissions().mode())?;
+        tree.sync_all();
         Ok(tree)
     }
 
@@ -59,16 +75,19 @@ impl Tree {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name();
-            if entry.file_type()?.is_dir() {
-                let (ino, _) = self.add(parent, &name, Node::directory(0o755))?;
+            let (kind, mode) = (entry.file_type()?, entry.metadata()?.permissions().mode());
+            if kind.is_dir() {
+                let (ino, _) = self.make_directory(parent, &name, mode)?;
                 self.read_into(ino, &entry.path())?;
+            } else if kind.is_symlink() {
+                self.symlink(parent, &name, &fs::read_link(entry.path())?)?;
+            } else if kind.is_file() {
+                self.add(parent, &name, Node::file(mode, &fs::read(entry.path())?))?;
             } else {
-                let mut bytes = Vec::new();
-                File::open(entry.path())?.read_to_end(&mut bytes)?;
-                self.add(parent, &name, Node::File { content: Content::of(&bytes), mode: 0o644, open: 0 })?;
+                self.make_node(parent, &name, mode)?;
             }
         }
-        Ok(self.sync_names(parent)?)
+        Ok(())
     }
 
     /// Writes all of it as plain files into an empty directory.
@@ -83,12 +102,20 @@ impl Tree {
         for (name, &ino) in self.names(ino)? {
             let path = dir.join(name);
             match self.node(ino)? {
-                Node::Directory { .. } => {
+                Node::Directory { mode, .. } => {
                     fs::create_dir(&path)?;
+                    // The harness must be able to delete the copy.
+                    fs::set_permissions(&path, Permissions::from_mode(mode & 0o777 | 0o700))?;
                     self.write_from(ino, &path)?;
                 }
-                Node::File { content, .. } => {
+                Node::File { content, mode, .. } if mode & S_IFMT == S_IFLNK => {
+                    symlink(OsStr::from_bytes(&content.read(0, usize::MAX)), &path)?;
+                }
+                // Sockets and pipes hold no data.
+                Node::File { mode, .. } if mode & S_IFMT != S_IFREG => {}
+                Node::File { content, mode, .. } => {
                     let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
+                    file.set_permissions(Permissions::from_mode(mode & 0o777))?;
                     file.set_len(content.size() as u64)?;
                     content.blocks().try_for_each(|(at, bytes)| file.write_all_at(bytes, at as u64))?;
                 }
@@ -118,6 +145,7 @@ impl Tree {
     }
 
     fn names_mut(&mut self, ino: u64) -> Result<&mut Names, Errno> {
+        self.dirty.insert(ino);
         match self.nodes.get_mut(&ino) {
             Some(Node::Directory { names, .. }) => Ok(names),
             Some(Node::File { .. }) => Err(Errno::ENOTDIR),
@@ -131,7 +159,49 @@ impl Tree {
     }
 
     pub(super) fn create(&mut self, parent: u64, name: &OsStr, mode: u32) -> Result<(u64, &Node), Errno> {
-        self.add(parent, name, Node::File { content: Content::default(), mode, open: 1 })
+        self.add(
+            parent,
+            name,
+            Node::File { content: Content::default(), mode: mode | S_IFREG, open: 1, links: 1 },
+        )
+    }
+
+    /// Creates a socket, a pipe or an empty file.
+    pub(super) fn make_node(&mut self, parent: u64, name: &OsStr, mode: u32) -> Result<(u64, &Node), Errno> {
+        self.add(parent, name, Node::file(mode, &[]))
+    }
+
+    pub(super) fn symlink(
+        &mut self,
+        parent: u64,
+        name: &OsStr,
+        target: &Path,
+    ) -> Result<(u64, &Node), Errno> {
+        self.add(parent, name, Node::file(S_IFLNK | 0o777, target.as_os_str().as_bytes()))
+    }
+
+    pub(super) fn link(&mut self, ino: u64, parent: u64, name: &OsStr) -> Result<(u64, &Node), Errno> {
+        if self.names(parent)?.contains_key(name) {
+            return Err(Errno::EEXIST);
+        }
+        *self.links(ino).ok_or(Errno::EPERM)? += 1;
+        self.names_mut(parent)?.insert(name.to_owned(), ino);
+        self.lookup(parent, name)
+    }
+
+    /// Sets the permission bits. They are durable at once.
+    pub(super) fn chmod(&mut self, ino: u64, permissions: u32) -> Result<(), Errno> {
+        let (Node::File { mode, .. } | Node::Directory { mode, .. }) =
+            self.nodes.get_mut(&ino).ok_or(Errno::ENOENT)?;
+        *mode = *mode & S_IFMT | permissions & !S_IFMT;
+        Ok(())
+    }
+
+    fn links(&mut self, ino: u64) -> Option<&mut u32> {
+        match self.nodes.get_mut(&ino)? {
+            Node::File { links, .. } => Some(links),
+            Node::Directory { .. } => None,
+        }
     }
 
     pub(super) fn make_directory(
@@ -164,9 +234,9 @@ impl Tree {
     }
 
     pub(super) fn closed(&mut self, ino: u64) {
-        if let Some(Node::File { open, .. }) = self.nodes.get_mut(&ino) {
+        if let Some(Node::File { open, links, .. }) = self.nodes.get_mut(&ino) {
             *open = open.saturating_sub(1);
-            if *open == 0 {
+            if *open == 0 && *links == 0 {
                 self.forget();
             }
         }
@@ -179,7 +249,9 @@ impl Tree {
         {
             return Err(Errno::ENOTEMPTY);
         }
-        self.names_mut(parent)?.remove(name);
+        if let Some(links) = self.names_mut(parent)?.remove(name).and_then(|ino| self.links(ino)) {
+            *links -= 1;
+        }
         self.forget();
         Ok(())
     }
@@ -188,7 +260,15 @@ impl Tree {
         let (ino, _) = self.lookup(from.0, from.1)?;
         match self.lookup(to.0, to.1) {
             Ok((same, _)) if same == ino => return Ok(()),
-            Ok(_) => self.remove(to.0, to.1)?,
+            Ok(_) => {
+                self.remove(to.0, to.1)?;
+                // ext4's `auto_da_alloc`.
+                if self.model == DiskModel::Ext4
+                    && let Ok(content) = self.file(ino)
+                {
+                    content.sync();
+                }
+            }
             Err(Errno::ENOENT) => {}
             Err(error) => return Err(error),
         }
@@ -197,15 +277,42 @@ impl Tree {
         Ok(())
     }
 
-    /// The names of a directory are durable from now on.
+    pub(super) fn sync_file(&mut self, ino: u64) -> Result<(), Errno> {
+        self.file(ino)?.sync();
+        if self.model == DiskModel::Ext4 {
+            self.commit(|_| true);
+        }
+        Ok(())
+    }
+
+    /// Syncs a directory.
     pub(super) fn sync_names(&mut self, ino: u64) -> Result<(), Errno> {
-        match self.nodes.get_mut(&ino) {
-            Some(Node::Directory { names, synced, .. }) => synced.clone_from(names),
-            Some(Node::File { .. }) => return Err(Errno::ENOTDIR),
-            None => return Err(Errno::ENOENT),
+        self.names(ino)?;
+        let has_journal = self.model == DiskModel::Ext4;
+        self.commit(|dir| has_journal || *dir == ino);
+        Ok(())
+    }
+
+    pub(super) fn sync_all(&mut self) {
+        self.commit(|_| true);
+        for node in self.nodes.values_mut() {
+            if let Node::File { content, .. } = node {
+                content.sync();
+            }
+        }
+    }
+
+    /// Makes the names in the selected directories durable.
+    fn commit(&mut self, selected: impl Fn(&u64) -> bool) {
+        if self.dirty.is_empty() {
+            return;
+        }
+        for dir in self.dirty.extract_if(.., selected) {
+            if let Some(Node::Directory { names, synced, .. }) = self.nodes.get_mut(&dir) {
+                synced.clone_from(names);
+            }
         }
         self.forget();
-        Ok(())
     }
 
     /// All bytes of all files, as their lengths say.
@@ -220,16 +327,26 @@ impl Tree {
     /// The power fails; all that is left is durable, and nobody has it open.
     pub(super) fn lose_power(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
         let (mut lost, mut left, mut waiting) = (Lost::default(), BTreeMap::new(), vec![ROOT]);
+        // A journal commits all pending names, or none.
+        let committed = (self.model == DiskModel::Ext4).then(&mut *stays);
         while let Some(ino) = waiting.pop() {
-            // Two names of one file, where a renaming is there by half.
-            let Some(mut node) = self.nodes.remove(&ino) else { continue };
+            let Some(mut node) = self.nodes.remove(&ino) else {
+                // A hard link, or a rename of which only the new name survived.
+                if let Some(Node::File { links, .. }) = left.get_mut(&ino) {
+                    *links += 1;
+                }
+                continue;
+            };
             match &mut node {
-                Node::File { content, open, .. } => {
-                    lost += content.lose_power(torn, stays);
-                    *open = 0;
+                Node::File { content, open, links, .. } => {
+                    lost += match self.model {
+                        DiskModel::Strict => content.lose_power(torn, stays),
+                        DiskModel::Ext4 => content.lose_power_ordered(torn, stays),
+                    };
+                    (*open, *links) = (0, 1);
                 }
                 Node::Directory { names, synced, .. } => {
-                    lose_names(names, synced, &mut lost, stays);
+                    lose_names(names, synced, &mut lost, &mut || committed.unwrap_or_else(&mut *stays));
                     waiting.extend(names.values());
                 }
             }

@@ -14,20 +14,24 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
+use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl;
 use nix::sys::ptrace;
 use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::stat::Mode as Permissions;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Pid, getegid, geteuid, getppid};
+use nix::unistd::{Gid, Pid, Uid, getegid, geteuid, getppid};
 use signal_hook::consts::SIGCHLD;
 use signal_hook::iterator::Signals;
 
+use super::enter::VARIABLES;
 use super::probe::Trial;
 use crate::lab::corruption;
 use crate::lab::disk::reference;
@@ -37,6 +41,8 @@ pub const SELF: &str = "/proc/self/exe";
 
 /// Exit code of a failed set-up.
 const SETUP_FAILED: u8 = 13;
+/// The user and group id of `nobody`.
+const NOBODY: u32 = 65_534;
 
 /// The words behind `lab-exec`, as they came.
 #[derive(Debug, clap::Args)]
@@ -65,6 +71,48 @@ pub fn execute(words: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
+/// The environment that `lab-exec` prepares before it executes a program.
+#[derive(Debug, Default)]
+pub(crate) struct Launch<'a> {
+    /// The network namespace to enter.
+    pub(crate) namespace: Option<&'a Path>,
+    /// Whether the program must see a user id other than 0.
+    pub(crate) non_root: bool,
+    /// The program's clock page. The program stops before its first instruction so that the page can be mapped.
+    pub(crate) clocks: Option<PathBuf>,
+}
+
+impl Launch<'_> {
+    /// Wraps `command` in `lab-exec`. The process will die with the thread that spawns it.
+    pub(crate) fn wrap(&self, command: &Command) -> Command {
+        let mut outer = this_program();
+        outer.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
+        // The child changes directory itself, because the harness must never wait for its own FUSE mounts.
+        let paths = [
+            ("--netns", self.namespace),
+            ("--dir", command.get_current_dir()),
+            ("--clocks", self.clocks.as_deref()),
+        ];
+        for (flag, path) in paths {
+            if let Some(path) = path {
+                outer.arg(flag).arg(path);
+            }
+        }
+        outer.args(self.non_root.then_some("--non-root"));
+        outer.arg("--").arg(command.get_program()).args(command.get_args());
+        for (name, value) in command.get_envs() {
+            match value {
+                Some(value) => outer.env(name, value),
+                None => outer.env_remove(name),
+            };
+        }
+        for name in VARIABLES {
+            outer.env_remove(name);
+        }
+        outer
+    }
+}
+
 /// A command that runs this program again.
 pub(crate) fn this_program() -> Command {
     let mut command = Command::new(SELF);
@@ -77,9 +125,12 @@ pub(crate) fn this_program() -> Command {
 
 /// Runs `lab-exec` with these words in a process of its own; what it printed.
 pub(in crate::lab) fn answer(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
-    let mut command = this_program();
-    let output =
-        command.arg("lab-exec").args(words).stdin(Stdio::null()).output().context("start lab-exec")?;
+    stdout_of(this_program().arg("lab-exec").args(words))
+}
+
+/// Runs a `lab-exec` command and returns its stdout, or its error message.
+pub(in crate::lab) fn stdout_of(command: &mut Command) -> anyhow::Result<Vec<u8>> {
+    let output = command.stdin(Stdio::null()).output().context("start lab-exec")?;
     let told = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{}", told.trim().trim_start_matches("ordeal lab-exec: "));
     Ok(output.stdout)
@@ -90,6 +141,9 @@ struct Options {
     mode: Mode,
     no_pids: bool,
     traced: bool,
+    non_root: bool,
+    dir: Option<OsString>,
+    clocks: Option<OsString>,
     parent: Option<i32>,
     netns: Option<OsString>,
     rest: Vec<OsString>,
@@ -128,6 +182,9 @@ impl Options {
                 Some("--") => options.rest = arguments.drain(..).collect(),
                 Some("--no-pids") => options.no_pids = true,
                 Some("--traced") => options.traced = true,
+                Some("--non-root") => options.non_root = true,
+                Some("--dir") => options.dir = Some(value()?),
+                Some("--clocks") => options.clocks = Some(value()?),
                 Some("--netns") => options.netns = Some(value()?),
                 Some("--parent" | "--die-with-parent") => {
                     let text = value()?;
@@ -208,11 +265,22 @@ impl Options {
             setns(&namespace, CloneFlags::CLONE_NEWNET)
                 .with_context(|| format!("enter network namespace {}", path.display()))?;
         }
+        if let Some(dir) = &self.dir {
+            std::env::set_current_dir(dir).with_context(|| format!("enter {}", dir.display()))?;
+        }
+        // The program inherits this descriptor. From another user namespace it could not open the page.
+        let clocks = self.clocks.as_deref().map(|path| open(path, OFlag::O_RDWR, Permissions::empty()));
+        let clocks = clocks.transpose().context("open the clock page")?;
+        if self.non_root && geteuid().is_root() {
+            let (user, group) = (geteuid(), getegid());
+            unshare(CloneFlags::CLONE_NEWUSER).context("create a user namespace for `non_root`")?;
+            map_ids(NOBODY, user, group)?;
+        }
         if let Some(parent) = self.parent {
             die_with(parent, parent_here)?;
         }
         let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
-        if self.traced {
+        if self.traced || clocks.is_some() {
             ptrace::traceme().context("be traced by the parent")?;
         }
         let error = Command::new(program).args(arguments).exec();
@@ -250,12 +318,19 @@ fn new_namespaces(pids: bool) -> anyhow::Result<()> {
     // Root needs no user namespace, but in a container even root may be refused without one.
     if !user.is_root() || unshare(flags).is_err() {
         unshare(flags | CloneFlags::CLONE_NEWUSER).map_err(|error| refused(error, pids))?;
-        std::fs::write("/proc/self/setgroups", "deny").context("write /proc/self/setgroups")?;
-        std::fs::write("/proc/self/uid_map", format!("0 {user} 1")).context("write /proc/self/uid_map")?;
-        std::fs::write("/proc/self/gid_map", format!("0 {group} 1")).context("write /proc/self/gid_map")?;
+        map_ids(0, user, group)?;
     }
+    // Keeps killed servers from leaking System V shared memory. Everything else works without it.
+    let _ = unshare(CloneFlags::CLONE_NEWIPC);
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
         .context("make mounts private")
+}
+
+/// Maps `user` and `group` to the id `inside` in the user namespace that this process has just created.
+fn map_ids(inside: u32, user: Uid, group: Gid) -> anyhow::Result<()> {
+    std::fs::write("/proc/self/setgroups", "deny").context("write /proc/self/setgroups")?;
+    std::fs::write("/proc/self/uid_map", format!("{inside} {user} 1")).context("write /proc/self/uid_map")?;
+    std::fs::write("/proc/self/gid_map", format!("{inside} {group} 1")).context("write /proc/self/gid_map")
 }
 
 fn refused(error: Errno, pids: bool) -> anyhow::Error {

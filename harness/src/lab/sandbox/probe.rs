@@ -36,6 +36,21 @@ pub struct Step {
     pub failed: Option<String>,
 }
 
+/// The meaning of each of a trial's steps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StepKind {
+    FindIp,
+    Veth,
+    Bridge,
+    Partition,
+}
+
+impl StepKind {
+    /// In the order of [`Trial::steps`].
+    pub(crate) const ALL: [StepKind; 4] =
+        [StepKind::FindIp, StepKind::Veth, StepKind::Bridge, StepKind::Partition];
+}
+
 impl Trial {
     /// Tries it in a child that enters namespaces of its own.
     ///
@@ -103,27 +118,27 @@ impl Trial {
             command.args(arguments.split(' '));
             tool::run(command, "")
         };
-        let _ = trial.step("program ip", || tool::find("ip").map(drop))
-            && trial.step("veth", || ip("link add trial0 type veth peer name trial1"))
-            && trial.step("bridge", || ip("link add trial2 type bridge"));
-        if trial.steps.iter().all(|step| step.failed.is_none()) {
-            let (mut firewall, mut untreated) = (String::new(), None);
-            trial.step("cut and heal a link", || {
-                let lab = cut_and_heal()?;
-                lab.firewall().clone_into(&mut firewall);
-                untreated = treat(&lab).err().map(|error| format!("{error:#}"));
-                Ok(())
-            });
-            (trial.firewall, trial.untreated) = (firewall, untreated);
+        for kind in StepKind::ALL {
+            let (what, result) = match kind {
+                StepKind::FindIp => ("program ip", tool::find("ip").map(drop)),
+                StepKind::Veth => ("veth", ip("link add trial0 type veth peer name trial1")),
+                StepKind::Bridge => ("bridge", ip("link add trial2 type bridge")),
+                StepKind::Partition => ("cut and heal a link", trial.try_network_faults()),
+            };
+            let failed = result.as_ref().err().map(|error| format!("{error:#}"));
+            trial.steps.push(Step { what: what.to_owned(), failed });
+            if result.is_err() {
+                break;
+            }
         }
         trial
     }
 
-    fn step(&mut self, what: &str, work: impl FnOnce() -> anyhow::Result<()>) -> bool {
-        let failed = work().err().map(|error| format!("{error:#}"));
-        let ok = failed.is_none();
-        self.steps.push(Step { what: what.to_owned(), failed });
-        ok
+    fn try_network_faults(&mut self) -> anyhow::Result<()> {
+        let lab = cut_and_heal()?;
+        lab.firewall().clone_into(&mut self.firewall);
+        self.untreated = treat(&lab).err().map(|error| format!("{error:#}"));
+        Ok(())
     }
 }
 

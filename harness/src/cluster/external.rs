@@ -1,0 +1,128 @@
+//! Starts the nodes of a system that a system file describes.
+//!
+//! ```text
+//!   new cluster   files, init steps ─▶ mount disks ─▶ spawn ─▶ all ready ─▶ setup steps ─▶ first write ─▶ sync disks
+//!   restart       spawn ─▶ a port is open
+//! ```
+//!
+//! Readiness may need a quorum, so only the start of the whole cluster waits for it.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use ordeal_client::wire::NodeId;
+
+use super::Cluster;
+use super::process::{Process, describe};
+use crate::lab::disk::Disk;
+use crate::system::ExternalSystem;
+
+/// A restarted node counts as started after this long even with no port open: it may be waiting for peers.
+const LISTEN_TIME_MAX: Duration = Duration::from_secs(5);
+const LISTEN_INTERVAL: Duration = Duration::from_millis(10);
+const READY_INTERVAL: Duration = Duration::from_millis(100);
+/// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
+const MARKER: &str = "initialized";
+
+impl Cluster {
+    /// Fills the data directories of new nodes. The disks must not be mounted yet.
+    pub(super) fn prepare_external(&self, system: &ExternalSystem) -> anyhow::Result<()> {
+        system.check_installed()?;
+        for &node in self.nodes() {
+            let place = self.place(node);
+            system.attach(&place, &self.config.dir)?;
+            let marker = place.dir.with_file_name(MARKER);
+            if !marker.exists() {
+                system.prepare(&place).with_context(|| format!("prepare {node}"))?;
+                fs::write(marker, "")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts all nodes and waits until the cluster accepts a write.
+    pub(super) fn boot_external(
+        &self,
+        system: &ExternalSystem,
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<()> {
+        for &node in self.nodes() {
+            self.spawn_node(node, false).with_context(|| format!("start {node}"))?;
+        }
+        let timeout = system.start_timeout();
+        for &node in self.nodes() {
+            let process = &self.seat(node)?.process;
+            if let Err(error) =
+                self.retry(system, give_up, || system.check_ready(node, || process.output()))?
+            {
+                bail!(
+                    "{node} was not ready within {timeout:?}: {error:#}{}\n\
+                     hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}",
+                    process.log_tail(),
+                    self.log_file(node).display()
+                );
+            }
+        }
+        let marker = self.config.dir.join(MARKER);
+        if let Some(&first) = self.nodes().first().filter(|_| !marker.exists()) {
+            system.set_up(&self.place(first))?;
+            fs::write(marker, "")?;
+        }
+        if let Err(error) = self.retry(system, give_up, || system.check_serves())? {
+            bail!(
+                "no write succeeded within {timeout:?}: {error:#}\n\
+                 hint: check [client]; a client process must flush each reply; the logs are in {}",
+                self.config.dir.display()
+            );
+        }
+        // Servers assume that their installation reached the disk long before the first power loss.
+        self.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::sync_all);
+        Ok(())
+    }
+
+    /// Waits briefly for a restarted node to open a port, and returns its client address.
+    pub(super) fn await_port(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<SocketAddr> {
+        let address = self.address(node).context("the node has no address")?;
+        let (process, deadline) = (&self.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
+        while !system.is_listening(address.ip()) && Instant::now() < deadline {
+            stays_alive(process, LISTEN_INTERVAL)?;
+        }
+        Ok(address)
+    }
+
+    /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The outer
+    /// error means that further attempts are pointless.
+    fn retry(
+        &self,
+        system: &ExternalSystem,
+        give_up: &dyn Fn() -> bool,
+        attempt: impl Fn() -> anyhow::Result<()>,
+    ) -> anyhow::Result<anyhow::Result<()>> {
+        let deadline = Instant::now() + system.start_timeout();
+        loop {
+            let result = attempt();
+            ensure!(!give_up(), "interrupted during start-up");
+            system.check_clients()?;
+            for (&node, seat) in &self.seats {
+                if let Err(error) = stays_alive(&seat.process, Duration::ZERO) {
+                    bail!(
+                        "start {node}: {error}\n\
+                         hint: check the [[process]] commands, which must stay in the foreground; the log is {}",
+                        self.log_file(node).display()
+                    );
+                }
+            }
+            if result.is_ok() || Instant::now() >= deadline {
+                return Ok(result);
+            }
+            std::thread::sleep(READY_INTERVAL);
+        }
+    }
+}
+
+fn stays_alive(process: &Process, time: Duration) -> anyhow::Result<()> {
+    let Some(status) = process.wait_for_end(time) else { return Ok(()) };
+    bail!("it exited during start-up: {}{}", describe(status), process.log_tail())
+}

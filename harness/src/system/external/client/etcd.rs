@@ -1,0 +1,116 @@
+//! etcd's v3 API through its JSON gateway, which omits false and empty fields.
+
+use std::time::Instant;
+
+use anyhow::{Context, bail};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ordeal_history::models::{Compare, Test, Told, TxnOp, TxnRet};
+use ordeal_history::{Answer, Call, KeyTxn, Value};
+use serde_json::{Value as Json, json};
+
+use super::{Connection, NodeClient, Socket, mismatch, reject, text, unsupported};
+
+pub(super) struct Etcd {
+    pub(super) connection: Connection,
+    /// Whether reads are served from the node's local state.
+    pub(super) serializable: bool,
+}
+
+impl NodeClient for Etcd {
+    fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
+        let exchange = |socket: &mut Socket| match call {
+            Call::Read => read(socket, key, self.serializable).map(Answer::Value),
+            Call::Write(value) => post(socket, "put", &put(key, value)).map(|_| Answer::Done),
+            Call::Delete => post(socket, "deleterange", &range(key)).map(|_| Answer::Done),
+            Call::Cas { expected, new } => cas(socket, key, expected.as_ref(), new),
+            // etcd has no append. The read may be stale, because the compare validates it.
+            Call::Append(suffix) => {
+                let old = read(socket, key, true)?;
+                let new = format!("{}{suffix}", old.as_deref().unwrap_or_default());
+                match cas(socket, key, old.as_ref(), &new)? {
+                    Answer::CasDone => Ok(Answer::Done),
+                    _ => reject("conflict with another write"),
+                }
+            }
+            Call::Txn(txn) => transact(socket, key, txn),
+        };
+        self.connection.with(deadline, |_| Ok(()), exchange)
+    }
+}
+
+fn read(socket: &mut Socket, key: &str, serializable: bool) -> anyhow::Result<Option<Value>> {
+    value_of(&post(socket, "range", &json!({"key": STANDARD.encode(key), "serializable": serializable}))?)
+}
+
+fn cas(socket: &mut Socket, key: &str, expected: Option<&Value>, new: &str) -> anyhow::Result<Answer> {
+    let request = json!({
+        "compare": [equals(key, expected)],
+        "success": [{"request_put": put(key, new)}],
+        "failure": [{"request_range": range(key)}],
+    });
+    let reply = post(socket, "txn", &request)?;
+    if reply["succeeded"] == true {
+        return Ok(Answer::CasDone);
+    }
+    value_of(&reply["responses"][0]["response_range"]).map(mismatch)
+}
+
+fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answer> {
+    let compare = |compare: &Compare<Value, Value>| match &compare.test {
+        Test::Is(value) => Ok(equals(&format!("{tag}{}", compare.key), value.as_ref())),
+        Test::IsNot(_) | Test::HasVersion(_) => unsupported(),
+    };
+    let request = |op: &TxnOp<Value, Value>| match op {
+        TxnOp::Get(key) => Ok(json!({"request_range": range(&format!("{tag}{key}"))})),
+        TxnOp::Put(key, value) => Ok(json!({"request_put": put(&format!("{tag}{key}"), value)})),
+        TxnOp::Append(..) | TxnOp::Delete(_) => unsupported(),
+    };
+    let compare: Json = txn.compares.iter().map(compare).collect::<anyhow::Result<_>>()?;
+    let success: Json = txn.then.iter().map(request).collect::<anyhow::Result<_>>()?;
+    let failure: Json = txn.or_else.iter().map(request).collect::<anyhow::Result<_>>()?;
+    let reply = post(socket, "txn", &json!({"compare": compare, "success": success, "failure": failure}))?;
+    let succeeded = reply["succeeded"] == true;
+    let results = txn.branch(succeeded).iter().enumerate().map(|(index, op)| match op {
+        TxnOp::Get(_) => {
+            let value = value_of(&reply["responses"][index]["response_range"])?;
+            Ok(Told::Value(value.map(|value| (value, None))))
+        }
+        _ => Ok(Told::Made(None)),
+    });
+    Ok(Answer::Txn(Box::new(TxnRet { succeeded, told: results.collect::<anyhow::Result<_>>()? })))
+}
+
+fn post(socket: &mut Socket, method: &str, request: &Json) -> anyhow::Result<Json> {
+    let (status, body) = socket.http(&format!("/v3/kv/{method}"), Some(&request.to_string()))?;
+    let reply: Json = serde_json::from_slice(&body).with_context(|| format!("HTTP status {status}"))?;
+    let message = reply["message"].as_str().unwrap_or_default();
+    match status {
+        200 if reply["header"].is_object() => Ok(reply),
+        // InvalidArgument. A write that was answered with Unavailable can still commit.
+        400 if reply["code"] == 3 => reject(message),
+        _ => bail!("HTTP status {status}: {message}"),
+    }
+}
+
+fn range(key: &str) -> Json {
+    json!({"key": STANDARD.encode(key)})
+}
+
+fn put(key: &str, value: &str) -> Json {
+    json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)})
+}
+
+fn equals(key: &str, value: Option<&Value>) -> Json {
+    let key = STANDARD.encode(key);
+    match value.map(|value| STANDARD.encode(value.as_str())) {
+        Some(value) => json!({"key": key, "result": "EQUAL", "target": "VALUE", "value": value}),
+        None => json!({"key": key, "result": "EQUAL", "target": "CREATE", "create_revision": "0"}),
+    }
+}
+
+fn value_of(range: &Json) -> anyhow::Result<Option<Value>> {
+    anyhow::ensure!(range.is_object(), "the reply lacks a range response");
+    let Some(entry) = range["kvs"].get(0) else { return Ok(None) };
+    Ok(Some(text(&STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)))
+}

@@ -1,0 +1,181 @@
+//! Clients of external systems: four built-in protocols, and a process that speaks JSON lines.
+//!
+//! No client ever resends a write. An operation has *failed* only if its write was never sent or the server
+//! definitely rejected it. After any other error its outcome is *unknown*.
+
+mod etcd;
+mod postgres;
+pub(super) mod process;
+mod redis;
+mod zookeeper;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use ordeal_client::wire::NodeId;
+use ordeal_history::{Answer, Call, Claim, Outcome, Value};
+use serde::Deserialize;
+
+use super::socket::Socket;
+use super::template::{Hosts, Scope};
+use crate::system::SystemClient;
+
+/// The workloads whose operations the JSON protocol can express.
+pub(super) const PROCESS_WORKLOADS: &[&str] = &["mixed", "register", "cas", "append", "list-append"];
+
+/// A built-in client.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Builtin {
+    Etcd,
+    Redis,
+    Zookeeper,
+    Postgres,
+}
+
+/// A client of one node. It connects on first use, and again after an error.
+pub(super) trait NodeClient: Send {
+    /// Performs one operation. An error means an unknown outcome, unless it is a [`Rejected`].
+    fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer>;
+
+    /// Returns the server that answered, if the node directed the client to another.
+    fn redirected_to(&self) -> Option<IpAddr> {
+        None
+    }
+}
+
+/// An operation that definitely had no effect.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Rejected(String);
+
+/// Stays with one node until an operation does not succeed, then sends the next operation to the next node.
+pub(super) struct RoundRobin {
+    pub(super) clients: Vec<(NodeId, Box<dyn NodeClient>)>,
+    pub(super) current: usize,
+    pub(super) hosts: Hosts,
+    pub(super) timeout: Duration,
+}
+
+/// A connection that is opened on demand and discarded when a reply may be outstanding.
+struct Connection {
+    address: SocketAddr,
+    socket: Option<Socket>,
+}
+
+impl Builtin {
+    pub(super) fn workloads(self) -> &'static [&'static str] {
+        match self {
+            Builtin::Etcd => &["mixed", "register", "cas", "append", "bank"],
+            Builtin::Redis | Builtin::Zookeeper => &["mixed", "register", "cas", "append"],
+            Builtin::Postgres => &["list-append", "register", "append"],
+        }
+    }
+
+    /// Creates a client of the node at `ip`, without connecting.
+    pub(super) fn client(self, scope: &Scope<'_>, ip: IpAddr) -> anyhow::Result<Box<dyn NodeClient>> {
+        let mut options: BTreeMap<String, String> = scope.file.client.options.clone();
+        let mut choose = |name: &str, choices: &[&'static str]| {
+            let Some(template) = options.remove(name) else { return Ok(choices[0]) };
+            let value = scope.render(&template)?;
+            let choice = choices.iter().copied().find(|choice| *choice == value);
+            choice.with_context(|| format!("option `{name}` is {value:?}, expected {}", choices.join(" or ")))
+        };
+        let connect = |port| scope.file.ports.get(port).map(|port| Connection::to((ip, port.get()).into()));
+        let connection = connect("client").context("no client port")?;
+        let client: Box<dyn NodeClient> = match self {
+            Builtin::Etcd => {
+                let serializable = choose("reads", &["linearizable", "serializable"])? == "serializable";
+                Box::new(etcd::Etcd { connection, serializable })
+            }
+            Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
+            Builtin::Zookeeper => {
+                let sync = choose("reads", &["sync", "local"])? == "sync";
+                Box::new(zookeeper::ZooKeeper { connection, sync })
+            }
+            Builtin::Postgres => {
+                let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;
+                Box::new(postgres::Postgres { connection, isolation: level.replace('-', " ") })
+            }
+        };
+        ensure!(options.is_empty(), "unknown options {:?}", Vec::from_iter(options.keys()));
+        Ok(client)
+    }
+}
+
+impl SystemClient for RoundRobin {
+    fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>) {
+        let (node, client) = &mut self.clients[self.current];
+        match client.call(key, call, Instant::now() + self.timeout) {
+            Ok(answer) => {
+                let other = self.hosts.iter().find(|(_, ip)| Some(**ip) == client.redirected_to());
+                (Outcome::Ok(answer, Claim::default()), Some(other.map_or(*node, |(other, _)| *other)))
+            }
+            Err(error) => {
+                let reason = super::printable(&format!("{node}: {error:#}"));
+                self.current = (self.current + 1) % self.clients.len();
+                (
+                    if error.is::<Rejected>() { Outcome::Failed(reason) } else { Outcome::Unknown(reason) },
+                    None,
+                )
+            }
+        }
+    }
+}
+
+impl Connection {
+    fn to(address: SocketAddr) -> Connection {
+        Connection { address, socket: None }
+    }
+
+    /// Runs `exchange`, after connecting and running `handshake` if necessary.
+    fn with<T>(
+        &mut self,
+        deadline: Instant,
+        handshake: fn(&mut Socket) -> anyhow::Result<()>,
+        exchange: impl FnOnce(&mut Socket) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let open = || {
+            let mut socket = Socket::connect(self.address, deadline)?;
+            handshake(&mut socket).map(|()| socket)
+        };
+        let idle = self.socket.take().and_then(|mut socket| socket.is_idle().then_some(socket));
+        let mut socket = idle.map_or_else(open, Ok).or_else(|error| reject(format!("connect: {error:#}")))?;
+        socket.set_deadline(deadline);
+        let result = exchange(&mut socket);
+        if result.as_ref().err().is_none_or(anyhow::Error::is::<Rejected>) {
+            self.socket = Some(socket);
+        }
+        result
+    }
+}
+
+fn reject<T>(reason: impl Into<String>) -> anyhow::Result<T> {
+    Err(Rejected(reason.into()).into())
+}
+
+fn unsupported<T>() -> anyhow::Result<T> {
+    reject("the client does not support this operation")
+}
+
+/// The answer to a compare-and-set that atomically found another value.
+fn mismatch(found: Option<Value>) -> Answer {
+    if found.is_some() { Answer::CasFailed(found) } else { Answer::CasFailedAbsent }
+}
+
+/// Clients write only text, so the checker will report any other bytes as a value that was never written.
+fn text(bytes: &[u8]) -> Value {
+    String::from_utf8_lossy(bytes).into_owned().into()
+}
+
+/// Removes `count` bytes from the front of a message.
+fn take<'a>(message: &mut &'a [u8], count: usize) -> anyhow::Result<&'a [u8]> {
+    message.split_off(..count).context("truncated reply")
+}
+
+/// Removes a big-endian integer from the front of a message.
+fn take_i32(message: &mut &[u8]) -> anyhow::Result<i32> {
+    Ok(i32::from_be_bytes(take(message, 4)?.try_into()?))
+}

@@ -1,0 +1,137 @@
+//! ZooKeeper's client protocol. Each key is a znode below the root, and each connection is a new session.
+
+use std::time::Instant;
+
+use anyhow::{bail, ensure};
+use ordeal_history::{Answer, Call, Value};
+
+use super::{Connection, NodeClient, Socket, reject, take, take_i32, text, unsupported};
+
+const CREATE: i32 = 1;
+const GET_DATA: i32 = 4;
+const SET_DATA: i32 = 5;
+const SYNC: i32 = 9;
+
+const NO_NODE: i32 = -101;
+const BAD_VERSION: i32 = -103;
+const NODE_EXISTS: i32 = -110;
+
+const ANY_VERSION: i32 = -1;
+const ALL_PERMISSIONS: i32 = 31;
+const SESSION_TIMEOUT_MS: i32 = 30_000;
+/// Only one request is outstanding at a time, so all can have the same id.
+const XID: i32 = 1;
+
+pub(super) struct ZooKeeper {
+    pub(super) connection: Connection,
+    /// Whether each read is preceded by `sync`.
+    pub(super) sync: bool,
+}
+
+/// A record in ZooKeeper's Jute encoding.
+#[derive(Default)]
+struct Record(Vec<u8>);
+
+impl NodeClient for ZooKeeper {
+    fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
+        let path = &format!("/{key}");
+        self.connection.with(deadline, open_session, |socket| match call {
+            Call::Read => {
+                if self.sync {
+                    request(socket, &Record::request(SYNC, path))?;
+                }
+                Ok(Answer::Value(get(socket, path)?.map(|(value, _)| value)))
+            }
+            Call::Write(value) => {
+                let set = Record::request(SET_DATA, path).buffer(value.as_bytes()).int(ANY_VERSION);
+                if request(socket, &set)?.is_none() {
+                    replace(socket, path, None, value)?;
+                }
+                Ok(Answer::Done)
+            }
+            Call::Append(suffix) => {
+                let (old, version) = get(socket, path)?.unzip();
+                let new = format!("{}{suffix}", old.as_deref().unwrap_or_default());
+                replace(socket, path, version, &new).map(|()| Answer::Done)
+            }
+            Call::Cas { expected, new } => {
+                let (old, version) = get(socket, path)?.unzip();
+                // This read may be stale, so a mismatch says nothing about the current value.
+                if old != *expected {
+                    return reject("read another value");
+                }
+                replace(socket, path, version, new).map(|()| Answer::CasDone)
+            }
+            Call::Delete | Call::Txn(_) => unsupported(),
+        })
+    }
+}
+
+fn open_session(socket: &mut Socket) -> anyhow::Result<()> {
+    // Protocol version, last zxid seen, timeout, session id, password, read-only flag.
+    let hello = Record::default().int(0).raw(&[0; 8]).int(SESSION_TIMEOUT_MS).raw(&[0; 8]);
+    exchange(socket, &hello.buffer(&[0; 16]).raw(&[0])).map(drop)
+}
+
+/// Returns the data and version of a znode.
+fn get(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, i32)>> {
+    let Some(body) = request(socket, &Record::request(GET_DATA, path).raw(&[0]))? else { return Ok(None) };
+    let body = &mut &body[..];
+    let length = usize::try_from(take_i32(body)?).unwrap_or(0);
+    let value = text(take(body, length)?);
+    // Two zxids and two timestamps precede the version.
+    take(body, 32)?;
+    Ok(Some((value, take_i32(body)?)))
+}
+
+/// Writes a znode if it has `version`, or creates it if `version` is `None`.
+fn replace(socket: &mut Socket, path: &str, version: Option<i32>, value: &str) -> anyhow::Result<()> {
+    let record = match version {
+        Some(version) => Record::request(SET_DATA, path).buffer(value.as_bytes()).int(version),
+        None => {
+            let create = Record::request(CREATE, path).buffer(value.as_bytes());
+            // An ACL of one entry, and no flags.
+            create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0)
+        }
+    };
+    request(socket, &record)?.map_or_else(|| reject("no such znode"), |_| Ok(()))
+}
+
+/// Returns the body of the reply, or `None` if the znode does not exist.
+fn request(socket: &mut Socket, record: &Record) -> anyhow::Result<Option<Vec<u8>>> {
+    let reply = exchange(socket, record)?;
+    let reply = &mut &reply[..];
+    ensure!(take_i32(reply)? == XID, "unexpected reply");
+    let _zxid = take(reply, 8)?;
+    match take_i32(reply)? {
+        0 => Ok(Some(reply.to_vec())),
+        NO_NODE => Ok(None),
+        BAD_VERSION | NODE_EXISTS => reject("conflict with another write"),
+        code => bail!("ZooKeeper error {code}"),
+    }
+}
+
+fn exchange(socket: &mut Socket, record: &Record) -> anyhow::Result<Vec<u8>> {
+    socket.send(&Record::default().buffer(&record.0).0)?;
+    let length = take_i32(&mut &socket.exactly(4)?[..])?;
+    socket.exactly(length.try_into()?)
+}
+
+impl Record {
+    fn request(opcode: i32, path: &str) -> Record {
+        Record::default().int(XID).int(opcode).buffer(path.as_bytes())
+    }
+
+    fn raw(mut self, bytes: &[u8]) -> Record {
+        self.0.extend(bytes);
+        self
+    }
+
+    fn int(self, number: i32) -> Record {
+        self.raw(&number.to_be_bytes())
+    }
+
+    fn buffer(self, bytes: &[u8]) -> Record {
+        self.int(i32::try_from(bytes.len()).expect("values are far below 2 GiB")).raw(bytes)
+    }
+}

@@ -1,0 +1,148 @@
+//! A TCP connection whose reads share one deadline, and a minimal HTTP/1.1 exchange on top of it.
+//!
+//! General HTTP clients pool connections and resend requests. A test client must know whether a request was
+//! sent and must never send it twice.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+/// The longest line, frame or body that is accepted.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+/// A reader that fails with `TimedOut` if it would have to wait beyond its deadline.
+pub(super) struct Timed<R> {
+    pub(super) inner: R,
+    pub(super) deadline: Instant,
+}
+
+/// A buffered TCP connection with a deadline.
+pub(super) struct Socket(BufReader<Timed<TcpStream>>);
+
+impl Socket {
+    pub(super) fn connect(address: SocketAddr, deadline: Instant) -> io::Result<Socket> {
+        let timeout = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        let inner = TcpStream::connect_timeout(&address, timeout)?;
+        inner.set_nodelay(true)?;
+        inner.set_write_timeout(Some(timeout))?;
+        Ok(Socket(BufReader::new(Timed { inner, deadline })))
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.0.get_ref().deadline
+    }
+
+    pub(super) fn set_deadline(&mut self, deadline: Instant) {
+        self.0.get_mut().deadline = deadline;
+    }
+
+    /// Returns whether the connection is open and has no unread data, so that it can carry a new request.
+    pub(super) fn is_idle(&mut self) -> bool {
+        self.set_deadline(Instant::now());
+        self.0.fill_buf().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
+    }
+
+    pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.get_mut().inner.write_all(bytes)
+    }
+
+    pub(super) fn line(&mut self) -> io::Result<String> {
+        read_line(&mut self.0)
+    }
+
+    pub(super) fn exactly(&mut self, length: usize) -> anyhow::Result<Vec<u8>> {
+        ensure!(length <= MESSAGE_BYTES_MAX, "a message of {length} bytes is too long");
+        let mut bytes = vec![0; length];
+        self.read_exact(&mut bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => closed(),
+            _ => error,
+        })?;
+        Ok(bytes)
+    }
+
+    /// Sends a GET, or a POST if there is a body. Returns the status and the body of the response.
+    pub(super) fn http(&mut self, path: &str, body: Option<&str>) -> anyhow::Result<(u16, Vec<u8>)> {
+        let host = self.0.get_ref().inner.peer_addr()?;
+        let request = match body {
+            None => format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"),
+            Some(body) => format!(
+                "POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\n\
+                 Content-Length: {}\r\n\r\n{body}",
+                body.len()
+            ),
+        };
+        self.send(request.as_bytes())?;
+        let status = self.line()?.split(' ').nth(1).and_then(|code| code.parse().ok());
+        let status = status.context("the reply is not HTTP")?;
+        let (mut length, mut chunked) = ((status == 204).then_some(0), false);
+        while let Some((name, value)) = self.line()?.to_ascii_lowercase().split_once(':') {
+            match name {
+                "content-length" => length = Some(value.trim().parse()?),
+                "transfer-encoding" => chunked = value.contains("chunked"),
+                _ => {}
+            }
+        }
+        let mut body = Vec::new();
+        match length {
+            _ if chunked => body = self.chunks()?,
+            Some(length) => body = self.exactly(length)?,
+            None => _ = self.take(MESSAGE_BYTES_MAX as u64).read_to_end(&mut body)?,
+        }
+        Ok((status, body))
+    }
+
+    fn chunks(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut body = Vec::new();
+        loop {
+            let length = usize::from_str_radix(self.line()?.split(';').next().unwrap_or_default(), 16)?;
+            body.extend(self.exactly(length)?);
+            ensure!(body.len() <= MESSAGE_BYTES_MAX, "the response is too long");
+            // The end of the chunk or, after the last chunk, the trailers.
+            while !self.line()?.is_empty() {}
+            if length == 0 {
+                return Ok(body);
+            }
+        }
+    }
+}
+
+/// Reads a complete line and strips its ending. A line over the size limit is `InvalidData`.
+pub(super) fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
+    let mut line = Vec::new();
+    let length = reader.take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+    match line.pop() {
+        Some(b'\n') => Ok(String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned()),
+        _ if length < MESSAGE_BYTES_MAX => Err(closed()),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a line is longer than 16 MiB")),
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "connection closed")
+}
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl<R: Read + AsFd> Read for Timed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            let timeout = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
+            match poll(&mut [PollFd::new(self.inner.as_fd(), PollFlags::POLLIN)], timeout) {
+                Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
+                Ok(_) => return self.inner.read(buffer),
+                Err(Errno::EINTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
