@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::exit::Cause;
 use crate::lab::clocks;
 use crate::lab::sandbox::exec::this_program;
-use crate::lab::sandbox::probe::Trial;
+use crate::lab::sandbox::probe::{StepKind, Trial};
 use crate::lab::{LabKind, NetChoice, choose};
+use crate::system::{ExternalSystem, System};
 
 /// A run of 30 seconds with five nodes leaves about a tenth of it.
 const DISK_BYTES_MIN: u64 = 256 << 20;
@@ -35,6 +36,12 @@ pub struct DoctorArgs {
     /// One line of JSON
     #[arg(long)]
     json: bool,
+    /// Also check that this preset or system file can run
+    #[arg(long, value_name = "NAME|FILE")]
+    system: Option<String>,
+    /// Set a parameter of the system file; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "system")]
+    set: Vec<String>,
 }
 
 /// What this machine can do.
@@ -81,7 +88,12 @@ pub enum State {
 /// Examines the machine and prints the result; the exit code is 0 if `ordeal run` can run.
 #[must_use]
 pub fn run(args: &DoctorArgs) -> ExitCode {
-    let report = doctor();
+    let mut report = doctor();
+    if let Some(name) = &args.system {
+        let found = system(name, &args.set);
+        report.can_run &= found.is_ok();
+        report.checks.push(check("system", State::Broken, found));
+    }
     let text = if args.json {
         serde_json::to_string(&report).map(|line| line + "\n").unwrap_or_else(|error| format!("{error}\n"))
     } else {
@@ -230,15 +242,17 @@ fn namespaces() -> Vec<Check> {
             check(what, State::Missing, Ok(format!("all but a pid namespace, {root}: {refused:#}")))
         }
     }];
-    for step in trial.steps {
+    let is_complete = trial.steps.iter().all(|step| step.failed.is_none());
+    for (kind, step) in StepKind::ALL.into_iter().zip(trial.steps) {
         let found = match step.failed {
-            None if step.what.starts_with("cut") => Ok(format!("{} has an effect", trial.firewall)),
+            None if kind == StepKind::Partition => Ok(format!("{} has an effect", trial.firewall)),
             None => Ok("works in a namespace".to_owned()),
             Some(failed) => Err(anyhow::anyhow!("{failed}")),
         };
         checks.push(check(&step.what, State::Missing, found));
     }
     let treated = match trial.untreated {
+        None if !is_complete => Err(anyhow::anyhow!("not tried, because an earlier step failed")),
         None => Ok("NFQUEUE has an effect: `--faults packets`".to_owned()),
         Some(why) => Err(anyhow::anyhow!("{why}; runs leave `packets` out of their faults")),
     };
@@ -280,9 +294,20 @@ fn tracing_hint() -> &'static str {
 }
 
 fn fuse() -> anyhow::Result<String> {
-    let opened = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse");
-    opened.context("open /dev/fuse, as the faults `power` and `disk` need it\nhint: root may")?;
-    Ok("/dev/fuse can be opened, as the faults `power` and `disk` need it".to_owned())
+    if let Some(why) = crate::lab::disk::refused(LabKind::Kernel) {
+        anyhow::bail!(
+            "{why}; runs leave out `power` and `disk`\n\
+             hint: apt install fuse3, or start the container with --device /dev/fuse"
+        );
+    }
+    Ok("a file system was mounted: `--faults power,disk`".to_owned())
+}
+
+fn system(name: &str, set: &[String]) -> anyhow::Result<String> {
+    let system = ExternalSystem::load(name, set)?;
+    system.check_installed()?;
+    system.check_network(NetChoice::Auto)?;
+    Ok(system.name())
 }
 
 #[cfg(test)]

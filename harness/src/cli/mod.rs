@@ -19,6 +19,7 @@ mod scenarios;
 mod show;
 mod show_operations;
 mod shrink;
+mod system;
 mod time;
 mod total;
 
@@ -56,6 +57,8 @@ pub enum HarnessCommand {
     Report(report::ReportArgs),
     /// Run a cluster by hand: up, kill, pause, partition, heal, down
     Cluster(ClusterArgs),
+    /// Describe another system to test: list the presets, write an example, check a system file
+    System(system::SystemArgs),
     /// What this machine can do, what is missing, and how to install it
     Doctor(DoctorArgs),
 }
@@ -74,9 +77,8 @@ impl HarnessCommand {
             HarnessCommand::Check(args) => check::execute(&args),
             HarnessCommand::Convert(args) => convert::execute(&args),
             HarnessCommand::Report(args) => report::execute(&args),
-            HarnessCommand::Cluster(args) => {
-                manual::run(args).map(ExitCode::from).map_err(Failure::of(Cause::SetUp))
-            }
+            HarnessCommand::Cluster(args) => manual::run(args).map(ExitCode::from).map_err(system::failure),
+            HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
         };
         done.unwrap_or_else(|failure| {

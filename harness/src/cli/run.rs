@@ -22,9 +22,12 @@ use crate::rng::fresh_seed;
 use crate::run::nemesis::episodes;
 use crate::run::progress::say;
 use crate::run::{Ended, Order, execute_with, setup};
+use crate::system::ExternalSystem;
 
 /// What a scenario says for itself.
 const NOT_OF_SCENARIOS: &[&str] = &[
+    "system",
+    "set",
     "strategy",
     "failover",
     "nodes",
@@ -142,6 +145,7 @@ pub(super) fn execute(args: &RunArgs) -> Done {
 impl RunArgs {
     pub(super) fn order(&self) -> Result<(Order, Options), Failure> {
         let (asked, mut options, mut written) = self.merged()?;
+        let external = load_system(&options)?;
         let mut settings = asked.settings(0, Vec::new());
         settings.check().map_err(Failure::of(Cause::Usage))?;
         let wanted = match &written {
@@ -150,7 +154,8 @@ impl RunArgs {
             None => self.faults.clone(),
         };
         let is_uniform = written.is_none() && !options.is_aimed();
-        let resolved = wanted.resolve_for(&setup::capabilities(&settings, self.net), is_uniform);
+        let means = setup::capabilities(&settings, self.net, external.as_ref(), &wanted);
+        let resolved = wanted.resolve_for(&means, is_uniform);
         let left_out;
         (settings.faults, left_out) = resolved.map_err(Failure::of(Cause::Usage))?;
         if written.is_none() && wanted == FaultSet::Swarm {
@@ -203,6 +208,11 @@ impl RunArgs {
         let (written, set) = script.map(|script| (self.in_time(script.faults), script.asked)).unzip();
         let mut asked = self.asked.clone().or(set.unwrap_or_default());
         let mut options = self.options.clone().or(stored.unwrap_or_default());
+        if self.stop_at_violation {
+            asked.workload.get_or_insert(WorkloadKind::Register);
+        }
+        (asked, options) = setup::apply_file(load_system(&options)?.as_ref(), asked, options)
+            .map_err(Failure::of(Cause::Usage))?;
         let seed = *asked.seed.get_or_insert_with(fresh_seed);
         let is_uniform = match &written {
             Some(faults) => !has_episodes(faults),
@@ -213,11 +223,9 @@ impl RunArgs {
         if is_uniform {
             say_when_longer(written.as_deref().unwrap_or_default(), &asked);
         }
-        if self.stop_at_violation {
-            asked.workload.get_or_insert(WorkloadKind::Register);
-        }
+
         if options.is_aimed() {
-            asked = setup::aimed_defaults(asked, seed);
+            asked = setup::aimed_defaults(asked, &options, seed);
         }
         Ok((asked, options, written))
     }
@@ -266,6 +274,10 @@ fn say_when_longer(faults: &[PlannedFault], asked: &Asked) {
             "the faults of the schedule last for {last:.1?}, longer than the {time:.1?} that are set"
         ));
     }
+}
+
+fn load_system(options: &Options) -> Result<Option<ExternalSystem>, Failure> {
+    options.system.as_ref().map(|name| super::system::load(name, &options.set)).transpose()
 }
 
 fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {

@@ -8,7 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,8 @@ use crate::lab::{
     Keep, Lab, LabKind, Link, NetChoice, Treatment, all_links, choose, is_inside, reexec_inside,
 };
 use crate::rng::{fresh_cluster_id, fresh_seed};
-use crate::system::{OrdealOptions, OrdealSystem, System};
+use crate::system::external::FILE_NAME;
+use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
 /// More nodes than this are no cluster for one machine.
 const NODES_MAX: u32 = 15;
@@ -59,6 +60,12 @@ pub struct UpArgs {
     /// Hand an argument through to every node; may be repeated.
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     node_arg: Vec<String>,
+    /// Start a preset or a system file instead of the built-in store; the directory remembers it.
+    #[arg(long, value_name = "NAME|FILE", conflicts_with_all = ["groups", "replicas", "shards", "node_bin", "node_arg"])]
+    system: Option<String>,
+    /// Set a parameter of the system file; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", requires = "system")]
+    set: Vec<String>,
 }
 
 /// What a cluster's directory remembers.
@@ -132,7 +139,8 @@ impl Charter {
 }
 
 /// Runs the cluster until it is told to stop.
-pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
+pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
+    let external = external_system(&mut args)?;
     std::fs::create_dir_all(&args.dir)
         .with_context(|| format!("create {}\n{WRITABLE}", args.dir.display()))?;
     let choice = choose(args.net)?;
@@ -143,6 +151,7 @@ pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
     if choice.kind == LabKind::Kernel && !is_inside() {
         // Where a cluster runs this ends here, and its addresses stay as they are.
         drop(Control::listen(&args.dir)?);
+        external.iter().try_for_each(|system| system.save(&args.dir))?;
         let path = args.dir.join(FORWARDED);
         let before: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
@@ -155,11 +164,13 @@ pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
     eprintln!("network lab: {}: {}", choice.kind, choice.why);
     let inner = crate::lab::open(choice.kind, &charter.node_ids())?;
     let lab: Arc<dyn Lab> = match choice.kind {
-        LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir)?),
+        LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
         LabKind::Proxy => inner,
     };
-    let system: Arc<dyn System> =
-        Arc::new(OrdealSystem::new(options(args.node_bin, args.node_arg, &charter)?));
+    let system: Arc<dyn System> = match external {
+        Some(system) => Arc::new(system),
+        None => Arc::new(OrdealSystem::new(options(args.node_bin, args.node_arg, &charter)?)),
+    };
     let config = ClusterConfig {
         nodes: charter.node_ids(),
         spares: vec![],
@@ -171,7 +182,7 @@ pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
     let origin = Instant::now();
     let clock = Arc::new(move || u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX));
     let cluster = Arc::new(Cluster::start(config, Arc::clone(&lab), system, clock)?);
-    greet(&args.dir, &lab.members());
+    greet(&args.dir, &lab.members(), cluster.system().as_ref());
     let (over, ended) = mpsc::channel();
     end_on_signals(over.clone())?;
     watch_crashes(&cluster);
@@ -183,6 +194,30 @@ pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
     ended?;
     eprintln!("down; the data is kept in {}", args.dir.display());
     Ok(0)
+}
+
+/// Loads the system that the flags name or the directory remembers, and applies its default size to `args`.
+fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> {
+    let (path, is_new) = (args.dir.join(FILE_NAME), !args.dir.join(Charter::FILE).exists());
+    let elsewhere = "hint: name another --dir";
+    ensure!(!(is_new && path.exists()), "{} does not belong to a cluster\n{elsewhere}", path.display());
+    let stored = path.exists().then(|| ExternalSystem::load(&path.to_string_lossy(), &[])).transpose()?;
+    let stored_name = stored.as_ref().map(|system| system.summary().name);
+    let named = args.system.as_ref().map(|name| ExternalSystem::load(name, &args.set)).transpose()?;
+    let Some(system) = named.or(stored) else { return Ok(None) };
+    ensure!(
+        is_new || stored_name == Some(system.summary().name),
+        "{} holds the data of another system\n{elsewhere}",
+        args.dir.display()
+    );
+    if is_new && args.nodes.is_none() {
+        let nodes = system.defaults()?["nodes"].parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
+        args.nodes = Some(nodes.with_context(|| format!("[defaults]: `nodes` must be 1 to {NODES_MAX}"))?);
+    }
+    system.check_size(args.nodes.unwrap_or(1))?;
+    system.check_installed()?;
+    system.check_network(args.net)?;
+    Ok(Some(system))
 }
 
 fn options(
@@ -199,13 +234,17 @@ fn options(
     Ok(OrdealOptions { exe, cluster, node_args, groups, replicas, shards })
 }
 
-fn greet(dir: &Path, members: &BTreeMap<NodeId, String>) {
+fn greet(dir: &Path, members: &BTreeMap<NodeId, String>, system: &dyn System) {
     let endpoints = members.values().cloned().collect::<Vec<_>>().join(",");
     println!("up: {} nodes in {}", members.len(), dir.display());
     println!("export ORDEAL_ENDPOINTS={endpoints}");
     let elsewhere =
         if dir == Path::new("ordeal-cluster") { String::new() } else { format!(" --dir {}", dir.display()) };
-    eprintln!("hint: in another shell, after that line: ordeal kv put greeting hello");
+    if system.external().is_some() {
+        eprintln!("hint: these are the client ports of {}", system.name());
+    } else {
+        eprintln!("hint: in another shell, after that line: ordeal kv put greeting hello");
+    }
     eprintln!("hint: ordeal cluster status{elsewhere}; Ctrl-C stops the cluster and keeps its data");
 }
 
@@ -374,12 +413,18 @@ struct Forwarded {
 }
 
 impl Forwarded {
-    fn new(inner: Arc<dyn Lab>, dir: &Path) -> anyhow::Result<Forwarded> {
+    fn new(inner: Arc<dyn Lab>, dir: &Path, external: Option<&ExternalSystem>) -> anyhow::Result<Forwarded> {
         let path = dir.join(FORWARDED);
         let list = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         let members =
             serde_json::from_str(&list).with_context(|| format!("{} is damaged", path.display()))?;
-        forward::accept(dir, inner.members())?;
+        let mut targets = inner.members();
+        if let Some(system) = external {
+            for target in targets.values_mut() {
+                *target = system.client_address(target.parse::<SocketAddr>()?.ip()).to_string();
+            }
+        }
+        forward::accept(dir, targets)?;
         Ok(Forwarded { inner, members })
     }
 }

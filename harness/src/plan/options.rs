@@ -1,4 +1,4 @@
-//! Run options beyond [`Asked`](super::Asked). Each is both a flag of `ordeal run` and a `set` line of a schedule,
+//! Run options beyond [`Asked`]. Each is both a flag of `ordeal run` and a `set` line of a schedule,
 //! which is how it reaches `replay` and `shrink`.
 
 use std::fmt;
@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
 
-use super::FaultSet;
+use super::lexer::quoted;
 use super::overrides::parse_flag;
+use super::{Asked, FaultSet};
 
 /// How faults and clients are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -23,6 +24,12 @@ pub enum Strategy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[non_exhaustive]
 pub struct Options {
+    /// Test another system: a preset (etcd, postgres, redis, zookeeper) or a system file; see `ordeal system`
+    #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster")]
+    pub system: Option<String>,
+    /// Set a parameter of the system file; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster")]
+    pub set: Vec<String>,
     /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults swarm,
     /// or a schedule without episodes]
     #[arg(long, value_enum)]
@@ -47,6 +54,8 @@ impl Options {
     #[must_use]
     pub fn or(self, other: Options) -> Options {
         Options {
+            system: self.system.or(other.system),
+            set: [other.set, self.set].concat(),
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
             failover: self.failover.or(other.failover),
@@ -55,6 +64,14 @@ impl Options {
 
     pub(crate) fn is_aimed(&self) -> bool {
         self.strategy == Some(Strategy::Aimed)
+    }
+
+    /// Parses the flag `--NAME=VALUE` into whichever of the two types has it.
+    pub(crate) fn read_either(name: &str, value: &str) -> Result<(Asked, Options), String> {
+        match Options::read(name, value) {
+            Some(options) => Ok((Asked::default(), options?)),
+            None => Ok((Asked::read(name, value)?, Options::default())),
+        }
     }
 
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
@@ -72,6 +89,8 @@ impl Options {
 /// The `set` lines.
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.system.iter().try_for_each(|system| writeln!(f, "set system {}", quoted(system)))?;
+        self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
         if self.is_aimed() {
             writeln!(f, "set strategy aimed")?;
         }

@@ -10,6 +10,7 @@ mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
 pub mod perform;
+pub(crate) mod preflight;
 pub mod progress;
 mod record;
 pub mod replay;

@@ -99,6 +99,7 @@ impl Run<'_> {
             self.session.report(cause, format!("could not be undone: {failed}"));
         }
         let (lanes, pending) = (lanes?, watched??);
+        self.session.check_clients()?;
         // Whoever ends the harness may have ended its nodes, too: they do not come back.
         let is_over = || self.session.interrupt.asked() && !cluster.crashed().is_empty();
         match self.wait_until_served(cluster, is_over)? {
@@ -169,7 +170,8 @@ impl Run<'_> {
             if stopped || over {
                 return Ok(());
             }
-            if self.session.report_crashes(cluster) || lanes.failed() {
+            if self.session.report_crashes(cluster) || lanes.failed() || self.session.check_clients().is_err()
+            {
                 return Ok(());
             }
             if let Err(error) = cluster.start_late() {

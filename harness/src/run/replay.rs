@@ -11,6 +11,7 @@ use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, 
 use crate::exit::Cause;
 use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written, kinds};
+use crate::system::external::FILE_NAME;
 
 /// Where a command goes on that plays runs.
 pub enum Entry {
@@ -77,7 +78,12 @@ impl Again {
         }
         let path = dir.schedule();
         let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        let (script, options) = Script::with_options(&text).with_context(|| path.display().to_string())?;
+        let (script, mut options) =
+            Script::with_options(&text).with_context(|| path.display().to_string())?;
+        if let Some(system) = &mut options.system {
+            // The original file may have changed since.
+            *system = std::path::absolute(dir.path().join(FILE_NAME))?.display().to_string();
+        }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
         Ok(Again { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
     }

@@ -58,6 +58,7 @@ impl<'a> Session<'a> {
         let seed = plan.settings.seed;
         let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
         dir.write_plan(&plan)?;
+        system.external().map_or(Ok(()), |system| system.save(dir.path()))?;
         let mut header = Header::default();
         header.notes.insert("run".to_owned(), dir.name());
         header.notes.insert("seed".to_owned(), seed.to_string());
@@ -94,9 +95,10 @@ impl<'a> Session<'a> {
             disks: self.plan.disks(),
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
-        let cluster =
-            Cluster::start(config, lab, Arc::clone(&self.system), Arc::new(move || elapsed_ns(origin)))?;
+        let (system, clock) = (Arc::clone(&self.system), Arc::new(move || elapsed_ns(origin)));
+        let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.asked())?;
         self.report_error(drive(&cluster));
+        self.report_error(self.check_clients());
         self.report_error(self.phase("stop"));
         self.report_crashes(&cluster);
         cluster.stop();
@@ -139,6 +141,11 @@ impl<'a> Session<'a> {
             Err(error) => self.screen.say(&error.to_string()),
         }
         Ok(concluded.summary)
+    }
+
+    /// Fails once an external client has broken the protocol.
+    pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
+        self.system.external().map_or(Ok(()), |system| system.check_clients())
     }
 
     pub(crate) fn now_ns(&self) -> u64 {

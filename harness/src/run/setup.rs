@@ -3,14 +3,40 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail, ensure};
+
 use super::{Order, means};
 use crate::lab::NetChoice;
-use crate::plan::{Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Means, Options, Settings, WorkloadKind};
+use crate::plan::{
+    Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, Means, Options, ReadLevel, Settings,
+    WorkloadKind,
+};
 use crate::rng::{Stream, derive};
-use crate::system::{OrdealOptions, OrdealSystem, System};
+use crate::system::external::PRESETS;
+use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
+
+/// The flags for which a system file can give defaults.
+const DEFAULT_FLAGS: [&str; 10] = [
+    "nodes",
+    "clients",
+    "keys",
+    "rate",
+    "time",
+    "op-timeout",
+    "workload",
+    "consistency-models",
+    "strategy",
+    "failover",
+];
 
 /// Returns the system under test.
-pub(crate) fn system(order: &Order, _options: &Options) -> anyhow::Result<Arc<dyn System>> {
+pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn System>> {
+    if let Some(name) = &options.system {
+        let system = ExternalSystem::load(name, &options.set)?;
+        system.check_installed()?;
+        system.check_network(order.net)?;
+        return Ok(Arc::new(system));
+    }
     let settings = &order.settings;
     Ok(Arc::new(OrdealSystem::new(OrdealOptions {
         exe: order.node_bin.clone(),
@@ -23,12 +49,95 @@ pub(crate) fn system(order: &Order, _options: &Options) -> anyhow::Result<Arc<dy
 }
 
 /// Returns the faults that this machine and the system allow.
-pub(crate) fn capabilities(settings: &Settings, net: NetChoice) -> Means {
-    Means { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) }
+pub(crate) fn capabilities(
+    settings: &Settings,
+    net: NetChoice,
+    external: Option<&ExternalSystem>,
+    wanted: &FaultSet,
+) -> Means {
+    let mut means = Means { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
+    let Some(system) = external else { return means };
+    let supported = system.summary().faults;
+    for kind in FaultKind::ALL {
+        let is_named =
+            matches!(wanted, FaultSet::Named(kinds) | FaultSet::AllAnd(kinds) if kinds.contains(&kind));
+        let reason = match kind {
+            _ if kind.is_change() => "built-in store only".to_owned(),
+            FaultKind::Damage if system.data_files().is_empty() => {
+                "the system file has no `data_files`".to_owned()
+            }
+            // Few systems promise to survive corruption.
+            FaultKind::Damage if !is_named => "only if named in --faults".to_owned(),
+            FaultKind::Damage => continue,
+            _ if !supported.contains(&kind.to_string()) => "not in the system file's `faults`".to_owned(),
+            FaultKind::Clocks => match system.wrapper_script() {
+                Some(script) => format!("{} is a wrapper script", script.display()),
+                None => continue,
+            },
+            _ => continue,
+        };
+        means.refused.insert(kind, reason);
+    }
+    means
+}
+
+/// Parses the `[defaults]` of a system file.
+pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Asked, Options)> {
+    let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
+    let mut defaults = (Asked::default(), Options::default());
+    for (flag, value) in system.defaults()? {
+        ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
+        let (asked, options) =
+            Options::read_either(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?;
+        defaults = (defaults.0.or(asked), defaults.1.or(options));
+    }
+    Ok(defaults)
+}
+
+/// Fills in a system file's defaults, and refuses flags that do not apply to the system.
+pub(crate) fn apply_file(
+    external: Option<&ExternalSystem>,
+    asked: Asked,
+    options: Options,
+) -> anyhow::Result<(Asked, Options)> {
+    let Some(system) = external else {
+        ensure!(options.set.is_empty(), "--set needs --system\nhint: the built-in store takes --node-arg");
+        return Ok((asked, options));
+    };
+    let defaults = file_defaults(system)?;
+    let (asked, mut options) = (asked.or(defaults.0), options.or(defaults.1));
+    let (settings, summary) = (asked.settings(0, Vec::new()), system.summary());
+    let store_flags = [
+        ("--groups", settings.groups != 1),
+        ("--replicas", settings.replicas.is_some()),
+        ("--shards", settings.shards != 1 && asked.shards.is_some()),
+        ("--read-level", settings.read_level != ReadLevel::Linearizable),
+        ("--node-bin", asked.node_bin.is_some()),
+        ("--node-arg", !asked.node_args.is_empty()),
+    ];
+    if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
+        bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");
+    }
+    ensure!(
+        summary.workloads.contains(&settings.workload.to_string()),
+        "{} does not support the workload {}\nhint: its workloads are {}",
+        summary.name,
+        settings.workload,
+        summary.workloads.join(", ")
+    );
+    system.check_size(settings.nodes)?;
+    // The stored schedule must work from any directory.
+    if let Some(name) = &mut options.system
+        && PRESETS.iter().all(|(preset, _)| preset != name)
+    {
+        *name = std::path::absolute(&name)?.display().to_string();
+    }
+    // Availability is measured per shard, and another system's shards are unknown.
+    Ok((Asked { shards: Some(1), ..asked }, options))
 }
 
 /// Fills in the aimed strategy's defaults, some of which vary with the seed.
-pub(crate) fn aimed_defaults(mut asked: Asked, seed: u64) -> Asked {
+pub(crate) fn aimed_defaults(mut asked: Asked, options: &Options, seed: u64) -> Asked {
     // Three nodes reach a bare quorum soonest, but some counting errors need five.
     let is_large = asked.replicas.is_some() || derive(seed, Stream::Settings).is_multiple_of(4);
     let nodes = *asked.nodes.get_or_insert(if is_large { 5 } else { 3 });
@@ -39,6 +148,9 @@ pub(crate) fn aimed_defaults(mut asked: Asked, seed: u64) -> Asked {
     asked.keys.get_or_insert(clients.div_ceil(CLIENTS_PER_KEY_MAX).max(4));
     asked.workload.get_or_insert(WorkloadKind::Mixed);
     asked.op_timeout.get_or_insert(Duration::from_millis(500));
+    if options.system.is_some() {
+        return asked;
+    }
     let mut rng = crate::rng::generator(seed, Stream::Settings);
     let varied = crate::system::ordeal::tuning::draw(&mut rng, asked.node_bin.as_deref(), &asked.node_args);
     asked.node_args.splice(..0, varied);

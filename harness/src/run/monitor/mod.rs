@@ -31,7 +31,9 @@ struct State {
 impl Monitor {
     pub(super) fn observe(&self, session: &Session<'_>, view: &NodeView) {
         let (mut state, node) = (self.state(), view.node);
-        state.invariants.note(view);
+        if session.system.has_raft_invariants() {
+            state.invariants.note(view);
+        }
         for of in &view.groups {
             if !of.leads {
                 state.claims.remove(&(of.group, node));

@@ -1,0 +1,146 @@
+//! `ordeal system`: lists the presets, writes an example, and checks a system file.
+
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::output::{print, print_json};
+use super::{Done, Failure};
+use crate::exit::Cause;
+use crate::lab::NetChoice;
+use crate::run::replay::{Entry, enter};
+use crate::run::{preflight, setup};
+use crate::system::external::{EXAMPLE, FILE_NAME, InvalidFile, PRESETS, SetError, SystemSummary};
+use crate::system::{ExternalSystem, printable};
+
+/// Arguments of `ordeal system`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  ordeal system list\n  ordeal system init my-system")]
+pub struct SystemArgs {
+    #[command(subcommand)]
+    command: SystemCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SystemCommand {
+    /// List the presets with their workloads and parameters
+    #[command(after_help = "Examples:\n  ordeal system list\n  ordeal system list etcd --json")]
+    List {
+        /// Describe only this preset or system file
+        #[arg(value_name = "NAME|FILE")]
+        system: Option<String>,
+        /// Print one line of JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Write a working example: a system file, and a server and client in Python
+    #[command(
+        after_help = "Examples:\n  ordeal system init my-system\n  ordeal system init my-etcd --from etcd"
+    )]
+    Init {
+        /// Directory for the files; existing files are never overwritten
+        dir: PathBuf,
+        /// Write a copy of this preset instead
+        #[arg(long, value_name = "NAME", value_parser = PRESETS.map(|(name, _)| name))]
+        from: Option<String>,
+    },
+    /// Start a system without faults and check its file, probes and client step by step
+    #[command(after_help = "Examples:\n  ordeal system check system.toml\n  \
+        ordeal system check etcd --set bin=./bin/etcd\n\n\
+        Exit codes: 0 all steps passed, 2 invalid --set, 3 invalid file, 13 a step failed.")]
+    Check {
+        /// A preset or system file
+        #[arg(value_name = "NAME|FILE")]
+        system: String,
+        /// Set a parameter of the system file; can be repeated
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
+    },
+}
+
+pub(super) fn execute(args: &SystemArgs) -> Done {
+    match &args.command {
+        SystemCommand::List { system, json } => list(system.as_deref(), *json),
+        SystemCommand::Init { dir, from } => {
+            print(&init(dir, from.as_deref()).map_err(Failure::of(Cause::SetUp))?, 0)
+        }
+        SystemCommand::Check { system, set } => check(load(system, set)?).map_err(Failure::of(Cause::SetUp)),
+    }
+}
+
+/// Loads a system file. A bad `--set` is a usage error, and anything else is bad input.
+pub(super) fn load(name: &str, set: &[String]) -> Result<ExternalSystem, Failure> {
+    let system = ExternalSystem::load(name, set).map_err(failure)?;
+    setup::file_defaults(&system).context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
+    Ok(system)
+}
+
+/// Chooses the exit code for an error that may come from loading a system file.
+pub(super) fn failure(error: anyhow::Error) -> Failure {
+    let cause = if error.is::<SetError>() {
+        Cause::Usage
+    } else if error.is::<InvalidFile>() {
+        Cause::BadInput
+    } else {
+        Cause::SetUp
+    };
+    Failure { cause, error }
+}
+
+fn list(only: Option<&str>, as_json: bool) -> Done {
+    let names = only.map_or_else(|| PRESETS.map(|(name, _)| name).to_vec(), |name| vec![name]);
+    let systems = names.iter().map(|name| Ok(load(name, &[])?.summary()));
+    let systems = systems.collect::<Result<Vec<_>, Failure>>()?;
+    if as_json {
+        return print_json(&json!({"version": 1, "systems": systems}), 0);
+    }
+    print(&systems.iter().map(describe).collect::<Vec<_>>().join("\n"), 0)
+}
+
+fn describe(system: &SystemSummary) -> String {
+    let mut text = format!("{:<12} {}\n", system.name, system.description);
+    let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<10} {}", printable(value));
+    row("workloads", &system.workloads.join(", "));
+    for (name, declared) in &system.parameters {
+        let values = declared.as_array().map_or(std::slice::from_ref(declared), Vec::as_slice);
+        let values: Vec<&str> = values.iter().filter_map(toml::Value::as_str).collect();
+        row("--set", &format!("{name}={}", values.join("|")));
+    }
+    if let Some(missing) = &system.missing {
+        row("missing", &missing.replace('\n', "; "));
+    }
+    text
+}
+
+fn init(dir: &Path, preset: Option<&str>) -> anyhow::Result<String> {
+    let preset = PRESETS.into_iter().find(|(name, _)| Some(*name) == preset);
+    let files = preset.map_or_else(|| EXAMPLE.to_vec(), |(_, text)| vec![(FILE_NAME, text)]);
+    for path in files.iter().map(|(name, _)| dir.join(name)) {
+        ensure!(path.symlink_metadata().is_err(), "{} exists\nhint: name another directory", path.display());
+    }
+    let mut report = String::new();
+    for (name, text) in files {
+        let path = dir.join(name);
+        fs::create_dir_all(dir)
+            .and_then(|()| fs::write(&path, text))
+            .with_context(|| format!("write {}\nhint: name a writable directory", path.display()))?;
+        writeln!(report, "wrote {}", path.display())?;
+    }
+    let file = dir.join(FILE_NAME).display().to_string();
+    let file = shlex::try_quote(&file)?;
+    Ok(format!("{report}next: ordeal system check {file} && ordeal run --system {file}\n"))
+}
+
+fn check(system: ExternalSystem) -> anyhow::Result<ExitCode> {
+    system.check_network(NetChoice::Auto)?;
+    if let Entry::Elsewhere(code) = enter(NetChoice::Kernel)? {
+        return Ok(code.into());
+    }
+    preflight::check(system, &|step, found| _ = print(&format!("ok  {step:<12} {found}\n"), 0))?;
+    Ok(ExitCode::SUCCESS)
+}

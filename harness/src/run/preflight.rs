@@ -1,0 +1,148 @@
+//! The steps of `ordeal system check`: starts a cluster without faults and compares the client's answers with
+//! known results, so that a mistake in the set-up is not later reported as a bug in the system.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use ordeal_client::wire::{NodeId, ReadLevel};
+use ordeal_history::models::{Told, Txn, TxnOp, TxnRet};
+use ordeal_history::{Answer, Call, Outcome};
+
+use super::setup;
+use crate::cluster::{Cluster, ClusterConfig};
+use crate::lab::disk::Disks;
+use crate::lab::{self, LabKind};
+use crate::system::{ClientSetup, ExternalSystem, System, SystemClient};
+
+/// How long an operation, or the election of a leader, may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs the steps inside the sandbox, and calls `passed` with the name and result of each.
+pub(crate) fn check(system: ExternalSystem, passed: &dyn Fn(&str, &str)) -> anyhow::Result<()> {
+    passed("file", "all keys and templates are valid");
+    system.check_installed()?;
+    passed("programs", &system.name());
+    let mut dir = tempfile::tempdir().context("create a temporary directory")?;
+    let result = check_cluster(&Arc::new(system), dir.path(), passed);
+    // Error messages refer to the logs.
+    dir.disable_cleanup(result.is_err());
+    result
+}
+
+fn check_cluster(
+    system: &Arc<ExternalSystem>,
+    dir: &Path,
+    passed: &dyn Fn(&str, &str),
+) -> anyhow::Result<()> {
+    let settings = setup::file_defaults(system)?.0.settings(0, Vec::new());
+    settings.check()?;
+    system.check_size(settings.nodes)?;
+    let (nodes, since) = (settings.node_ids(), Instant::now());
+    let lab = lab::open(LabKind::Kernel, &nodes)?;
+    let config = ClusterConfig {
+        nodes,
+        spares: Vec::new(),
+        dir: dir.to_owned(),
+        ready_timeout: system.start_timeout(),
+        disks: Disks::Plain,
+        clocks: false,
+    };
+    let cluster = Cluster::start(config, lab, system.clone(), Arc::new(|| 0))?;
+    passed("start", &format!("a cluster of {} accepts writes after {:.1?}", settings.nodes, since.elapsed()));
+    if system.has_leader_probe() {
+        passed("leader", &find_leader(&cluster)?.to_string());
+    }
+    let mut client = system.client(ClientSetup {
+        members: cluster.members(),
+        dial: cluster.members(),
+        read_level: ReadLevel::Linearizable,
+        prefer: cluster.leader(1).unwrap_or(NodeId(1)),
+        seed: 0,
+        deadline: PATIENCE,
+    })?;
+    for workload in system.summary().workloads {
+        let (key, script) = (format!("check-{workload}"), script(&workload));
+        let result = script.iter().try_for_each(|(call, answer)| expect(&mut *client, &key, call, answer));
+        system.check_clients()?;
+        if let Err(error) = result {
+            bail!(
+                "workload {workload}: {error}{}\n\
+                 hint: fix the client or remove the workload from `workloads`; the logs are in {}",
+                system.client_log_tail(),
+                dir.display()
+            );
+        }
+        passed(&workload, &format!("{} operations gave the expected results", script.len()));
+    }
+    if let Some((node, how)) = cluster.crashed().first() {
+        bail!("{node} crashed: {how}\nhint: see {}", cluster.log_file(*node).display());
+    }
+    Ok(())
+}
+
+fn find_leader(cluster: &Cluster) -> anyhow::Result<NodeId> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let views = cluster.views();
+        let leaders: Vec<_> = views.values().filter(|view| view.data().any(|group| group.leads)).collect();
+        if let [leader] = leaders[..] {
+            return Ok(leader.node);
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "{} nodes answer the [leader] probe and {} match it\n\
+             hint: it must finish within 300 ms, and match on the leader only",
+            views.len(),
+            leaders.len()
+        );
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+fn expect(client: &mut dyn SystemClient, key: &str, call: &Call, expected: &Answer) -> anyhow::Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    let is_mismatch = matches!(expected, Answer::CasFailed(_));
+    let found = loop {
+        match client.call(key, call).0 {
+            Outcome::Ok(answer, _) if answer == *expected => return Ok(()),
+            Outcome::Ok(Answer::CasFailed(None), _) | Outcome::Failed(_) if is_mismatch => return Ok(()),
+            // The client moves on to the next node, which may be the one that serves.
+            Outcome::Failed(_) if Instant::now() < deadline => std::thread::sleep(RETRY_INTERVAL),
+            Outcome::Ok(answer, _) => break format!("{answer:?}"),
+            Outcome::Failed(reason) | Outcome::Unknown(reason) => break reason,
+        }
+    };
+    bail!("{call:?} on key {key}: expected {expected:?}, got {found}")
+}
+
+/// Returns a sequence of a workload's operations on a new key, with their answers.
+fn script(workload: &str) -> Vec<(Call, Answer)> {
+    let absent = (Call::Read, Answer::Value(None));
+    let read = |value: &str| (Call::Read, Answer::Value(Some(value.into())));
+    let write = |value: &str| (Call::Write(value.into()), Answer::Done);
+    let append = |value: &str| (Call::Append(value.into()), Answer::Done);
+    let cas = |old: Option<&str>, new: &str| Call::Cas { expected: old.map(Into::into), new: new.into() };
+    let swap = |old, new| (cas(old, new), Answer::CasDone);
+    let mismatch = |old, found: &str| (cas(old, "wrong"), Answer::CasFailed(Some(found.into())));
+    let update_and_read = |update, value: &str| {
+        let then = vec![update, TxnOp::Get("x".into()), TxnOp::Get("y".into())];
+        let told = vec![Told::Made(None), Told::Value(Some((value.into(), None))), Told::Value(None)];
+        let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
+        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, told })))
+    };
+    match workload {
+        "register" => vec![absent, write("a"), read("a"), write("b"), read("b")],
+        "append" => vec![absent, append("a,"), append("b,"), read("a,b,")],
+        "cas" => vec![swap(None, "a"), swap(Some("a"), "b"), read("b"), mismatch(None, "b"), read("b")],
+        "bank" => ["1", "2"].map(|it| update_and_read(TxnOp::Put("x".into(), it.into()), it)).into(),
+        "list-append" => [("1 ", "1 "), ("2 ", "1 2 ")]
+            .map(|(element, list)| update_and_read(TxnOp::Append("x".into(), element.into()), list))
+            .into(),
+        _ => {
+            vec![absent, write("a"), append("b"), swap(Some("ab"), "c"), read("c"), mismatch(Some("a"), "c")]
+        }
+    }
+}
