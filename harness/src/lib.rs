@@ -22,6 +22,7 @@ pub mod exit;
 pub mod lab;
 pub mod latch;
 pub mod manual;
+mod nightly;
 pub mod plan;
 pub mod report;
 pub mod rng;

@@ -49,7 +49,10 @@ fn works(example: &str, dir: &std::path::Path) {
         || words.starts_with(&["node".to_owned(), "start".to_owned()]);
     if stays {
         words.push("--help".to_owned());
-    } else if words.first().is_some_and(|word| word == "run") && !words.contains(&"--dry-run".to_owned()) {
+    } else if words.first().is_some_and(|word| word == "run" || word == "nightly")
+        && !words.contains(&"merge".to_owned())
+        && !words.contains(&"--dry-run".to_owned())
+    {
         words.push("--dry-run".to_owned());
     } else if words.first().is_some_and(|word| word == "kv") && !words.contains(&"--timeout".to_owned()) {
         // Nobody is there to answer.

@@ -10,6 +10,7 @@ mod check_parts;
 mod choice;
 mod convert;
 mod list;
+mod nightly;
 mod output;
 mod place;
 mod replay;
@@ -39,6 +40,8 @@ use crate::run::progress::{explain, say};
 pub enum HarnessCommand {
     /// Start a cluster, torment it, judge what its clients saw
     Run(Box<run::RunArgs>),
+    /// Test unattended for a time budget, group the failures and write one report
+    Nightly(Box<nightly::NightlyArgs>),
     /// Play a stored run again and again: how often does it end in the same way?
     Replay(replay::ReplayArgs),
     /// Make the schedule of a failing run short: the few faults that matter
@@ -69,6 +72,7 @@ impl HarnessCommand {
     pub fn execute(self) -> ExitCode {
         let done = match self {
             HarnessCommand::Run(args) => run::execute(&args),
+            HarnessCommand::Nightly(args) => nightly::execute(&args),
             HarnessCommand::Replay(args) => replay::execute(&args),
             HarnessCommand::Shrink(args) => shrink::execute(&args),
             HarnessCommand::Catalog(args) => catalog::execute(&args),

@@ -1,0 +1,362 @@
+//! `ordeal nightly` and `ordeal nightly merge`.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, anyhow, ensure};
+use clap::{Args, Subcommand};
+
+use super::output::{print, print_json};
+use super::{Done, Failure};
+use crate::exit::Cause;
+use crate::nightly::config::{Config, Settings, Shard, Time, parse_size};
+use crate::nightly::process::dry_run;
+use crate::nightly::record::{Record, State};
+use crate::nightly::report::{Report, duration};
+use crate::nightly::store::{Store, is_in_last_night, read_records};
+use crate::nightly::{profiles, runner};
+use crate::run::progress::{explain, say};
+
+const BUDGET_MS: u64 = 8 * 3_600_000;
+const MAX_DISK_BYTES: u64 = 5 << 30;
+const CONFIG_HINT: &str = "hint: `ordeal nightly --dry-run` prints a valid configuration to start from";
+
+/// Flags of `ordeal nightly`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:\n  \
+    ordeal nightly --budget 8h\n      \
+        test the built-in store, then read ordeal-nightly/index.html\n  \
+    ordeal nightly --system etcd --budget 1h --junit junit.xml\n      \
+        test etcd and write a result file for CI\n  \
+    ordeal nightly --budget 5h --shard 2/4\n      \
+        run one machine's share; `ordeal nightly merge` joins the stores\n  \
+    ordeal nightly --dry-run\n      \
+        print the profiles in the format of --config\n\n\
+    Exit codes: the most severe one of all runs (see `ordeal run --help`); 14 if the canary passed or nothing was\n\
+    tested, 13 if a run hung or the store is in use or full, 3 for an invalid file, 130 if interrupted.")]
+pub struct NightlyArgs {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Total time, including shrinking and replays [default: 8h]
+    #[arg(long, value_name = "TIME")]
+    budget: Option<Time>,
+    /// Runs at the same time [default: one per two cores]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=256))]
+    jobs: Option<u64>,
+    /// Length of one run [default: 30s, less if the budget is under 4m]
+    #[arg(long, value_name = "TIME")]
+    run_time: Option<Time>,
+    /// TOML file with profiles, weights and known failures
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Run only these profiles, separated by commas
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    profile: Vec<String>,
+    /// Run share I of N; shards use different seeds and scenarios
+    #[arg(long, value_name = "I/N")]
+    shard: Option<Shard>,
+    /// Number from which the seeds of the runs are counted [default: random]
+    #[arg(long, value_name = "S")]
+    seed: Option<u32>,
+    /// Stop at the first failure, without shrinking it
+    #[arg(long)]
+    fail_fast: bool,
+    /// Continue an unfinished night with its settings. If there is none and --budget is given, start a new one
+    #[arg(long)]
+    resume: bool,
+    /// Check and print the configuration, and start nothing
+    #[arg(long, conflicts_with = "resume")]
+    dry_run: bool,
+    #[command(flatten, next_help_heading = "System under test")]
+    target: Target,
+    #[command(flatten, next_help_heading = "Output")]
+    output: Output,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Merge the stores of several machines into one report
+    #[command(after_help = "Examples:\n  \
+        ordeal nightly merge shard-1 shard-2\n      \
+            add both to ordeal-nightly and write its report\n  \
+        ordeal nightly merge a b --store all --junit junit.xml\n      \
+            choose the destination and write a result file for CI\n\n\
+        Merging a store again changes nothing. The exit code is that of the newest night; a missing shard is 13.")]
+    Merge {
+        /// Stores to read
+        #[arg(value_name = "DIR", required = true)]
+        dirs: Vec<PathBuf>,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Target {
+    /// A name from `ordeal system list`, or a system file [default: the built-in store]
+    #[arg(long, value_name = "NAME|FILE")]
+    system: Option<String>,
+    /// Set a parameter of the system file; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "system")]
+    set: Vec<String>,
+    /// Executable of the nodes [default: this one]
+    #[arg(long, value_name = "PATH")]
+    node_bin: Option<PathBuf>,
+    /// An argument for every node; can be repeated
+    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
+    node_arg: Vec<String>,
+    /// Also test rolling upgrades from this older executable
+    #[arg(long, value_name = "PATH")]
+    upgrade_from: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+struct Output {
+    /// Directory for the report, the failures and the results of all nights
+    #[arg(long, value_name = "DIR", default_value = "ordeal-nightly")]
+    store: PathBuf,
+    /// Size limit of the store, including runs in progress [default: 5GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_disk: Option<u64>,
+    /// Also write the result as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    /// Print the result as one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn execute(args: &NightlyArgs) -> Done {
+    if let Some(Command::Merge { dirs, output }) = &args.command {
+        return merge(dirs, output);
+    }
+    let start = Instant::now();
+    let settings = args.settings()?;
+    if args.dry_run && args.output.json {
+        return print_json(&settings.config, 0);
+    } else if args.dry_run {
+        return print(&toml::to_string(&settings.config).map_err(Failure::of(Cause::SetUp))?, 0);
+    }
+    let (store, mut records) = args.output.open()?;
+    args.begin(settings, &mut records).map_err(Failure::of(Cause::Usage))?;
+    runner::run(&store, &mut records, start);
+    if let Some(State::Aborted(error)) = records.last().map(|record| &record.state) {
+        say(&format!("error: {error}"));
+    }
+    args.output.publish(&store, &Report::new(&store, &records, false))
+}
+
+fn merge(dirs: &[PathBuf], output: &Output) -> Done {
+    let mut sources = Vec::new();
+    for dir in dirs {
+        let records = read_records(dir).map_err(Failure::of(Cause::BadInput))?;
+        if records.is_empty() {
+            let error =
+                anyhow!("{} has no nights\nhint: run `ordeal nightly` with this store first", dir.display());
+            return Err(Failure { cause: Cause::BadInput, error });
+        }
+        sources.push((dir.as_path(), records));
+    }
+    let (store, mut records) = output.open()?;
+    check_one_system(records.iter().chain(sources.iter().flat_map(|(_, records)| records)))
+        .map_err(Failure::of(Cause::BadInput))?;
+    store
+        .merge(&mut records, &sources, output.max_disk.unwrap_or(MAX_DISK_BYTES))
+        .map_err(Failure::of(Cause::SetUp))?;
+    for (dir, own) in &sources {
+        if own.last().is_some_and(|record| !is_in_last_night(&records, record)) {
+            say(&format!(
+                "warning: {} has no part of the newest night, and counts as history",
+                dir.display()
+            ));
+        }
+    }
+    output.publish(&store, &Report::new(&store, &records, true))
+}
+
+impl NightlyArgs {
+    /// Resolves and checks the flags and the configuration file, without touching the store.
+    fn settings(&self) -> Result<Settings, Failure> {
+        let (system, defaults) = self.target.defaults()?;
+        let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
+        let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+        let mut settings = Settings {
+            system,
+            target: self.target.args()?,
+            upgrade_from: self.target.upgrade_from.as_deref().map(resolve).transpose()?,
+            mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
+            budget_ms,
+            run_ms: self.run_time.map_or((budget_ms / 8_000).clamp(2, 30) * 1_000, |time| time.0),
+            jobs: self.jobs.unwrap_or((cores / 2).min(max_disk_bytes / (4 * runner::JOB_BYTES)).max(1)),
+            max_disk_bytes,
+            seed: self.seed.unwrap_or((crate::rng::fresh_cluster_id() >> 32) as u32),
+            shard: self.shard.unwrap_or_default(),
+            fail_fast: self.fail_fast,
+            config: Config::default(),
+        };
+        let mut args = settings.target.clone();
+        args.extend(settings.upgrade_from.iter().map(|old| format!("--upgrade-from={old}")));
+        args.push(format!("--time={}", Time(settings.run_ms)));
+        dry_run(&args)
+            .context("`ordeal run` refuses these settings\nhint: see `ordeal run --help`")
+            .map_err(Failure::of(Cause::Usage))?;
+        if let Some(path) = &self.config {
+            settings.config = read_config(path, &settings.target)
+                .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
+                .map_err(Failure::of(Cause::BadInput))?;
+        }
+        self.select_profiles(&mut settings, defaults).map_err(Failure::of(Cause::Usage))?;
+        Ok(settings)
+    }
+
+    fn select_profiles(&self, settings: &mut Settings, defaults: Config) -> anyhow::Result<()> {
+        let Config { canary, profiles, .. } = &mut settings.config;
+        *canary = canary.take().or(defaults.canary);
+        if profiles.is_empty() {
+            *profiles = defaults.profiles;
+        }
+        for upgrade in settings.upgrade_from.iter().flat_map(|old| profiles::upgrades(old)) {
+            profiles.retain(|profile| profile.name != upgrade.name);
+            profiles.push(upgrade);
+        }
+        let names = Vec::from_iter(profiles.iter().map(|profile| profile.name.clone()));
+        for name in &self.profile {
+            ensure!(
+                names.contains(name),
+                "unknown profile {name:?}\nhint: the profiles are {}",
+                names.join(", ")
+            );
+        }
+        profiles.retain(|of| of.weight > 0.0 && (self.profile.is_empty() || self.profile.contains(&of.name)));
+        ensure!(!profiles.is_empty(), "every selected profile has weight 0\n{CONFIG_HINT}");
+        Ok(())
+    }
+
+    /// Makes tonight's record the last of `records`.
+    fn begin(&self, settings: Settings, records: &mut Vec<Record>) -> anyhow::Result<()> {
+        let unfinished = records.last_mut().filter(|record| self.resume && record.state != State::Finished);
+        let verb = if let Some(Record { settings: stored, .. }) = unfinished {
+            ensure!(
+                (settings.target.is_empty() || settings.target == stored.target)
+                    && (self.config.is_none() || settings.config == stored.config)
+                    && (settings.upgrade_from.is_none() || settings.upgrade_from == stored.upgrade_from)
+                    && self.shard.is_none_or(|shard| shard == stored.shard)
+                    && settings.mutant == stored.mutant,
+                "the unfinished night has another system, build, configuration or shard\n\
+                 hint: use --resume without those flags, or leave it out to start a new night"
+            );
+            stored.budget_ms = self.budget.map_or(stored.budget_ms, |time| time.0);
+            stored.jobs = self.jobs.unwrap_or(stored.jobs);
+            stored.max_disk_bytes = self.output.max_disk.unwrap_or(stored.max_disk_bytes);
+            stored.fail_fast |= self.fail_fast;
+            "resuming"
+        } else {
+            ensure!(
+                !self.resume || self.budget.is_some(),
+                "{} has no unfinished night\nhint: add --budget to start a new one",
+                self.output.store.display()
+            );
+            records.push(Record::new(settings, records.last()));
+            "starting"
+        };
+        check_one_system(records.iter())?;
+        let Record { id, settings, .. } = &records[records.len() - 1];
+        let (jobs, bytes_min) = (settings.jobs, settings.jobs * runner::JOB_BYTES);
+        ensure!(
+            settings.max_disk_bytes >= bytes_min,
+            "--max-disk is too small for --jobs {jobs}\nhint: allow at least {}MiB",
+            bytes_min >> 20
+        );
+        let (budget, store) = (duration(settings.budget_ms), self.output.store.display());
+        say(&format!("{verb} night {id}: budget {budget}, jobs {jobs}, store {store}"));
+        Ok(())
+    }
+}
+
+impl Target {
+    /// Returns the system's name, and its profiles and canary.
+    fn defaults(&self) -> Result<(String, Config), Failure> {
+        let Some(name) = &self.system else {
+            return Ok(("ordeal".to_owned(), profiles::for_store(&self.node_arg)));
+        };
+        let summary = super::system::load(name, &self.set)?.summary();
+        Ok((summary.name.clone(), profiles::for_system(&summary)))
+    }
+
+    fn args(&self) -> Result<Vec<String>, Failure> {
+        let mut args = Vec::from_iter(self.system.iter().map(|system| format!("--system={system}")));
+        if let Some(path) = &self.node_bin {
+            args.push(format!("--node-bin={}", resolve(path)?));
+        }
+        args.extend(self.set.iter().map(|set| format!("--set={set}")));
+        args.extend(self.node_arg.iter().map(|arg| format!("--node-arg={arg}")));
+        Ok(args)
+    }
+}
+
+impl Output {
+    fn open(&self) -> Result<(Store, Vec<Record>), Failure> {
+        let store = Store::open(&self.store).map_err(Failure::of(Cause::SetUp))?;
+        let records = read_records(&self.store).map_err(Failure::of(Cause::BadInput))?;
+        // A mistake in the path must show now, not in the morning.
+        self.with_junit(|path| {
+            path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            let is_new = path.symlink_metadata().is_err();
+            std::fs::File::options().create(true).append(true).open(path)?;
+            if is_new { std::fs::remove_file(path) } else { Ok(()) }
+        })
+        .map_err(Failure::of(Cause::SetUp))?;
+        Ok((store, records))
+    }
+
+    fn publish(&self, store: &Store, report: &Report) -> Done {
+        let mut exit = report.exit();
+        if let Err(error) =
+            report.write(store).and(self.with_junit(|path| std::fs::write(path, report.junit())))
+        {
+            say(&format!("error: {}", explain(&error)));
+            // A full disk must not hide a finding.
+            exit = if exit == 0 { Cause::SetUp.code() } else { exit };
+        }
+        if self.json { print_json(report, exit) } else { print(&report.text(), exit) }
+    }
+
+    fn with_junit(&self, action: impl FnOnce(&Path) -> std::io::Result<()>) -> anyhow::Result<()> {
+        let Some(path) = &self.junit else { return Ok(()) };
+        action(path)
+            .with_context(|| format!("--junit {}\nhint: name a file that you can write", path.display()))
+    }
+}
+
+/// Reads a configuration file, and has `ordeal run` check its arguments.
+fn read_config(path: &Path, target: &[String]) -> anyhow::Result<Config> {
+    let config = Config::read(path)?;
+    for profile in config.profiles.iter().filter(|profile| !profile.optional && profile.weight > 0.0) {
+        let mut args = [target, &profile.args].concat();
+        args.extend(profile.scenarios.iter().map(|name| format!("--scenario={name}")));
+        args.extend(profile.time.map(|time| format!("--time={time}")));
+        dry_run(&args).with_context(|| format!("profile {:?}", profile.name))?;
+    }
+    if !config.canary().is_empty() {
+        dry_run(&[target, config.canary()].concat()).context("canary")?;
+    }
+    Ok(config)
+}
+
+/// Testing one system says nothing about whether the failures of another are gone.
+fn check_one_system<'a>(records: impl Iterator<Item = &'a Record>) -> anyhow::Result<()> {
+    let systems = std::collections::BTreeSet::from_iter(records.map(|record| &record.settings.system));
+    ensure!(
+        systems.len() <= 1,
+        "one store cannot hold the systems {systems:?}\nhint: use a --store for each"
+    );
+    Ok(())
+}
+
+fn resolve(executable: &Path) -> Result<String, Failure> {
+    let path = executable.canonicalize().map(|path| path.display().to_string());
+    path.with_context(|| format!("{}\nhint: name an executable file", executable.display()))
+        .map_err(Failure::of(Cause::SetUp))
+}

@@ -1,0 +1,313 @@
+//! The optional TOML file, and the resolved settings of a night.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+use std::str::FromStr;
+
+use anyhow::{Context, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::scenario;
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
+const SHARDS_MAX: u64 = 1_000;
+/// Flags of `ordeal run` that a profile must not set.
+const RESERVED: [&str; 9] =
+    ["--seed", "--store", "--json", "--dry-run", "--time", "--scenario", "--system", "--help", "-h"];
+
+/// The configuration file.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct Config {
+    /// Arguments of a run that must find a violation. An empty list turns the canary off.
+    pub(crate) canary: Option<Vec<String>>,
+    /// A run that takes longer has hung.
+    pub(crate) timeout: Option<Time>,
+    /// The share of the budget that shrinking and replaying new failures may use.
+    pub(crate) triage_percent: Option<u64>,
+    #[serde(rename = "profile", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) profiles: Vec<Profile>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) known: Vec<Known>,
+}
+
+/// A kind of run, repeated with different seeds.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Profile {
+    pub(crate) name: String,
+    #[serde(default = "default_weight")]
+    pub(crate) weight: f64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) args: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) scenarios: Vec<String>,
+    pub(crate) time: Option<Time>,
+    /// Whether the profile is skipped if the machine or the system does not support it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) optional: bool,
+}
+
+/// A failure that is reported without failing the night.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Known {
+    /// A group's id, or part of its signature.
+    pub(crate) signature: String,
+    pub(crate) reason: String,
+}
+
+/// Everything that determines a night. It is stored, so that `--resume` needs no other flag.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    pub(crate) system: String,
+    /// The `--NAME=VALUE` arguments that select the build under test. Every run gets them.
+    pub(crate) target: Vec<String>,
+    pub(crate) upgrade_from: Option<String>,
+    /// The value of `ORDEAL_MUTANT`.
+    pub(crate) mutant: Option<String>,
+    pub(crate) budget_ms: u64,
+    pub(crate) run_ms: u64,
+    pub(crate) jobs: u64,
+    pub(crate) max_disk_bytes: u64,
+    pub(crate) seed: u32,
+    pub(crate) shard: Shard,
+    pub(crate) fail_fast: bool,
+    pub(crate) config: Config,
+}
+
+/// A duration in milliseconds, written with a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Time(pub(crate) u64);
+
+/// One of several machines, counted from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Shard {
+    pub(crate) index: u64,
+    pub(crate) count: u64,
+}
+
+impl Config {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Config> {
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "the file is larger than 1 MiB");
+        Config::parse(str::from_utf8(&bytes).ok().context("TOML files must be saved as UTF-8")?)
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Config> {
+        let config: Config = toml::from_str(text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
+            anyhow::anyhow!("line {line}: {}", super::outcome::printable(error.message()))
+        })?;
+        let mut names = BTreeSet::new();
+        for profile in &config.profiles {
+            ensure!(names.insert(&profile.name), "two profiles are named {:?}", profile.name);
+            profile.check().with_context(|| format!("profile {:?}", profile.name))?;
+        }
+        check_args(config.canary()).context("canary")?;
+        ensure!(config.triage_percent.is_none_or(|share| share <= 90), "triage-percent must be 0 to 90");
+        ensure!(
+            config.known.iter().all(|known| !known.signature.trim().is_empty()),
+            "a known failure has an empty signature, which would match every failure"
+        );
+        Ok(config)
+    }
+
+    pub(crate) fn canary(&self) -> &[String] {
+        self.canary.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the reason why failures with this signature are accepted, if they are.
+    pub(super) fn accepts(&self, id: &str, signature: &str) -> Option<&str> {
+        let matches = |known: &&Known| known.signature == id || signature.contains(&known.signature);
+        self.known.iter().find(matches).map(|known| known.reason.as_str())
+    }
+}
+
+impl Profile {
+    pub(crate) fn has_flag(&self, flag: &str) -> bool {
+        self.args.iter().any(|arg| flag_name(arg) == flag)
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        ensure!(is_plain_name(&self.name), "a name has 1 to 64 ASCII letters, digits, `-` and `_`");
+        ensure!((0.0..=1e6).contains(&self.weight), "the weight must be 0 to 1000000");
+        for name in &self.scenarios {
+            ensure!(
+                name == "all" || scenario::find(name).is_some(),
+                "`ordeal catalog` has no scenario {name:?}"
+            );
+        }
+        ensure!(self.scenarios.is_empty() || self.time.is_none(), "scenarios set their own time");
+        check_args(&self.args)
+    }
+}
+
+impl Shard {
+    /// Returns this shard's `n`th seed. Shards use different residues, so they never share a seed.
+    pub(super) fn seed(self, n: u64) -> u64 {
+        n * self.count + self.index - 1
+    }
+
+    /// Whether the `n`th item of a list, counted from 0, belongs to this shard.
+    pub(super) fn owns(self, n: u64) -> bool {
+        n % self.count == self.index - 1
+    }
+}
+
+impl Default for Shard {
+    fn default() -> Self {
+        Shard { index: 1, count: 1 }
+    }
+}
+
+impl FromStr for Shard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        text.split_once('/')
+            .and_then(|(index, count)| Some(Shard { index: index.parse().ok()?, count: count.parse().ok()? }))
+            .filter(|shard| (1..=shard.count).contains(&shard.index) && shard.count <= SHARDS_MAX)
+            .ok_or_else(|| format!("expected I/N with 1 <= I <= N <= {SHARDS_MAX}, like 1/4"))
+    }
+}
+
+impl fmt::Display for Shard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.index, self.count)
+    }
+}
+
+impl FromStr for Time {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match super::millis(crate::plan::span(text)?) {
+            ms @ 1_000..=TIME_MS_MAX => Ok(Time(ms)),
+            _ => Err("expected a time from 1s to 720h".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_multiple_of(1_000) {
+            write!(f, "{}s", self.0 / 1_000)
+        } else {
+            write!(f, "{}ms", self.0)
+        }
+    }
+}
+
+macro_rules! stored_as_text {
+    ($($name:ty),*) => {$(
+        impl TryFrom<String> for $name {
+            type Error = String;
+
+            fn try_from(text: String) -> Result<Self, String> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> String {
+                value.to_string()
+            }
+        }
+    )*};
+}
+stored_as_text!(Shard, Time);
+
+/// Parses a size such as `500MB` or `1.5GiB`. A single letter is a binary unit, as in `du -h`.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit: u64 = match text[number.len()..].to_ascii_lowercase().as_str() {
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
+        "m" | "mib" => 1 << 20,
+        "g" | "gib" => 1 << 30,
+        "t" | "tib" => 1 << 40,
+        _ => 0,
+    };
+    match number.trim().parse::<f64>().map(|number| number * unit as f64) {
+        #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
+        Ok(bytes @ 1.0..1e18) => Ok(bytes as u64),
+        _ => Err("expected a size with its unit, like 500MB or 2GiB".to_owned()),
+    }
+}
+
+/// Whether a name can be used unescaped as a file name and in a URL.
+pub(super) fn is_plain_name(name: &str) -> bool {
+    (1..=64).contains(&name.len()) && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
+}
+
+pub(super) fn flag_name(arg: &str) -> &str {
+    arg.split_once('=').map_or(arg, |(name, _)| name)
+}
+
+fn check_args(args: &[String]) -> anyhow::Result<()> {
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        if arg == "--node-arg" {
+            args.next();
+        } else if RESERVED.contains(&flag_name(arg)) {
+            bail!("nightly sets {} itself (profiles have the keys `time` and `scenarios`)", flag_name(arg));
+        }
+    }
+    Ok(())
+}
+
+fn default_weight() -> f64 {
+    1.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_files_are_refused_with_the_cause() {
+        for (text, expected) in [
+            ("\n[[profiles]]", "line 2: unknown field `profiles`"),
+            ("timeout = 'soon'", "line 1"),
+            ("triage-percent = 100", "0 to 90"),
+            ("profile = [{name='a'}, {name='a'}]", "two profiles"),
+            ("profile = [{name='../a'}]", "letters"),
+            ("profile = [{name='a', weight=nan}]", "weight"),
+            ("profile = [{name='a', args=['--store=/']}]", "--store"),
+            ("profile = [{name='a', scenarios=['figure9']}]", "figure9"),
+            ("known = [{signature=' ', reason=''}]", "every failure"),
+        ] {
+            let error = format!("{:#}", Config::parse(text).unwrap_err());
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_file_saved_on_windows_reads_the_same() {
+        let text = "[[profile]]\nname = 'a'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
+    }
+
+    #[test]
+    fn shards_share_no_seed() {
+        let seeds = (1..=3).flat_map(|index| (0..100).map(move |n| Shard { index, count: 3 }.seed(n)));
+        assert_eq!(seeds.collect::<BTreeSet<_>>().len(), 300);
+        assert!(["0/2", "3/2", "1/0", "1"].iter().all(|text| text.parse::<Shard>().is_err()));
+    }
+
+    #[test]
+    fn sizes_need_a_unit() {
+        assert_eq!(["1.5GiB", "500 MB", "2g"].map(parse_size), [3 << 29, 500_000_000, 2 << 30].map(Ok));
+        assert!(["", "500", "-1G", "nanG", "1e30G", "1ä"].iter().all(|text| parse_size(text).is_err()));
+    }
+}

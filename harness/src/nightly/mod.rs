@@ -1,0 +1,29 @@
+//! Unattended testing: many runs within a time budget, grouped failures, and one report.
+//!
+//! ```text
+//!   config, profiles ─▶ runner ─▶ record (counts and failure groups) ─▶ store ─▶ report
+//!                         ├─ scheduler   chooses a profile
+//!                         ├─ triage      replays and shrinks failures
+//!                         ├─ process     `ordeal run` and `ordeal shrink` as children
+//!                         ├─ outcome     reads a result and computes its signature
+//!                         └─ retention   keeps the store under its cap
+//! ```
+//!
+//! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed from
+//! the records alone, which makes merging stores a union of files.
+
+pub(crate) mod config;
+mod outcome;
+pub(crate) mod process;
+pub(crate) mod profiles;
+pub(crate) mod record;
+pub(crate) mod report;
+mod retention;
+pub(crate) mod runner;
+mod scheduler;
+pub(crate) mod store;
+mod triage;
+
+fn millis(time: std::time::Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,81 @@
+//! The profiles and the canary of a night without a configuration file.
+
+use clap::ValueEnum;
+
+use super::config::{Config, Profile, flag_name};
+use crate::plan::WorkloadKind;
+use crate::system::external::SystemSummary;
+
+/// Name, weight and arguments.
+const STORE: &[(&str, f64, &str)] = &[
+    ("five-nodes", 2.0, "--nodes=5"),
+    ("four-nodes", 1.0, "--nodes=4"),
+    ("one-node", 0.5, "--nodes=1"),
+    ("migration", 3.0, "--groups=3"),
+    ("migration-bank", 1.0, "--groups=2 --nodes=5 --replicas=3 --workload=bank"),
+    ("follower-reads", 1.0, "--read-level=follower"),
+    ("network", 1.0, "--faults=partition,packets,pause"),
+    ("storage", 1.0, "--faults=kill,power,disk,damage,partition"),
+    ("membership", 1.0, "--faults=members,transfer,kill,partition"),
+    ("swarm", 1.0, "--faults=swarm"),
+];
+const FAULT_MIXES: [(&str, &[&str]); 2] =
+    [("network", &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
+
+/// The defaults for the built-in store.
+pub(crate) fn for_store(node_args: &[String]) -> Config {
+    let mut profiles = vec![required("default", 4.0, Vec::new())];
+    profiles.extend(STORE.iter().map(|(name, weight, args)| optional(name, *weight, args)));
+    // A node refuses a repeated flag.
+    if node_args.iter().all(|arg| flag_name(arg) != "--reads") {
+        profiles.push(optional("lease-reads", 1.0, "--node-arg=--reads=lease"));
+    }
+    let others = WorkloadKind::value_variants().iter().filter(|kind| **kind != WorkloadKind::Mixed);
+    profiles.extend(others.map(|kind| workload(&kind.to_string(), 0.5)));
+    profiles.push(Profile { scenarios: vec!["all".to_owned()], ..optional("scenarios", 2.0, "") });
+    let canary = words("--read-level=stale --faults=partition --nodes=3 --stop-at-violation");
+    Config { canary: Some(canary), profiles, ..Config::default() }
+}
+
+/// The defaults for another system, from what its system file declares.
+pub(crate) fn for_system(system: &SystemSummary) -> Config {
+    let mut profiles = vec![required("default", 4.0, Vec::new())];
+    profiles.extend(system.workloads.iter().skip(1).map(|name| workload(name, 1.0)));
+    if system.max_nodes.is_none_or(|nodes| nodes >= 5) {
+        profiles.push(optional("five-nodes", 1.0, "--nodes=5"));
+    }
+    for (name, kinds) in FAULT_MIXES {
+        let kinds =
+            Vec::from_iter(system.faults.iter().map(String::as_str).filter(|kind| kinds.contains(kind)));
+        if !kinds.is_empty() {
+            profiles.push(optional(name, 1.0, &format!("--faults={}", kinds.join(","))));
+        }
+    }
+    profiles.push(optional("swarm", 1.0, "--faults=swarm"));
+    Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }
+}
+
+/// Rolling upgrades from an older binary, without and with shard migration.
+pub(crate) fn upgrades(old: &str) -> [Profile; 2] {
+    let from = format!("--upgrade-from={old}");
+    [
+        required("upgrade", 2.0, vec![from.clone()]),
+        required("upgrade-migration", 1.0, vec![from, "--groups=2".to_owned()]),
+    ]
+}
+
+pub(super) fn required(name: &str, weight: f64, args: Vec<String>) -> Profile {
+    Profile { name: name.to_owned(), weight, args, scenarios: Vec::new(), time: None, optional: false }
+}
+
+fn optional(name: &str, weight: f64, args: &str) -> Profile {
+    Profile { optional: true, ..required(name, weight, words(args)) }
+}
+
+fn workload(name: &str, weight: f64) -> Profile {
+    optional(name, weight, &format!("--workload={name}"))
+}
+
+fn words(args: &str) -> Vec<String> {
+    args.split_whitespace().map(str::to_owned).collect()
+}

@@ -1,0 +1,286 @@
+//! The stored result of one night on one machine. Its size does not depend on the number of runs.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::Settings;
+use crate::exit::Cause;
+
+pub(super) const VERSION: u32 = 1;
+/// Failing runs that are kept for each group.
+pub(super) const EXAMPLES_MAX: usize = 3;
+/// Further signatures share one group per exit code.
+const GROUPS_MAX: usize = 100;
+/// The shards of a night start within this time.
+const NIGHT_MS: u64 = 12 * 3_600_000;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(super) version: u32,
+    pub(crate) id: String,
+    /// The newest record in the store when this one began.
+    pub(super) previous: Option<String>,
+    /// Unix time.
+    pub(super) started_ms: i64,
+    pub(crate) settings: Settings,
+    pub(crate) state: State,
+    pub(super) elapsed_ms: u64,
+    /// Elapsed time summed over all jobs, and the parts of it with clients running and spent on triage.
+    pub(super) job_ms: u64,
+    pub(super) load_ms: u64,
+    pub(super) triage_ms: u64,
+    /// Child processes started. It numbers their directories and seeds.
+    pub(super) launched: u64,
+    pub(super) canary: Canary,
+    pub(super) profiles: BTreeMap<String, ProfileStats>,
+    /// Failures by signature.
+    pub(super) groups: BTreeMap<String, Group>,
+    /// Replays of earlier nights' failures, by signature.
+    pub(super) replays: BTreeMap<String, Rate>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum State {
+    /// In progress, or killed.
+    #[default]
+    Running,
+    Interrupted,
+    /// Stopped by this error.
+    Aborted(String),
+    Finished,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Canary {
+    pub(super) attempts: u32,
+    pub(super) caught: bool,
+    /// Why the last attempt neither passed nor found a violation.
+    pub(super) error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Counts {
+    pub(super) runs: u64,
+    pub(super) passed: u64,
+    pub(super) failed: u64,
+    pub(super) inconclusive: u64,
+    /// Completed operations and verified faults, in runs that passed or failed.
+    pub(super) operations: u64,
+    pub(super) faults: u64,
+    pub(super) time_ms: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct ProfileStats {
+    #[serde(flatten)]
+    pub(super) counts: Counts,
+    /// The number of runs that reached each situation. Zero means possible but never reached.
+    pub(super) situations: BTreeMap<String, u64>,
+    /// Why the profile was given up.
+    pub(super) skipped: Option<String>,
+}
+
+/// The failures with one signature.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Group {
+    pub(super) code: u8,
+    pub(super) runs: u64,
+    /// The runs that passed when they were retried.
+    pub(super) transient: u64,
+    /// The quickest failures, quickest first.
+    pub(super) examples: Vec<Example>,
+    pub(super) triage: Option<Triage>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Example {
+    /// The name of its directory under `failures/`.
+    pub(super) id: String,
+    pub(super) profile: String,
+    pub(super) time_ms: u64,
+    pub(super) message: String,
+    /// The last output of the node that crashed, or of a run without a verdict.
+    pub(super) output: String,
+    pub(super) recipe: Recipe,
+}
+
+/// How to repeat a run: its arguments apart from [`Settings::target`], and the text of its schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recipe {
+    pub(super) args: Vec<String>,
+    pub(super) schedule: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Triage {
+    pub(super) recipe: Recipe,
+    /// The number of faults before shrinking, if the recipe is shrunk.
+    pub(super) shrunk_from: Option<usize>,
+    pub(super) rate: Rate,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Rate {
+    pub(super) failed: u64,
+    pub(super) runs: u64,
+}
+
+impl Record {
+    pub(crate) fn new(settings: Settings, previous: Option<&Record>) -> Record {
+        let now = jiff::Timestamp::now();
+        Record {
+            version: VERSION,
+            id: format!("{}-{:06}", now.strftime("%Y%m%dT%H%M%S"), crate::rng::fresh_seed()),
+            previous: previous.map(|record| record.id.clone()),
+            // Records are ordered by this time, even if the clock was set back.
+            started_ms: now.as_millisecond().max(previous.map_or(0, |record| record.started_ms + 1)),
+            settings,
+            ..Record::default()
+        }
+    }
+
+    /// Adds a failure, and returns the signature of the group that it joined.
+    pub(super) fn add_failure(&mut self, mut signature: String, code: u8, example: Example) -> String {
+        if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&signature) {
+            signature = format!("other failures with exit code {code}");
+        }
+        let group = self.groups.entry(signature.clone()).or_insert(Group { code, ..Group::default() });
+        group.runs += 1;
+        group.examples.push(example);
+        group.examples.sort_by_key(|example| example.time_ms);
+        group.examples.truncate(EXAMPLES_MAX);
+        signature
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        self.profiles.values().map(|stats| stats.counts).sum()
+    }
+
+    pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
+        self.settings.config.accepts(&group_id(signature), signature)
+    }
+}
+
+impl std::iter::Sum for Counts {
+    fn sum<I: Iterator<Item = Counts>>(all: I) -> Counts {
+        all.fold(Counts::default(), |a, b| Counts {
+            runs: a.runs + b.runs,
+            passed: a.passed + b.passed,
+            failed: a.failed + b.failed,
+            inconclusive: a.inconclusive + b.inconclusive,
+            operations: a.operations + b.operations,
+            faults: a.faults + b.faults,
+            time_ms: a.time_ms + b.time_ms,
+        })
+    }
+}
+
+impl ProfileStats {
+    pub(super) fn add(&mut self, other: &ProfileStats) {
+        self.counts = [self.counts, other.counts].into_iter().sum();
+        for (name, runs) in &other.situations {
+            *self.situations.entry(name.clone()).or_default() += runs;
+        }
+        self.skipped = self.skipped.take().or_else(|| other.skipped.clone());
+    }
+}
+
+impl Rate {
+    pub(super) fn note(&mut self, failed: bool) {
+        self.runs += 1;
+        self.failed += u64::from(failed);
+    }
+}
+
+/// Splits records, oldest first, into nights. The records of one night come from different machines.
+pub(super) fn nights(mut records: &[Record]) -> Vec<&[Record]> {
+    let is_peer = |earlier: &Record, later: &Record| {
+        let (a, b) = (earlier.settings.shard, later.settings.shard);
+        later.started_ms.abs_diff(earlier.started_ms) < NIGHT_MS
+            && later.previous.as_ref() != Some(&earlier.id)
+            && a.count == b.count
+            && (a.count == 1 || a.index != b.index)
+    };
+    let mut nights = Vec::new();
+    while !records.is_empty() {
+        let joins = |at: &usize| records[..*at].iter().all(|earlier| is_peer(earlier, &records[*at]));
+        let night;
+        (night, records) = records.split_at((0..records.len()).take_while(joins).count());
+        nights.push(night);
+    }
+    nights
+}
+
+/// Returns the occurrences of each signature, newest first.
+pub(super) fn by_signature(records: &[Record]) -> BTreeMap<&str, Vec<(&Record, &Group)>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for record in records.iter().rev() {
+        for (signature, group) in &record.groups {
+            all.entry(signature.as_str()).or_default().push((record, group));
+        }
+    }
+    all
+}
+
+/// A short name for a signature (FNV-1a). Configuration files refer to it, so it must never change.
+pub(super) fn group_id(signature: &str) -> String {
+    let hash = signature
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    format!("{hash:08x}")
+}
+
+/// Whether an exit code says nothing about the system under test.
+pub(super) fn is_inconclusive(code: u8) -> bool {
+    [Cause::SetUp, Cause::Undecided, Cause::OwnBug].map(Cause::code).contains(&code)
+}
+
+/// Whether an exit code is a violation, a crash or a cluster that did not recover.
+pub(super) fn is_bug(code: u8) -> bool {
+    [Cause::NotLinearizable, Cause::Cluster].map(Cause::code).contains(&code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_of_different_machines_share_a_night() {
+        // Shard, hour, and the index of the previous record.
+        let sizes = |rows: &[(&str, i64, Option<usize>)]| {
+            let records =
+                Vec::from_iter(rows.iter().enumerate().map(|(id, (shard, hour, previous))| Record {
+                    id: id.to_string(),
+                    previous: previous.map(|id| id.to_string()),
+                    started_ms: hour * 3_600_000,
+                    settings: Settings { shard: shard.parse().unwrap(), ..Settings::default() },
+                    ..Record::default()
+                }));
+            Vec::from_iter(nights(&records).iter().map(|night| night.len()))
+        };
+        assert_eq!(sizes(&[("1/1", 0, None), ("1/1", 1, Some(0))]), [1, 1]);
+        assert_eq!(sizes(&[("1/1", 0, None), ("1/1", 1, None)]), [2]);
+        assert_eq!(sizes(&[("2/2", 0, None), ("1/2", 0, None), ("1/2", 1, None)]), [2, 1]);
+        assert_eq!(sizes(&[("2/2", 0, None), ("1/2", 1, Some(0)), ("2/2", 1, Some(0))]), [1, 2]);
+        assert_eq!(sizes(&[("1/2", 0, None), ("2/2", 24, None)]), [1, 1]);
+    }
+
+    #[test]
+    fn a_record_stays_small_and_counts_every_failure() {
+        let mut record = Record::default();
+        for n in (0..10_000).rev() {
+            record.add_failure(format!("{}", n % 500), 10, Example { time_ms: n, ..Example::default() });
+        }
+        assert_eq!(record.groups.len(), GROUPS_MAX + 1);
+        assert_eq!(record.groups.values().map(|group| group.runs).sum::<u64>(), 10_000);
+        let kept = record.groups["499"].examples.iter().map(|example| example.time_ms);
+        assert_eq!(Vec::from_iter(kept), [499, 999, 1_499]);
+    }
+
+    #[test]
+    fn group_ids_are_fnv_1a() {
+        assert_eq!(group_id("foobar"), "bf9cf968");
+    }
+}

@@ -1,0 +1,433 @@
+//! The report on the newest night, in the context of earlier ones. [`Report`] is also the JSON output.
+
+mod html;
+mod junit;
+mod text;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::record::{self, Counts, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
+use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
+use super::{process, triage};
+use crate::exit::{Cause, code_of};
+
+const VERSION: u32 = 1;
+/// Nights in the trend.
+const NIGHTS_MAX: usize = 60;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Report {
+    version: u32,
+    system: String,
+    #[serde(flatten)]
+    night: Night,
+    groups: Vec<Finding>,
+    profiles: BTreeMap<String, ProfileStats>,
+    /// The number of runs that reached each situation.
+    coverage: BTreeMap<String, u64>,
+    /// Newest first, starting with this night.
+    nights: Vec<Night>,
+    #[serde(skip)]
+    page: PathBuf,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Night {
+    started: String,
+    exit: u8,
+    /// Reasons to fail other than failing runs.
+    problems: Vec<Problem>,
+    /// `caught`, `missed` or `none`.
+    canary: &'static str,
+    #[serde(flatten)]
+    counts: Counts,
+    shards: usize,
+    budget_ms: u64,
+    elapsed_ms: u64,
+    triage_ms: u64,
+    /// The share of the jobs' time outside triage in which clients were running.
+    load_percent: u64,
+    situations_reached: usize,
+    situations: usize,
+    /// Runs by group id.
+    failures: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Problem {
+    code: u8,
+    what: String,
+}
+
+/// A group of failures over all nights.
+#[derive(Debug, Serialize)]
+struct Finding {
+    id: String,
+    signature: String,
+    code: u8,
+    status: Status,
+    inconclusive: bool,
+    fails_night: bool,
+    /// The reason that the configuration gives for accepting it.
+    accepted: Option<String>,
+    /// Runs of this night, and how many of them passed when retried.
+    runs: u64,
+    transient: u64,
+    first_seen: String,
+    last_seen: String,
+    message: String,
+    output: String,
+    command: String,
+    /// How often `command` failed again.
+    reproduction: Rate,
+    schedule: Option<String>,
+    faults: Option<usize>,
+    shrunk_from: Option<usize>,
+    /// This night's replays of the stored schedules.
+    replays: Rate,
+    reports: Vec<Link>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Status {
+    New,
+    Known,
+    NoLongerSeen,
+}
+
+#[derive(Debug, Serialize)]
+struct Link {
+    profile: String,
+    time_ms: u64,
+    /// Relative to the store.
+    path: String,
+}
+
+impl Report {
+    /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
+    pub(crate) fn new(store: &Store, records: &[Record], is_merged: bool) -> Report {
+        let all = record::nights(records);
+        let tonight = *all.last().expect("there is a record");
+        let nights =
+            Vec::from_iter(all.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged)));
+        let groups = record::by_signature(records);
+        let mut groups = Vec::from_iter(
+            groups.iter().map(|(signature, seen)| Finding::new(store, signature, seen, tonight)),
+        );
+        groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
+        let mut profiles: BTreeMap<String, ProfileStats> = BTreeMap::new();
+        for (name, stats) in tonight.iter().flat_map(|record| &record.profiles) {
+            profiles.entry(name.clone()).or_default().add(stats);
+        }
+        Report {
+            version: VERSION,
+            system: tonight[0].settings.system.clone(),
+            night: nights[0].clone(),
+            groups,
+            profiles,
+            coverage: total(tonight).situations,
+            nights,
+            page: store.dir.join(PAGE),
+        }
+    }
+
+    pub(crate) fn exit(&self) -> u8 {
+        self.night.exit
+    }
+
+    /// Writes the page, the JSON, the Markdown summary and the schedules that the commands name.
+    pub(crate) fn write(&self, store: &Store) -> anyhow::Result<()> {
+        for group in &self.groups {
+            let path = store.dir.join(SCHEDULES).join(&group.id);
+            if let Some(schedule) = &group.schedule
+                && std::fs::read_to_string(&path).ok() != group.schedule
+            {
+                store::write(&path, schedule)?;
+            }
+        }
+        store::write(&self.page, &self.html())?;
+        store::write(&store.dir.join(MARKDOWN), &self.markdown())?;
+        store::write(&store.dir.join(JSON), &(serde_json::to_string_pretty(self)? + "\n"))
+    }
+
+    fn headline(&self) -> String {
+        let count = |status| self.groups.iter().filter(|of| of.status == status && of.is_finding()).count();
+        match (count(Status::New), count(Status::Known)) {
+            (0, 0) => format!("{}: no findings", self.night.result()),
+            (new, known) => {
+                format!("{}: {}, {known} known", self.night.result(), plural(new as u64, "new finding"))
+            }
+        }
+    }
+
+    /// The sections of a report that have any groups.
+    fn sections(&self) -> Vec<(&'static str, Vec<&Finding>)> {
+        let select =
+            |keep: fn(&Finding) -> bool| Vec::from_iter(self.groups.iter().filter(|group| keep(group)));
+        let mut sections = vec![
+            ("Findings", select(|of| of.status != Status::NoLongerSeen && of.is_finding())),
+            ("Inconclusive runs", select(|of| of.status != Status::NoLongerSeen && !of.is_finding())),
+            ("No longer seen", select(|of| of.status == Status::NoLongerSeen && of.is_finding())),
+        ];
+        sections.retain(|(_, groups)| !groups.is_empty());
+        sections
+    }
+
+    fn facts(&self) -> Vec<(&'static str, String)> {
+        let Night { counts, load_percent, .. } = &self.night;
+        let night = &self.night;
+        let (elapsed, budget) = (duration(night.elapsed_ms), duration(night.budget_ms));
+        let shards = if night.shards > 1 { format!(" on {} shards", night.shards) } else { String::new() };
+        let mut facts = vec![
+            ("system", self.system.clone()),
+            ("time", format!("{elapsed} of {budget}{shards}, {load_percent}% under load")),
+            ("runs", counts.to_string()),
+            (
+                "checked",
+                format!(
+                    "{} under {}",
+                    plural(counts.operations, "operation"),
+                    plural(counts.faults, "fault")
+                ),
+            ),
+            ("coverage", format!("{} of {} situations", night.situations_reached, night.situations)),
+            ("canary", night.canary.to_owned()),
+        ];
+        let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
+        let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
+        facts.extend((!idle.is_empty()).then(|| ("not run", idle.join(", "))));
+        facts
+    }
+}
+
+impl Night {
+    fn new(records: &[Record], is_merged: bool) -> Night {
+        let ProfileStats { counts, situations, .. } = total(records);
+        let mut problems = Vec::from_iter(records.iter().flat_map(problems));
+        let count = records[0].settings.shard.count;
+        for index in (1..=count).filter(|_| is_merged) {
+            if records.iter().all(|record| record.settings.shard.index != index) {
+                problems.push(Problem {
+                    code: Cause::SetUp.code(),
+                    what: format!("shard {index}/{count} is missing"),
+                });
+            }
+        }
+        let mut codes = Vec::from_iter(problems.iter().map(|problem| problem.code));
+        let mut failures = BTreeMap::new();
+        for record in records {
+            for (signature, group) in &record.groups {
+                *failures.entry(group_id(signature)).or_default() += group.runs;
+                codes.extend(fails_night(record, signature).then_some(group.code));
+            }
+        }
+        let values = |field: fn(&Record) -> u64| records.iter().map(field);
+        let testing_ms: u64 = values(|of| of.job_ms.saturating_sub(of.triage_ms)).sum();
+        let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
+        Night {
+            started: date(&records[0]),
+            exit: code_of(&Vec::from_iter(
+                Cause::BY_RANK.into_iter().filter(|of| codes.contains(&of.code())),
+            )),
+            problems,
+            canary: match canaries.map(|record| record.canary.caught).min() {
+                None => "none",
+                Some(true) => "caught",
+                Some(false) => "missed",
+            },
+            counts,
+            shards: records.len(),
+            budget_ms: values(|of| of.settings.budget_ms).max().unwrap_or(0),
+            elapsed_ms: values(|of| of.elapsed_ms).max().unwrap_or(0),
+            triage_ms: values(|of| of.triage_ms).sum(),
+            load_percent: values(|of| of.load_ms).sum::<u64>() * 100 / testing_ms.max(1),
+            situations_reached: situations.values().filter(|runs| **runs > 0).count(),
+            situations: situations.len(),
+            failures,
+        }
+    }
+
+    fn result(&self) -> &'static str {
+        match self.exit {
+            0 => "Passed",
+            code if code == Cause::Interrupted.code() => "Unfinished",
+            code if record::is_inconclusive(code) => "Inconclusive",
+            _ => "Failed",
+        }
+    }
+}
+
+impl Finding {
+    /// `seen` lists the group's occurrences, newest first.
+    fn new(store: &Store, signature: &str, seen: &[(&Record, &Group)], tonight: &[Record]) -> Finding {
+        let ((newest, group), id) = (seen[0], group_id(signature));
+        let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
+        let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
+        let replays =
+            replays.fold(Rate::default(), |a, b| Rate { failed: a.failed + b.failed, runs: a.runs + b.runs });
+        let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
+        let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
+        let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
+        let reports = examples.filter_map(|example| {
+            let paths =
+                ["report.html", process::STDERR].map(|name| format!("{FAILURES}/{}/{name}", example.id));
+            let path = paths.into_iter().find(|path| store.dir.join(path).exists())?;
+            Some(Link { profile: example.profile.clone(), time_ms: example.time_ms, path })
+        });
+        Finding {
+            signature: signature.to_owned(),
+            code: group.code,
+            status: match current.len() {
+                // A stored schedule may fail again with another symptom of the same bug.
+                0 if replays.failed == 0 => Status::NoLongerSeen,
+                count if count == seen.len() => Status::New,
+                _ => Status::Known,
+            },
+            inconclusive: record::is_inconclusive(group.code)
+                || seen.iter().all(|(_, group)| group.runs == group.transient),
+            fails_night: tonight.iter().any(|record| fails_night(record, signature)),
+            accepted: tonight.iter().find_map(|record| record.accepts(signature)).map(str::to_owned),
+            runs: current.iter().map(|group| group.runs).sum(),
+            transient: current.iter().map(|group| group.transient).sum(),
+            first_seen: date(seen[seen.len() - 1].0),
+            last_seen: date(newest),
+            message: example.message.clone(),
+            output: example.output.clone(),
+            command: command(store, &id, newest, recipe),
+            reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
+            schedule: recipe.schedule.clone(),
+            faults: recipe.faults(),
+            shrunk_from: triage.and_then(|triage| triage.shrunk_from),
+            replays,
+            reports: reports.collect(),
+            id,
+        }
+    }
+
+    fn is_finding(&self) -> bool {
+        !self.inconclusive
+    }
+
+    /// The counts and the triage result in one line.
+    fn details(&self) -> String {
+        let rate = |Rate { failed, runs }| format!("{failed} of {}", plural(runs, "replay"));
+        let is_gone = self.status == Status::NoLongerSeen;
+        let shrunk = self.shrunk_from.zip(self.faults);
+        let parts = [
+            (self.runs > 0).then(|| plural(self.runs, "run")),
+            (self.transient > 0).then(|| format!("{} passed on retry", self.transient)),
+            (self.status == Status::Known).then(|| format!("first seen {}", self.first_seen)),
+            is_gone.then(|| format!("last seen {}", self.last_seen)),
+            (self.replays.runs > 0).then(|| format!("stored schedule failed {}", rate(self.replays))),
+            (is_gone && self.replays.runs == 0).then(|| "not replayed this night".to_owned()),
+            shrunk
+                .map(|(before, after)| format!("shrunk from {} to {after}", plural(before as u64, "fault"))),
+            (!is_gone && self.is_finding()).then(|| match self.reproduction.runs {
+                0 => "reproduction rate not measured".to_owned(),
+                _ => format!("reproduced in {}", rate(self.reproduction)),
+            }),
+            self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join("; ")
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Status::New => "new",
+            Status::Known => "known",
+            Status::NoLongerSeen => "no longer seen",
+        })
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} passed, {} failed, {} inconclusive", self.passed, self.failed, self.inconclusive)
+    }
+}
+
+pub(crate) fn duration(ms: u64) -> String {
+    match (ms + 500) / 1_000 {
+        seconds @ ..60 => format!("{seconds}s"),
+        seconds @ ..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h{:02}m", seconds / 3_600, seconds / 60 % 60),
+    }
+}
+
+/// The reasons why one machine's night cannot pass, even without a failing run.
+fn problems(record: &Record) -> Vec<Problem> {
+    let Record { settings, canary, .. } = record;
+    let prefix = if settings.shard.count > 1 { format!("shard {}: ", settings.shard) } else { String::new() };
+    let problem = |cause: Cause, what: &str| Problem { code: cause.code(), what: format!("{prefix}{what}") };
+    match &record.state {
+        State::Running => {
+            return vec![problem(Cause::Interrupted, "the night is still running, or was killed")];
+        }
+        State::Interrupted => {
+            return vec![problem(Cause::Interrupted, "interrupted; --resume continues the night")];
+        }
+        State::Aborted(error) => return vec![problem(Cause::SetUp, error)],
+        State::Finished => {}
+    }
+    let mut problems = Vec::new();
+    if !settings.config.canary().is_empty() && !canary.caught {
+        problems.push(match &canary.error {
+            Some(error) => problem(Cause::SetUp, &format!("the canary could not be checked: {error}")),
+            None if canary.attempts == 0 => problem(Cause::Requirement, "the canary did not finish"),
+            None => {
+                problem(Cause::Requirement, "the canary passed, so this night could have missed violations")
+            }
+        });
+    }
+    let is_tested = |counts: Counts| counts.operations > 0;
+    let mut upgrades = settings.config.profiles.iter().filter(|of| of.has_flag("--upgrade-from")).peekable();
+    if !is_tested(record.counts()) {
+        problems.push(problem(Cause::Requirement, "nothing was tested: no run checked any operation"));
+    } else if upgrades.peek().is_some()
+        && !upgrades.any(|of| record.profiles.get(&of.name).is_some_and(|stats| is_tested(stats.counts)))
+    {
+        problems.push(problem(Cause::Requirement, "no upgrade run finished"));
+    }
+    problems
+}
+
+fn fails_night(record: &Record, signature: &str) -> bool {
+    let is_persistent = record.groups.get(signature).is_some_and(|group| group.runs > group.transient);
+    is_persistent && record.accepts(signature).is_none()
+}
+
+fn total(records: &[Record]) -> ProfileStats {
+    let mut total = ProfileStats::default();
+    records.iter().flat_map(|record| record.profiles.values()).for_each(|stats| total.add(stats));
+    total
+}
+
+fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String {
+    let quote = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
+    let path = store.dir.join(SCHEDULES).join(id);
+    let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
+    let mut words =
+        Vec::from_iter(record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", quote(name))));
+    words.push("ordeal run".to_owned());
+    for arg in record.settings.target.iter().chain(&recipe.args).chain(&schedule) {
+        // `=` needs no quotes in an argument.
+        words.push(Vec::from_iter(arg.split('=').map(quote)).join("="));
+    }
+    words.join(" ")
+}
+
+fn date(record: &Record) -> String {
+    format!("{:.0}", jiff::Timestamp::from_millisecond(record.started_ms).unwrap_or_default())
+}
+
+fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

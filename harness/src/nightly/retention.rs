@@ -1,0 +1,176 @@
+//! Keeps the best failures of each group within a size limit.
+//!
+//! Every kept run has a manifest of the files that it came with. Only those are counted, copied or deleted, so
+//! anything that a user adds survives. Symbolic links are never followed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::record::{EXAMPLES_MAX, Record, by_signature};
+use super::store::{FAILURES, Store};
+
+/// The first line names the directory, which tells a user's copy from the original.
+const MANIFEST: &str = "nightly-files.txt";
+
+/// Moves a run directory into the store.
+pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
+    let mut manifest = format!("{}\n{MANIFEST}\n", to.file_name().unwrap_or_default().display());
+    for (path, _) in walk(from) {
+        manifest += &format!("{}\n", path.display());
+    }
+    fs::write(from.join(MANIFEST), manifest)?;
+    fs::rename(from, to)
+}
+
+/// Copies the selected files of a kept run.
+pub(super) fn copy(from: &Path, to: &Path, select: impl Fn(&Path) -> bool) -> io::Result<()> {
+    for (path, _) in owned(from).iter().filter(|(path, metadata)| metadata.is_file() && select(path)) {
+        let target = to.join(path);
+        fs::create_dir_all(target.parent().unwrap_or(to))?;
+        fs::copy(from.join(path), target)?;
+    }
+    Ok(())
+}
+
+/// Returns the runs worth keeping, each with its rank in its group: newest night first, then quickest first.
+pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
+    let mut ranks = BTreeMap::new();
+    for occurrences in by_signature(records).into_values() {
+        let examples = occurrences.into_iter().flat_map(|(_, group)| &group.examples);
+        ranks.extend(examples.map(|example| example.id.as_str()).zip(0..EXAMPLES_MAX));
+    }
+    ranks
+}
+
+/// Deletes superseded runs, and then the least useful files until the store fits. Returns the remaining size,
+/// without runs in progress. It exceeds `max_bytes` if only reports and schedules are left.
+pub(super) fn prune(store: &Store, records: &[Record], max_bytes: u64) -> u64 {
+    let ranks = ranks(records);
+    let mut total = store.report_bytes();
+    let mut kept = Vec::new();
+    for entry in fs::read_dir(store.dir.join(FAILURES)).into_iter().flatten().flatten() {
+        let dir = entry.path();
+        if let Some(&rank) = ranks.get(&*entry.file_name().to_string_lossy()) {
+            total += owned(&dir).iter().map(|(_, metadata)| allocated(metadata)).sum::<u64>();
+            kept.push((dir, rank));
+        } else if records.iter().any(|record| entry.file_name().to_string_lossy().starts_with(&record.id)) {
+            remove(&dir, |_| true);
+        }
+    }
+    kept.sort();
+    let stages: [fn(usize, &Path) -> bool; 4] = [
+        |rank, path| rank > 0 && is_node_data(path),
+        |rank, _| rank > 0,
+        |_, path| is_node_data(path),
+        |_, path| is_bulky(path),
+    ];
+    for stage in stages {
+        for (dir, rank) in &kept {
+            if total > max_bytes {
+                total = total.saturating_sub(remove(dir, |path| stage(*rank, path)));
+            }
+        }
+    }
+    total
+}
+
+/// Whether a file of a run is needed neither to read its report nor to replay it.
+pub(super) fn is_bulky(path: &Path) -> bool {
+    let name = path.to_string_lossy();
+    ["nodes", "stopped", "history.", "packets."].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The disk space of a file or a tree.
+pub(super) fn size(path: &Path) -> u64 {
+    let entries = walk(path).into_iter().map(|(_, metadata)| metadata);
+    entries.chain(path.symlink_metadata()).map(|metadata| allocated(&metadata)).sum()
+}
+
+fn is_node_data(path: &Path) -> bool {
+    path.starts_with("nodes") && path.iter().nth(2).is_some_and(|name| name == "data")
+}
+
+/// Deletes the selected files of a kept run, and returns the space freed.
+fn remove(dir: &Path, select: impl Fn(&Path) -> bool) -> u64 {
+    let mut entries = owned(dir);
+    // Children go before their directory. The manifest goes last, so that a killed removal can be completed.
+    entries.sort_by_key(|(path, _)| path != Path::new(MANIFEST));
+    let mut freed = 0;
+    for (path, metadata) in entries.iter().rev().filter(|(path, _)| select(path)) {
+        let remove = if metadata.is_dir() { fs::remove_dir } else { fs::remove_file };
+        freed += remove(dir.join(path)).map_or(0, |()| allocated(metadata));
+    }
+    if !entries.is_empty() {
+        // Fails while anything is left in it.
+        let _ = fs::remove_dir(dir);
+    }
+    freed
+}
+
+fn owned(dir: &Path) -> Vec<(PathBuf, fs::Metadata)> {
+    let manifest = fs::read_to_string(dir.join(MANIFEST)).unwrap_or_default();
+    let mut lines = manifest.lines();
+    if dir.is_symlink() || lines.next().map(AsRef::as_ref) != dir.file_name() {
+        return Vec::new();
+    }
+    let listed: BTreeSet<&str> = lines.collect();
+    walk(dir).into_iter().filter(|(path, _)| listed.contains(&*path.to_string_lossy())).collect()
+}
+
+/// Lists a tree by relative path, parents first. Entries that vanish meanwhile are skipped.
+fn walk(root: &Path) -> Vec<(PathBuf, fs::Metadata)> {
+    let (mut found, mut pending) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(root.join(&dir)).into_iter().flatten().flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            let path = dir.join(entry.file_name());
+            pending.extend(metadata.is_dir().then(|| path.clone()));
+            found.push((path, metadata));
+        }
+    }
+    found
+}
+
+fn allocated(metadata: &fs::Metadata) -> u64 {
+    metadata.blocks() * 512
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nightly::record::Example;
+
+    #[test]
+    fn the_best_failure_and_the_users_files_survive_any_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let mut record = Record::default();
+        for (id, time_ms) in [("a", 4), ("b", 1), ("c", 2), ("d", 3)] {
+            let run = dir.path().join("run");
+            fs::create_dir_all(run.join("nodes/n1/data")).unwrap();
+            for name in ["nodes/n1/data/wal", "history.jsonl", "report.html"] {
+                fs::write(run.join(name), [1; 50_000]).unwrap();
+            }
+            adopt(&run, &store.failure(id)).unwrap();
+            record.add_failure(
+                "x".to_owned(),
+                10,
+                Example { id: id.to_owned(), time_ms, ..Example::default() },
+            );
+        }
+        copy(&store.failure("a"), &store.failure("a-copy"), |_| true).unwrap();
+        fs::write(store.failure("c/nodes/notes"), "mine").unwrap();
+        let (records, has) = ([record], |path: &str| store.failure(path).exists());
+
+        let full = prune(&store, &records, u64::MAX);
+        assert!(!has("a") && has("d/nodes/n1/data/wal"));
+        assert!(prune(&store, &records, full / 2) <= full / 2);
+        assert!(has("b/nodes/n1/data/wal") && !has("d"));
+        prune(&store, &records, 0);
+        assert!(has("b/report.html") && !has("b/history.jsonl") && !has("c/report.html"));
+        assert!(has("c/nodes/notes") && has("a-copy/history.jsonl"));
+    }
+}

@@ -1,0 +1,572 @@
+//! The event loop of a night. One thread starts child processes, enforces their limits and records their results.
+//!
+//! A free job takes the first of: a follow-up (the canary, a retry, a replay), a stored failure, a group to
+//! shrink, a new run. The record is saved whenever a child starts or ends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs;
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use nix::sys::signal::Signal;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::config::{Settings, Time};
+use super::outcome::{Outcome, printable};
+use super::process::{self, Process, STDERR};
+use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
+use super::report::{Report, duration};
+use super::scheduler::{Draw, Scheduler};
+use super::store::{Store, WORK, at};
+use super::triage::{self, RATE_REPLAYS, Stored};
+use super::{millis, retention};
+use crate::exit::Cause;
+use crate::plan::TIME_MS_MIN;
+use crate::run::progress::{Screen, explain};
+
+/// The disk space that is set aside for each job until a run has needed more.
+pub(crate) const JOB_BYTES: u64 = 64 << 20;
+/// The profile under which replays of earlier failures are counted.
+const STORED: &str = "stored failures";
+const TICK: Duration = Duration::from_millis(25);
+const DISK_EVERY_MS: u64 = 500;
+const REPORT_EVERY_MS: u64 = 60_000;
+/// From SIGTERM to SIGKILL. A terminated run still checks its history.
+const GRACE_MS: u64 = 8_000;
+/// Covers the limits that a run has for starting, recovering, final reads and checking.
+const HANG_MARGIN_MS: u64 = 300_000;
+const CANARY_ATTEMPTS: u32 = 3;
+/// A profile is given up after this many set-up errors in a row.
+const ERRORS_MAX: u32 = 6;
+
+#[derive(Clone)]
+struct Task {
+    purpose: Purpose,
+    recipe: Recipe,
+    /// The expected duration.
+    time_ms: u64,
+}
+
+#[derive(Clone)]
+enum Purpose {
+    Canary,
+    /// A run of a profile. A retry has the signature of the first attempt.
+    Explore {
+        profile: String,
+        retry_of: Option<String>,
+    },
+    Stored {
+        signature: String,
+        code: u8,
+    },
+    /// The two steps of triage, which ends at `until_ms`.
+    Shrink {
+        signature: String,
+        example: String,
+        until_ms: u64,
+    },
+    Replay {
+        signature: String,
+        until_ms: u64,
+    },
+}
+
+struct Job {
+    id: String,
+    task: Task,
+    process: Process,
+    started_ms: u64,
+    /// When it was asked to stop.
+    terminated_ms: Option<u64>,
+    /// The limit for which it was killed.
+    killed: Option<String>,
+}
+
+struct Runner<'a> {
+    store: &'a Store,
+    /// Earlier nights, then tonight.
+    records: &'a mut [Record],
+    settings: Settings,
+    scheduler: Scheduler,
+    screen: Screen,
+    jobs: Vec<Job>,
+    follow_ups: VecDeque<Task>,
+    stored: VecDeque<Stored>,
+    /// Consecutive set-up errors by profile.
+    errors: BTreeMap<String, u32>,
+    /// A moving average of the time by which runs exceed their `--time`.
+    overhead_ms: u64,
+    kept_bytes: u64,
+    job_bytes_max: u64,
+    /// Set once no more children may start.
+    ending: Option<State>,
+}
+
+/// Runs the night of the last record, whose clock has been running since `start`. An error ends the night and
+/// becomes the record's state.
+pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
+    store.clear_work(records);
+    let (tonight, past) = records.split_last_mut().expect("tonight has a record");
+    tonight.state = State::Running;
+    if !tonight.canary.caught {
+        tonight.canary.attempts = 0;
+    }
+    let mut runner = Runner {
+        settings: tonight.settings.clone(),
+        scheduler: Scheduler::new(past, tonight),
+        stored: triage::stored(past, tonight),
+        store,
+        records,
+        screen: Screen::new(),
+        jobs: Vec::new(),
+        follow_ups: VecDeque::new(),
+        errors: BTreeMap::new(),
+        overhead_ms: 1_000,
+        kept_bytes: 0,
+        job_bytes_max: JOB_BYTES,
+        ending: None,
+    };
+    let aborted = |error: anyhow::Error| State::Aborted(explain(&error));
+    runner.tonight_mut().state = runner.drive(start).unwrap_or_else(aborted);
+    // Frees space for the record if the disk is full.
+    runner.jobs.clear();
+    store.clear_work(runner.records);
+    runner.screen.clear();
+    // A merge keeps the copy of a record with the most elapsed time.
+    runner.tonight_mut().elapsed_ms += 1;
+    if let Err(error) = store.save(runner.tonight()) {
+        runner.tonight_mut().state = aborted(error);
+    }
+}
+
+impl Runner<'_> {
+    fn drive(&mut self, start: Instant) -> anyhow::Result<State> {
+        let interrupted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+        }
+        self.queue_canary();
+        self.prune(0);
+        let resumed_ms = self.now_ms();
+        let (mut disk_due_ms, mut report_due_ms) = (0, 0);
+        loop {
+            let (now_ms, tonight) = (resumed_ms + millis(start.elapsed()), self.tonight_mut());
+            tonight.job_ms += (now_ms - tonight.elapsed_ms) * tonight.settings.jobs;
+            tonight.elapsed_ms = now_ms;
+            if interrupted.load(Ordering::Relaxed) && self.ending.is_none() {
+                self.screen.say("interrupted: stopping the runs and writing the report");
+                self.ending = Some(State::Interrupted);
+            } else if now_ms >= self.settings.budget_ms {
+                self.ending.get_or_insert(State::Finished);
+            }
+            self.supervise()?;
+            while self.ending.is_none() && (self.jobs.len() as u64) < self.settings.jobs {
+                let Some(task) = self.next_task() else { break };
+                self.launch(task)?;
+            }
+            if self.jobs.is_empty() {
+                return Ok(self.ending.take().unwrap_or(State::Finished));
+            }
+            if now_ms >= disk_due_ms {
+                disk_due_ms = now_ms + DISK_EVERY_MS;
+                self.limit_disk()?;
+                self.show_progress();
+            }
+            if now_ms >= report_due_ms {
+                report_due_ms = now_ms + REPORT_EVERY_MS;
+                self.store.save(self.tonight())?;
+                Report::new(self.store, self.records, false).write(self.store)?;
+            }
+            std::thread::sleep(TICK);
+        }
+    }
+
+    /// Stops the children that are out of time, and records those that have ended.
+    fn supervise(&mut self) -> anyhow::Result<()> {
+        let now_ms = self.now_ms();
+        for index in (0..self.jobs.len()).rev() {
+            let job = &mut self.jobs[index];
+            let age_ms = now_ms - job.started_ms;
+            let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
+            let timeout = self.settings.config.timeout.unwrap_or(Time(2 * job.task.time_ms + HANG_MARGIN_MS));
+            if self.ending.is_some() && job.terminated_ms.is_none() {
+                job.terminated_ms = Some(now_ms);
+                job.process.signal(Signal::SIGTERM);
+            }
+            if let Some(status) = job.process.status() {
+                let job = self.jobs.remove(index);
+                self.finish(&job, status)?;
+                drop(job);
+                self.store.save(self.tonight())?;
+                self.prune(0);
+            } else if job.terminated_ms.is_some_and(|since_ms| now_ms >= since_ms + GRACE_MS)
+                || (is_shrink && age_ms >= job.task.time_ms)
+            {
+                // `shrink` always has its best schedule on disk.
+                job.process.signal(Signal::SIGKILL);
+            } else if !is_shrink && age_ms >= timeout.0 {
+                job.kill(format!("the run hung and was killed after {timeout}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn limit_disk(&mut self) -> anyhow::Result<()> {
+        let sizes = Vec::from_iter(self.jobs.iter().map(|job| retention::size(&job.process.dir)));
+        self.job_bytes_max = sizes.iter().copied().fold(self.job_bytes_max, u64::max);
+        // The margin is for growth until the next measurement.
+        let (work_bytes, max_bytes) = (sizes.iter().sum::<u64>() / 4 * 5, self.settings.max_disk_bytes);
+        if self.kept_bytes + work_bytes > max_bytes {
+            self.prune(work_bytes);
+        }
+        ensure!(
+            self.kept_bytes < max_bytes,
+            "the reports in {} alone exceed --max-disk\nhint: raise it, or delete directories under failures/",
+            self.store.dir.display()
+        );
+        if self.kept_bytes + work_bytes > max_bytes
+            && let Some((job, _)) = self.jobs.iter_mut().zip(sizes).max_by_key(|(_, size)| *size)
+        {
+            job.kill("the run was killed because it did not fit in --max-disk".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Makes space for the runs in progress, and at least `work_bytes`.
+    fn prune(&mut self, work_bytes: u64) {
+        let max_bytes = self.settings.max_disk_bytes;
+        let reserved = (self.job_bytes_max * self.settings.jobs).min(max_bytes / 2).max(work_bytes);
+        self.kept_bytes = retention::prune(self.store, self.records, max_bytes.saturating_sub(reserved));
+    }
+
+    /// Updates the spinner. A log gets one line per run instead.
+    fn show_progress(&self) {
+        if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            let (counts, left) = (self.tonight().counts(), duration(self.left_ms()));
+            let running = Vec::from_iter(self.jobs.iter().map(|job| job.task.label())).join(", ");
+            self.screen.progress(|| format!("{left} left; {counts}; running {running}"));
+        }
+    }
+
+    fn say(&self, task: &Task, text: &str) {
+        let (now, budget) = (duration(self.now_ms()), duration(self.settings.budget_ms));
+        self.screen.say(&printable(&format!("[{now} of {budget}] {}: {text}", task.label())));
+    }
+
+    fn tonight(&self) -> &Record {
+        self.records.last().expect("tonight has a record")
+    }
+
+    fn tonight_mut(&mut self) -> &mut Record {
+        self.records.last_mut().expect("tonight has a record")
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.tonight().elapsed_ms
+    }
+
+    /// The longest `--time` with which a run still ends within the budget.
+    fn left_ms(&self) -> u64 {
+        self.settings.budget_ms.saturating_sub(self.now_ms() + self.overhead_ms)
+    }
+}
+
+/// Choosing and starting work.
+impl Runner<'_> {
+    fn next_task(&mut self) -> Option<Task> {
+        let urgent =
+            self.follow_ups.pop_front().or_else(|| self.next_stored()).or_else(|| self.next_triage());
+        urgent.or_else(|| {
+            let running_ms = |profile: &str| {
+                self.jobs.iter().filter(|job| job.task.label() == profile).map(|job| job.task.time_ms).sum()
+            };
+            let left_ms = self.left_ms();
+            let Draw { profile, recipe, time_ms } =
+                self.scheduler.draw(self.records.last()?, left_ms, running_ms)?;
+            Some(Task { purpose: Purpose::Explore { profile, retry_of: None }, recipe, time_ms })
+        })
+    }
+
+    fn queue_canary(&mut self) {
+        let (mut args, canary) = (self.settings.config.canary().to_vec(), &self.tonight().canary);
+        if args.is_empty() || canary.caught {
+            return;
+        }
+        if canary.attempts < CANARY_ATTEMPTS {
+            let time_ms = (self.settings.run_ms << canary.attempts).min(self.left_ms() / 3).max(TIME_MS_MIN);
+            args.push(format!("--time={}", Time(time_ms)));
+            let recipe = Recipe { args, schedule: None };
+            self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
+        } else if self.settings.fail_fast {
+            self.ending.get_or_insert(State::Finished);
+        }
+    }
+
+    /// Stored failures get up to a quarter of the budget.
+    fn next_stored(&mut self) -> Option<Task> {
+        let spent_ms = self.tonight().profiles.get(STORED).map_or(0, |stats| stats.counts.time_ms);
+        while spent_ms < self.settings.budget_ms * self.settings.jobs / 4 {
+            let Stored { signature, code, recipe, time_ms } = self.stored.pop_front()?;
+            if self.tonight().replays.get(&signature).is_none_or(|rate| rate.failed == 0) {
+                let time_ms = time_ms.max(recipe.time_ms());
+                return Some(Task { purpose: Purpose::Stored { signature, code }, recipe, time_ms });
+            }
+        }
+        None
+    }
+
+    fn next_triage(&mut self) -> Option<Task> {
+        let (tonight, past) = self.records.split_last()?;
+        let active = BTreeMap::from_iter(self.jobs.iter().filter_map(|job| match &job.task.purpose {
+            Purpose::Shrink { signature, until_ms, .. } | Purpose::Replay { signature, until_ms } => {
+                Some((signature, until_ms.saturating_sub(job.started_ms)))
+            }
+            _ => None,
+        }));
+        let allowed_ms = triage::allowance_ms(tonight, active.values().sum()).min(self.left_ms());
+        let (signature, group) = triage::pending(past, tonight).into_iter().find(|(signature, group)| {
+            !active.contains_key(signature) && group.examples[0].time_ms < allowed_ms
+        })?;
+        let (signature, until_ms) = (signature.clone(), self.now_ms() + allowed_ms);
+        let Example { id, recipe, time_ms, .. } = group.examples[0].clone();
+        // `shrink` replays the whole schedule several times before it removes anything.
+        if recipe.schedule.is_some() && allowed_ms >= 8 * time_ms {
+            let time_ms = allowed_ms - (allowed_ms / 5).min(RATE_REPLAYS * time_ms);
+            return Some(Task {
+                purpose: Purpose::Shrink { signature, example: id, until_ms },
+                recipe,
+                time_ms,
+            });
+        }
+        self.tonight_mut().groups.get_mut(&signature)?.set_shrunk(recipe, None);
+        self.next_replay(&signature, until_ms)
+    }
+
+    fn next_replay(&self, signature: &str, until_ms: u64) -> Option<Task> {
+        let group = self.tonight().groups.get(signature)?;
+        let triage = group.triage.as_ref()?;
+        (triage.rate.runs < RATE_REPLAYS && self.now_ms() < until_ms).then(|| Task {
+            purpose: Purpose::Replay { signature: signature.to_owned(), until_ms },
+            recipe: triage.recipe.clone(),
+            time_ms: group.examples[0].time_ms.max(triage.recipe.time_ms()),
+        })
+    }
+
+    fn launch(&mut self, task: Task) -> anyhow::Result<()> {
+        self.store.check_space()?;
+        self.tonight_mut().launched += 1;
+        self.store.save(self.tonight())?;
+        let id = format!("{}-{}", self.tonight().id, self.tonight().launched);
+        let dir = std::path::absolute(self.store.dir.join(WORK).join(&id))?;
+        fs::create_dir(&dir).map_err(at(&dir))?;
+        let mut command;
+        if let Purpose::Shrink { example, .. } = &task.purpose {
+            self.say(&task, &format!("for up to {}", duration(task.time_ms)));
+            // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
+            retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
+                .map_err(at(&dir))?;
+            command = process::command("shrink");
+            command.arg(&dir).arg(format!("--budget={}", Time(task.time_ms)));
+            command.args(task.recipe.args.iter().filter(|arg| arg.starts_with("--net=")));
+        } else {
+            command = process::command("run");
+            command.arg("--json").args(&self.settings.target).args(&task.recipe.args);
+            if let Some(schedule) = &task.recipe.schedule {
+                let path = dir.join("schedule");
+                fs::write(&path, schedule).map_err(at(&path))?;
+                command.arg("--schedule").arg(path);
+            }
+        }
+        let process = Process::spawn(command, &dir)?;
+        self.jobs.push(Job {
+            id,
+            task,
+            process,
+            started_ms: self.now_ms(),
+            terminated_ms: None,
+            killed: None,
+        });
+        Ok(())
+    }
+}
+
+/// Recording results.
+impl Runner<'_> {
+    fn finish(&mut self, job: &Job, status: ExitStatus) -> anyhow::Result<()> {
+        if let Purpose::Shrink { signature, until_ms, .. } = &job.task.purpose {
+            self.finish_shrink(job, signature, *until_ms);
+            return Ok(());
+        }
+        let (dir, time_ms) = (&job.process.dir, self.now_ms() - job.started_ms);
+        let mut outcome = Outcome::read(dir, status);
+        if let Some(reason) = job.killed.as_ref().filter(|_| outcome.summary.is_none()) {
+            outcome = Outcome::error(dir, Cause::SetUp, reason);
+        }
+        match job.task.purpose {
+            Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
+            _ => self.tonight_mut().load_ms += outcome.load_ms(),
+        }
+        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.summary.is_none();
+        if is_cut_off || outcome.code == Cause::Interrupted.code() {
+            return Ok(());
+        }
+        if ![0, Cause::NotLinearizable.code()].contains(&outcome.code) {
+            // Nodes that crash because our disk is full are not a finding.
+            self.store.check_space()?;
+        }
+        match &job.task.purpose {
+            Purpose::Canary => self.finish_canary(job, &outcome),
+            Purpose::Explore { profile, retry_of } => {
+                let is_optional =
+                    self.settings.config.profiles.iter().any(|of| of.name == *profile && of.optional);
+                if is_optional && status.code() == Some(Cause::Usage.code().into()) {
+                    self.skip(job, profile, outcome.message);
+                } else {
+                    self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
+                }
+            }
+            Purpose::Stored { signature, code } => {
+                if !is_inconclusive(outcome.code) {
+                    self.tonight_mut().replays.entry(signature.clone()).or_default().note(outcome.has(*code));
+                }
+                self.finish_run(job, STORED, None, &outcome)?;
+            }
+            Purpose::Replay { signature, until_ms } => {
+                self.finish_replay(job, signature, *until_ms, &outcome);
+            }
+            Purpose::Shrink { .. } => unreachable!("handled above"),
+        }
+        Ok(())
+    }
+
+    fn finish_canary(&mut self, job: &Job, outcome: &Outcome) {
+        let caught = outcome.code == Cause::NotLinearizable.code();
+        let error = (!caught && outcome.code != 0).then(|| outcome.message.clone());
+        let text = if caught { "caught, as expected" } else { "passed, but must fail" };
+        self.say(&job.task, error.as_deref().unwrap_or(text));
+        let canary = &mut self.tonight_mut().canary;
+        (canary.attempts, canary.caught, canary.error) = (canary.attempts + 1, caught, error);
+        self.queue_canary();
+    }
+
+    fn finish_shrink(&mut self, job: &Job, signature: &str, until_ms: u64) {
+        self.tonight_mut().triage_ms += self.now_ms() - job.started_ms;
+        let text = fs::read_to_string(job.process.dir.join("shrunk")).ok();
+        let shrunk = text.map(|text| job.task.recipe.with_schedule(&text, &self.settings.target));
+        match shrunk.as_ref().and_then(Recipe::faults).zip(job.task.recipe.faults()) {
+            Some((after, before)) => self.say(&job.task, &format!("{after} of {before} faults left")),
+            // A resumed night starts again.
+            None if job.terminated_ms.is_some() => return,
+            None => self.say(&job.task, "found no shorter schedule"),
+        }
+        if let Some(group) = self.tonight_mut().groups.get_mut(signature) {
+            group.set_shrunk(job.task.recipe.clone(), shrunk);
+        }
+        self.follow_ups.extend(self.next_replay(signature, until_ms));
+    }
+
+    fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &Outcome) {
+        self.say(&job.task, if outcome.code == 0 { "passed" } else { &outcome.signature });
+        if let Some(group) = self.tonight_mut().groups.get_mut(signature)
+            && !is_inconclusive(outcome.code)
+        {
+            group.note_replay(outcome.has(group.code));
+        }
+        if outcome.load_ms() > 0 {
+            self.follow_ups.extend(self.next_replay(signature, until_ms));
+        }
+    }
+
+    fn finish_run(
+        &mut self,
+        job: &Job,
+        profile: &str,
+        retry_of: Option<&str>,
+        outcome: &Outcome,
+    ) -> anyhow::Result<()> {
+        let time_ms = self.now_ms() - job.started_ms;
+        let stats = outcome.stats(time_ms);
+        self.tonight_mut().profiles.entry(profile.to_owned()).or_default().add(&stats);
+        let errors = self.errors.entry(profile.to_owned()).or_default();
+        *errors = if outcome.code == Cause::SetUp.code() { *errors + 1 } else { 0 };
+        if *errors == ERRORS_MAX && profile != STORED {
+            self.skip(job, profile, format!("{ERRORS_MAX} set-up errors in a row"));
+        }
+        if outcome.code == 0 {
+            self.overhead_ms = self.overhead_ms.midpoint(time_ms.saturating_sub(job.task.time_ms));
+            if let Some(group) = retry_of.and_then(|signature| self.tonight_mut().groups.get_mut(signature)) {
+                group.transient += 1;
+            }
+            let (operations, faults) = (stats.counts.operations, stats.counts.faults);
+            self.say(&job.task, &format!("passed, {operations} operations, {faults} faults"));
+            return Ok(());
+        }
+        let signature = self.keep_failure(job, profile, outcome)?;
+        self.say(&job.task, &format!("{signature} (group {})", group_id(&signature)));
+        // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
+        let is_final = is_bug(outcome.code) || outcome.code == Cause::OwnBug.code() || job.killed.is_some();
+        if self.tonight().accepts(&signature).is_some() {
+            return Ok(());
+        }
+        if !is_final && retry_of.is_none() {
+            let purpose = Purpose::Explore { profile: profile.to_owned(), retry_of: Some(signature) };
+            self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
+        } else if self.settings.fail_fast {
+            self.ending.get_or_insert(State::Finished);
+        }
+        Ok(())
+    }
+
+    /// Adds a failure to its group and moves its files into the store. Returns the group's signature.
+    fn keep_failure(&mut self, job: &Job, profile: &str, outcome: &Outcome) -> anyhow::Result<String> {
+        // The executed schedule of a set-up error may lack the fault that failed.
+        let summary =
+            outcome.summary.as_ref().filter(|of| of.scenario.is_none() && !is_inconclusive(of.exit));
+        let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
+            Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
+            None => job.task.recipe.clone(),
+        };
+        let example = Example {
+            id: job.id.clone(),
+            profile: profile.to_owned(),
+            time_ms: self.now_ms() - job.started_ms,
+            message: outcome.message.clone(),
+            output: outcome.output.clone(),
+            recipe,
+        };
+        let signature = self.tonight_mut().add_failure(outcome.signature.clone(), outcome.code, example);
+        let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
+        fs::rename(job.process.dir.join(STDERR), run.join(STDERR))
+            .and_then(|()| retention::adopt(run, &kept))
+            .map_err(at(&kept))?;
+        Ok(signature)
+    }
+
+    fn skip(&mut self, job: &Job, profile: &str, reason: String) {
+        self.say(&job.task, &format!("skipped for the rest of the night: {reason}"));
+        self.tonight_mut().profiles.entry(profile.to_owned()).or_default().skipped = Some(reason);
+    }
+}
+
+impl Task {
+    fn label(&self) -> String {
+        match &self.purpose {
+            Purpose::Canary => "canary".to_owned(),
+            Purpose::Explore { profile, retry_of: None } => profile.clone(),
+            Purpose::Explore { profile, .. } => format!("{profile} (retry)"),
+            Purpose::Stored { signature, .. } => format!("stored failure {}", group_id(signature)),
+            Purpose::Shrink { signature, .. } => format!("shrink {}", group_id(signature)),
+            Purpose::Replay { signature, .. } => format!("replay {}", group_id(signature)),
+        }
+    }
+}
+
+impl Job {
+    fn kill(&mut self, reason: String) {
+        self.killed.get_or_insert(reason);
+        self.process.signal(Signal::SIGKILL);
+    }
+}

@@ -1,0 +1,200 @@
+//! Shares the time among profiles: the next run goes to the profile with the least time per unit of weight.
+//!
+//! A profile's weight grows up to threefold while it is likely to reach situations that are rare tonight. The
+//! likelihood is its hit rate over all nights, so a situation that it never reaches stops attracting time.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use super::config::{Profile, Time};
+use super::outcome::scenario_situation;
+use super::record::{ProfileStats, Recipe, Record};
+use crate::plan::TIME_MS_MIN;
+use crate::rng::{Stream, generator};
+use crate::scenario::{Scenario, catalog};
+
+const BOOST_MAX: f64 = 3.0;
+
+pub(super) struct Scheduler {
+    entries: Vec<Entry>,
+}
+
+/// The next run of a profile.
+pub(super) struct Draw {
+    pub(super) profile: String,
+    pub(super) recipe: Recipe,
+    pub(super) time_ms: u64,
+}
+
+struct Entry {
+    profile: Profile,
+    /// Its results on earlier nights.
+    past: ProfileStats,
+    /// A random handicap of up to one run, so that short nights do not all run the same profiles.
+    offset_ms: u64,
+    /// This shard's scenarios, least often run first.
+    scenarios: VecDeque<&'static Scenario>,
+}
+
+impl Scheduler {
+    /// Also enters every profile and scenario in `tonight`, so that the report shows those that never ran.
+    pub(super) fn new(past: &[Record], tonight: &mut Record) -> Scheduler {
+        let settings = &tonight.settings;
+        let mut rng = generator(settings.shard.seed(settings.seed.into()), Stream::Settings);
+        let mut entries = Vec::new();
+        for profile in &settings.config.profiles {
+            let mut sum = ProfileStats::default();
+            past.iter()
+                .filter_map(|record| record.profiles.get(&profile.name))
+                .for_each(|stats| sum.add(stats));
+            let stats = tonight.profiles.entry(profile.name.clone()).or_default();
+            stats.skipped = None;
+
+            let is_named =
+                |of: &&Scenario| profile.scenarios.iter().any(|name| name == "all" || name == of.name);
+            let named = Vec::from_iter(catalog().filter(is_named));
+            let is_own = |n: u64| (named.len() as u64) < settings.shard.count || settings.shard.owns(n);
+            let mut scenarios =
+                Vec::from_iter((0..).zip(&named).filter(|(n, _)| is_own(*n)).map(|(_, of)| *of));
+            scenarios.shuffle(&mut rng);
+            for scenario in &scenarios {
+                stats.situations.entry(scenario_situation(scenario.name)).or_default();
+            }
+            scenarios.sort_by_cached_key(|scenario| {
+                let name = scenario_situation(scenario.name);
+                hits(&sum, &name) + hits(stats, &name)
+            });
+            let offset_ms = if profile.has_flag("--upgrade-from") {
+                0
+            } else {
+                rng.random_range(1..=settings.run_ms.max(1))
+            };
+            entries.push(Entry {
+                profile: profile.clone(),
+                past: sum,
+                offset_ms,
+                scenarios: scenarios.into(),
+            });
+        }
+        Scheduler { entries }
+    }
+
+    /// Draws a run of at most `left_ms`. `running_ms` gives the planned time of a profile's runs in progress.
+    pub(super) fn draw(
+        &mut self,
+        tonight: &Record,
+        left_ms: u64,
+        running_ms: impl Fn(&str) -> u64,
+    ) -> Option<Draw> {
+        let settings = &tonight.settings;
+        let mut covered = ProfileStats::default();
+        tonight.profiles.values().for_each(|stats| covered.add(stats));
+        let candidates = self.entries.iter_mut().filter_map(|entry| {
+            let stats = tonight.profiles.get(&entry.profile.name).filter(|stats| stats.skipped.is_none())?;
+            let time_ms = entry.time_ms(settings.run_ms, left_ms)?;
+            let spent_ms = stats.counts.time_ms + running_ms(&entry.profile.name) + entry.offset_ms;
+            let weight = entry.profile.weight * entry.boost(stats, &covered.situations);
+            Some((spent_ms as f64 / weight, time_ms, entry))
+        });
+        let (_, time_ms, entry) = candidates.min_by(|a, b| a.0.total_cmp(&b.0))?;
+        let mut args = entry.profile.args.clone();
+        args.push(format!("--seed={}", settings.shard.seed(u64::from(settings.seed) + tonight.launched)));
+        if let Some(scenario) = entry.scenarios.front() {
+            args.push(format!("--scenario={}", scenario.name));
+            entry.scenarios.rotate_left(1);
+        } else if entry.profile.time.is_some() || !entry.profile.has_flag("--schedule") {
+            args.push(format!("--time={}", Time(time_ms)));
+        }
+        Some(Draw { profile: entry.profile.name.clone(), recipe: Recipe { args, schedule: None }, time_ms })
+    }
+}
+
+impl Entry {
+    /// The length of the next run, shortened to `left_ms` where that does not change its meaning.
+    fn time_ms(&self, default_ms: u64, left_ms: u64) -> Option<u64> {
+        let scenario_ms = self.scenarios.front().map(|scenario| u64::from(scenario.seconds) * 1_000);
+        let full_ms = scenario_ms.or(self.profile.time.map(|time| time.0)).unwrap_or(default_ms);
+        let is_fixed = scenario_ms.is_some()
+            || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
+        (left_ms >= if is_fixed { full_ms } else { TIME_MS_MIN }).then_some(full_ms.min(left_ms))
+    }
+
+    fn boost(&self, tonight: &ProfileStats, covered: &BTreeMap<String, u64>) -> f64 {
+        let mut all = self.past.clone();
+        all.add(tonight);
+        let gains = all.situations.iter().map(|(name, &hits)| {
+            let likelihood = (hits as f64 + 0.5) / (all.counts.runs as f64 + 1.0);
+            likelihood / (covered.get(name).copied().unwrap_or(0) as f64 + 1.0).powi(2)
+        });
+        // A scenario run reaches exactly one situation, however many are open.
+        let gain_max = if self.scenarios.is_empty() { BOOST_MAX - 1.0 } else { 1.0 };
+        1.0 + gains.sum::<f64>().min(gain_max)
+    }
+}
+
+fn hits(stats: &ProfileStats, situation: &str) -> u64 {
+    stats.situations.get(situation).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::nightly::profiles::required;
+
+    fn night(weights: [f64; 2]) -> Record {
+        let mut record = Record::default();
+        record.settings.run_ms = 10_000;
+        record.settings.config.profiles =
+            vec![required("a", weights[0], vec![]), required("b", weights[1], vec![])];
+        record
+    }
+
+    /// Returns how many of 100 runs go to profile `a`.
+    fn share(past: &[Record], mut record: Record) -> u64 {
+        let mut scheduler = Scheduler::new(past, &mut record);
+        for _ in 0..100 {
+            let draw = scheduler.draw(&record, u64::MAX, |_| 0).unwrap();
+            let counts = &mut record.profiles.get_mut(&draw.profile).unwrap().counts;
+            counts.runs += 1;
+            counts.time_ms += draw.time_ms;
+        }
+        record.profiles["a"].counts.runs
+    }
+
+    #[test]
+    fn time_follows_the_weights() {
+        assert!((74..=76).contains(&share(&[], night([3.0, 1.0]))));
+    }
+
+    #[test]
+    fn a_profile_is_favoured_only_while_it_can_add_coverage() {
+        let with = |profile: &str, hits| {
+            let mut record = night([1.0, 1.0]);
+            let stats = record.profiles.entry(profile.to_owned()).or_default();
+            stats.counts.runs = 1_000;
+            stats.situations.insert("rare".to_owned(), hits);
+            record
+        };
+        assert!(share(&[with("a", 900)], with("b", 0)) > 60);
+        assert!(share(&[with("a", 900)], with("b", 50)) <= 51, "already covered");
+        assert!(share(&[with("a", 0)], with("b", 0)) <= 51, "out of reach");
+    }
+
+    #[test]
+    fn shards_divide_the_scenarios() {
+        let [first, second] = ["1/2", "2/2"].map(|shard| {
+            let mut record = night([1.0, 1.0]);
+            record.settings.shard = shard.parse().unwrap();
+            record.settings.config.profiles[0].scenarios.push("all".to_owned());
+            BTreeSet::from_iter(
+                Scheduler::new(&[], &mut record).entries[0].scenarios.iter().map(|of| of.name),
+            )
+        });
+        assert!(first.is_disjoint(&second));
+        assert_eq!(first.len() + second.len(), catalog().count());
+    }
+}

@@ -1,0 +1,185 @@
+//! The nightly store on disk.
+//!
+//! ```text
+//!   nightly.lock        marks the directory as a store; locked while a command uses it
+//!   nights/ID.json      one record per night and shard
+//!   failures/ID-N/      run directories of the best failures
+//!   schedules/GROUP     the schedule that reproduces a group
+//!   work/ID-N/          runs in progress
+//!   index.html, report.json, summary.md
+//! ```
+//!
+//! Files are replaced by renaming, so neither a crash nor a full disk damages an earlier result.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use super::config::is_plain_name;
+use super::record::{self, Record, VERSION};
+use super::retention;
+use crate::artifacts::{self, StoreError};
+
+const LOCK: &str = "nightly.lock";
+const NIGHTS: &str = "nights";
+pub(super) const FAILURES: &str = "failures";
+pub(super) const SCHEDULES: &str = "schedules";
+pub(super) const WORK: &str = "work";
+pub(super) const PAGE: &str = "index.html";
+pub(super) const JSON: &str = "report.json";
+pub(super) const MARKDOWN: &str = "summary.md";
+const DIRECTORIES: [&str; 4] = [NIGHTS, FAILURES, SCHEDULES, WORK];
+
+/// A store, locked for this process.
+pub(crate) struct Store {
+    pub(crate) dir: PathBuf,
+    _lock: File,
+}
+
+impl Store {
+    pub(crate) fn open(dir: &Path) -> anyhow::Result<Store> {
+        artifacts::Store::prepare(dir)?;
+        let path = dir.join(LOCK);
+        let mut names = DIRECTORIES.iter().chain(&[PAGE, JSON, MARKDOWN]);
+        if let Some(name) = names.find(|name| dir.join(name).symlink_metadata().is_ok())
+            && !path.exists()
+        {
+            bail!(
+                "{} is not a nightly store, and already contains {name}\nhint: use --store with a new directory",
+                dir.display()
+            );
+        }
+        let lock = File::options().create(true).append(true).open(&path).map_err(at(&path))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => bail!(
+                "{} is in use by another `ordeal nightly`\nhint: wait for it to end, or use another --store",
+                dir.display()
+            ),
+            Err(TryLockError::Error(error)) => bail!(at(&path)(error)),
+        }
+        for path in DIRECTORIES.map(|name| dir.join(name)) {
+            fs::create_dir_all(&path).map_err(at(&path))?;
+        }
+        Ok(Store { dir: dir.to_owned(), _lock: lock })
+    }
+
+    /// Fails if the file system has no space for another run.
+    pub(super) fn check_space(&self) -> anyhow::Result<()> {
+        Ok(artifacts::Store::prepare(&self.dir).map(drop)?)
+    }
+
+    pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {
+        write(&self.dir.join(NIGHTS).join(format!("{}.json", record.id)), &serde_json::to_string(record)?)
+    }
+
+    pub(super) fn failure(&self, id: &str) -> PathBuf {
+        self.dir.join(FAILURES).join(id)
+    }
+
+    /// The size of the records and the reports.
+    pub(super) fn report_bytes(&self) -> u64 {
+        [NIGHTS, SCHEDULES, PAGE, JSON, MARKDOWN]
+            .iter()
+            .map(|name| retention::size(&self.dir.join(name)))
+            .sum()
+    }
+
+    /// Removes the directories of runs that were in progress when a night was killed.
+    pub(super) fn clear_work(&self, records: &[Record]) {
+        for entry in fs::read_dir(self.dir.join(WORK)).into_iter().flatten().flatten() {
+            if let Some((id, number)) = entry.file_name().to_string_lossy().rsplit_once('-')
+                && number.parse::<u64>().is_ok()
+                && records.iter().any(|record| record.id == id)
+            {
+                // The next night tries again.
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+    }
+
+    /// Adds the records and failures of other stores to `records`. A record that several stores hold counts once.
+    pub(crate) fn merge(
+        &self,
+        records: &mut Vec<Record>,
+        sources: &[(&Path, Vec<Record>)],
+        max_bytes: u64,
+    ) -> anyhow::Result<()> {
+        for record in sources.iter().flat_map(|(_, records)| records) {
+            if !records.iter().any(|own| own.id == record.id && own.elapsed_ms >= record.elapsed_ms) {
+                self.save(record)?;
+                records.retain(|own| own.id != record.id);
+                records.push(record.clone());
+            }
+        }
+        sort(records);
+        for (dir, _) in sources {
+            for id in retention::ranks(records).into_keys().filter(|id| !self.failure(id).exists()) {
+                let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
+                retention::copy(&dir.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;
+                if staged.exists() {
+                    retention::adopt(&staged, &kept).map_err(at(&kept))?;
+                }
+            }
+            retention::prune(self, records, max_bytes);
+        }
+        Ok(())
+    }
+}
+
+/// Reads the records of a store, oldest first.
+pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
+    let entries = fs::read_dir(dir.join(NIGHTS)).with_context(|| {
+        format!("{} is not a nightly store\nhint: name the --store of `ordeal nightly`", dir.display())
+    })?;
+    let mut records = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        if path.is_file() && path.extension().is_some_and(|extension| extension == "json") {
+            let hint = "hint: move the file out of the store to continue without that night";
+            records.push(read_record(&path).with_context(|| format!("{}\n{hint}", path.display()))?);
+        }
+    }
+    sort(&mut records);
+    Ok(records)
+}
+
+/// Whether `record` belongs to the newest night of `records`.
+pub(crate) fn is_in_last_night(records: &[Record], record: &Record) -> bool {
+    record::nights(records).last().is_some_and(|night| night.iter().any(|other| other.id == record.id))
+}
+
+/// Replaces a file atomically.
+pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    let staged = path.with_added_extension("nightly-tmp");
+    let written = File::create(&staged).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&staged, path)
+    });
+    Ok(written.inspect_err(|_| drop(fs::remove_file(&staged))).map_err(at(path))?)
+}
+
+pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {
+    move |error| StoreError::io(path, error)
+}
+
+fn read_record(path: &Path) -> anyhow::Result<Record> {
+    let value: serde_json::Value = serde_json::from_slice(&fs::read(path)?)?;
+    ensure!(value["version"] == VERSION, "its format version is {}, expected {VERSION}", value["version"]);
+    let record: Record = serde_json::from_value(value)?;
+    ensure!(path.file_stem() == Some(record.id.as_ref()), "the file name differs from the id in the file");
+    jiff::Timestamp::from_millisecond(record.started_ms)?;
+    for group in record.groups.values() {
+        // The ids become paths.
+        let has_valid_ids = group.examples.iter().all(|example| is_plain_name(&example.id));
+        ensure!(has_valid_ids && !group.examples.is_empty(), "a failure group has invalid examples");
+    }
+    Ok(record)
+}
+
+fn sort(records: &mut [Record]) {
+    records.sort_by(|a, b| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
+}

@@ -1,0 +1,191 @@
+//! Turns failing runs into recipes that work on later builds, and decides which to replay and to shrink.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+
+use super::config::{Settings, flag_name};
+use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
+use crate::plan::Script;
+
+/// Flags of `ordeal run` that affect the result and are not part of a schedule. Each takes a value.
+const UNSCHEDULED: [&str; 5] = ["--net", "--require", "--require-ops", "--check-time", "--check-memory"];
+/// Flags that can be repeated.
+const LISTS: [&str; 2] = ["--node-arg", "--set"];
+/// Replays of a stored failure per night, unless it fails sooner.
+const STORED_REPLAYS: u64 = 3;
+/// Replays that measure a reproduction rate.
+pub(super) const RATE_REPLAYS: u64 = 10;
+/// A shrunk schedule that passes this often and never fails is discarded.
+const SHRUNK_PASSES_MAX: u64 = 5;
+const DEFAULT_PERCENT: u64 = 40;
+const GROUP_MS_MAX: u64 = 20 * 60_000;
+
+/// A failure of an earlier night.
+pub(super) struct Stored {
+    pub(super) signature: String,
+    pub(super) code: u8,
+    pub(super) recipe: Recipe,
+    pub(super) time_ms: u64,
+}
+
+impl Recipe {
+    /// Returns a recipe that runs `schedule` in place of this one's faults. The lines that came from `target`
+    /// are removed, so that a later night tests its own build.
+    pub(super) fn with_schedule(&self, schedule: &str, target: &[String]) -> Recipe {
+        let mut lines: Vec<&str> = schedule.lines().filter(|line| !line.starts_with('#')).collect();
+        for arg in target {
+            let is_same = |flag: String| {
+                if LISTS.contains(&flag_name(arg)) {
+                    flag == *arg
+                } else {
+                    flag_name(&flag) == flag_name(arg)
+                }
+            };
+            if let Some(at) = lines.iter().position(|line| as_flag(line).is_some_and(is_same)) {
+                lines.remove(at);
+            }
+        }
+        let mut args = Vec::new();
+        let mut given = self.args.iter();
+        while let Some(arg) = given.find(|arg| UNSCHEDULED.contains(&flag_name(arg))) {
+            let value = if arg.contains('=') { None } else { given.next() };
+            args.push(value.map_or_else(|| arg.clone(), |value| format!("{arg}={value}")));
+        }
+        Recipe { args, schedule: Some(lines.join("\n") + "\n") }
+    }
+
+    /// The number of faults or episodes in the schedule.
+    pub(super) fn faults(&self) -> Option<usize> {
+        Some(self.script()?.faults.len())
+    }
+
+    /// The time that the schedule sets, or zero.
+    pub(super) fn time_ms(&self) -> u64 {
+        self.script().and_then(|script| script.asked.time).map_or(0, super::millis)
+    }
+
+    fn script(&self) -> Option<Script> {
+        Some(Script::with_options(self.schedule.as_ref()?).ok()?.0)
+    }
+
+    /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none.
+    fn retarget(&self, then: &Settings, tonight: &Settings) -> Option<Recipe> {
+        let mut recipe = self.clone();
+        let mut flags = self.schedule.iter().flat_map(|text| text.lines()).filter_map(as_flag);
+        if then.upgrade_from.is_some() && flags.any(|flag| flag_name(&flag) == "--upgrade-from") {
+            recipe.args.push(format!("--upgrade-from={}", tonight.upgrade_from.as_ref()?));
+        }
+        Some(recipe)
+    }
+}
+
+impl Group {
+    /// Records the result of shrinking `original`.
+    pub(super) fn set_shrunk(&mut self, original: Recipe, shrunk: Option<Recipe>) {
+        let shrunk = shrunk.filter(|shrunk| *shrunk != original);
+        let shrunk_from = original.faults().filter(|_| shrunk.is_some());
+        self.triage = Some(Triage { recipe: shrunk.unwrap_or(original), shrunk_from, ..Triage::default() });
+    }
+
+    /// Records one replay of the triaged recipe.
+    pub(super) fn note_replay(&mut self, failed: bool) {
+        let Some(triage) = &mut self.triage else { return };
+        triage.rate.note(failed);
+        if triage.shrunk_from.is_some() && triage.rate.failed == 0 && triage.rate.runs >= SHRUNK_PASSES_MAX {
+            self.set_shrunk(self.examples[0].recipe.clone(), None);
+        }
+    }
+}
+
+/// Lists the replays of earlier failures in rounds, most recent failure first. Shrunk and full schedules alternate.
+pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
+    let mut groups = Vec::from_iter(by_signature(past));
+    groups.retain(|(_, seen)| {
+        let (record, group) = seen[0];
+        // The shard that found a failure has it, even if the machines do not share their history.
+        let is_own = tonight.settings.shard.owns(record.settings.shard.index - 1);
+        is_own && !is_inconclusive(group.code) && group.runs > group.transient
+    });
+    groups.sort_by_key(|(_, seen)| Reverse(seen[0].0.started_ms));
+    let mut replays = VecDeque::new();
+    for round in 0..STORED_REPLAYS {
+        for (signature, seen) in &groups {
+            let (code, example) = (seen[0].1.code, &seen[0].1.examples[0]);
+            let (record, recipe) = match best(seen).filter(|_| round % 2 == 0) {
+                Some((record, triage)) => (record, &triage.recipe),
+                None => (seen[0].0, &example.recipe),
+            };
+            if let Some(recipe) = recipe.retarget(&record.settings, &tonight.settings)
+                && tonight.replays.get(*signature).is_none_or(|done| done.runs <= round)
+            {
+                let signature = (*signature).to_owned();
+                replays.push_back(Stored { signature, code, recipe, time_ms: example.time_ms });
+            }
+        }
+    }
+    replays
+}
+
+/// Returns the most useful triage among the occurrences of a group.
+pub(super) fn best<'a>(seen: &[(&'a Record, &'a Group)]) -> Option<(&'a Record, &'a Triage)> {
+    let all = seen.iter().rev().filter_map(|(record, group)| Some((*record, group.triage.as_ref()?)));
+    all.max_by_key(|(_, triage)| (triage.rate.failed > 0, triage.shrunk_from.is_some()))
+}
+
+/// Returns tonight's groups that still lack a short, reproducible recipe, with new ones first.
+pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a String, &'a Group)> {
+    let is_done = |triage: &Triage| {
+        triage.rate.failed > 0 && (triage.shrunk_from.is_some() || triage.rate.runs >= RATE_REPLAYS)
+    };
+    let earlier = |signature: &'a str| past.iter().filter_map(move |record| record.groups.get(signature));
+    let mut groups = Vec::from_iter(tonight.groups.iter().filter(|(signature, group)| {
+        // A missed limit counts once its retry has missed it too.
+        (is_bug(group.code) || (!is_inconclusive(group.code) && group.runs > group.transient + 1))
+            && group.triage.is_none()
+            && tonight.accepts(signature).is_none()
+            && !earlier(signature).any(|group| group.triage.as_ref().is_some_and(is_done))
+    }));
+    groups.sort_by_key(|(signature, group)| (earlier(signature).next().is_some(), group.code));
+    groups
+}
+
+/// The time for the next group: half of what triage has left, which leaves some for groups that appear later.
+pub(super) fn allowance_ms(tonight: &Record, promised_ms: u64) -> u64 {
+    let Settings { budget_ms, jobs, config, .. } = &tonight.settings;
+    let total_ms = budget_ms * jobs * config.triage_percent.unwrap_or(DEFAULT_PERCENT) / 100;
+    (total_ms.saturating_sub(tonight.triage_ms + promised_ms) / 2).min(GROUP_MS_MAX)
+}
+
+/// Converts `set NAME VALUE` to `--NAME=VALUE`.
+fn as_flag(line: &str) -> Option<String> {
+    let (name, value) = line.strip_prefix("set ")?.split_once(' ')?;
+    Some(format!("--{name}={}", serde_json::from_str(value).unwrap_or_else(|_| value.to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nightly::record::Example;
+
+    #[test]
+    fn a_recipe_forgets_the_build_and_keeps_the_requirements() {
+        let args = ["--nodes=3", "--require", "recover<5s", "--net=proxy"].map(String::from).to_vec();
+        let schedule =
+            "# x\nset node-bin /old\nset node-arg --a=1\nset node-arg \"--b=x y\"\n1 kill n1 for 1\n";
+        let target = ["--node-bin=/link", "--node-arg=--b=x y"].map(String::from);
+        let recipe = Recipe { args, schedule: None }.with_schedule(schedule, &target);
+        assert_eq!(recipe.args, ["--require=recover<5s", "--net=proxy"]);
+        assert_eq!(recipe.schedule.unwrap(), "set node-arg --a=1\n1 kill n1 for 1\n");
+    }
+
+    #[test]
+    fn a_shrunk_schedule_that_never_fails_is_discarded() {
+        let [full, short] = ["1 kill n1 for 1", ""].map(|text| Recipe::default().with_schedule(text, &[]));
+        let example = Example { recipe: full.clone(), ..Example::default() };
+        let mut group = Group { examples: vec![example], ..Group::default() };
+        group.set_shrunk(full.clone(), Some(short));
+        assert_eq!(group.triage.as_ref().unwrap().shrunk_from, Some(1));
+        (0..SHRUNK_PASSES_MAX).for_each(|_| group.note_replay(false));
+        assert_eq!(group.triage.unwrap().recipe, full);
+    }
+}
