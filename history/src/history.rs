@@ -1,4 +1,4 @@
-//! A history: the operations that some clients had on some keys.
+//! A key-value history, and its construction from events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ pub enum HistoryError {
     /// A client has one operation open at a time.
     #[error("{client} calls {op} while its call {open} has not returned")]
     ClientBusy {
-        /// Who calls.
+        /// The client.
         client: ClientId,
         /// The call.
         op: OpId,
-        /// What it waits for already.
+        /// The client's pending operation.
         open: OpId,
     },
     /// Nothing to return from.
@@ -43,7 +43,7 @@ pub enum HistoryError {
     /// The clock of a client went backwards.
     #[error("time goes backwards within {client}: {time_ns} ns at {op}, after {last_ns} ns")]
     TimeBackwards {
-        /// Whose clock.
+        /// The client.
         client: ClientId,
         /// The call or return.
         op: OpId,
@@ -52,15 +52,15 @@ pub enum HistoryError {
         /// The time before it.
         last_ns: u64,
     },
-    /// The keys of transactions stand behind their tag.
-    #[error("{op} is a transaction on {key:?}, which is no tag in braces")]
+    /// The key of a transaction must be a tag.
+    #[error("{op} is a transaction on {key:?}, which is not a tag in braces")]
     NoTag {
         /// The call.
         op: OpId,
         /// Its key.
         key: Arc<str>,
     },
-    /// What stands under a tag is judged as a whole where transactions tie it, else key by key.
+    /// A tag has both transactions and single-key operations, which would be checked separately.
     #[error("{op} on {key:?}: a key whose tag has transactions is asked for by transactions alone")]
     Mixed {
         /// The call that is not of the kind of those before it.

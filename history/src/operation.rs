@@ -1,4 +1,4 @@
-//! Operations: what a client asked for on one key, when, and what came of it.
+//! Operations on keys: calls, results and events.
 
 use std::fmt;
 use std::ops::Deref;
@@ -87,9 +87,9 @@ pub struct Version {
     pub index: u64,
 }
 
-/// A text that is no version.
+/// An invalid version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no version, expected one like `1.42`")]
+#[error("`{0}` is not a version, expected one like `1.42`")]
 pub struct VersionError(String);
 
 impl FromStr for Version {
@@ -144,7 +144,7 @@ impl fmt::Debug for Value {
     }
 }
 
-/// What is asked for, on one key.
+/// A request on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Call {
@@ -161,35 +161,35 @@ pub enum Call {
         /// The value to set.
         new: Value,
     },
-    /// Remove the key; that it is absent is no failure. Answered by [`Answer::Done`].
+    /// Remove the key if it exists. Answered by [`Answer::Done`].
     Delete,
-    /// Compare, and then do one or the other, all at one moment, with several keys. They stand behind that of the operation,
-    /// which is a tag in braces: where that is `{b3}`, `a0` is the key `{b3}a0`. Answered by [`Answer::Txn`].
+    /// An atomic, guarded transaction. The operation's key is a tag that prefixes the transaction's keys:
+    /// under `{b3}`, `a0` is the key `{b3}a0`. Answered by [`Answer::Txn`].
     Txn(Box<KeyTxn>),
 }
 
 /// A transaction on keys that share a tag.
 pub type KeyTxn = Txn<Value, Value>;
 
-/// What it is answered.
+/// The result of a [`KeyTxn`].
 pub type KeyTxnRet = TxnRet<Value>;
 
-/// What a server answered.
+/// A server's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// To a read: the value, or `None` where the key is absent.
+    /// The value that a read returned, or `None` if the key is absent.
     Value(Option<Value>),
-    /// To a write, an append or a delete.
+    /// A write, an append or a delete succeeded.
     Done,
-    /// To a compare-and-set that found what it expected.
+    /// A compare-and-set succeeded.
     CasDone,
-    /// To a compare-and-set that found something else: what it found, or `None` where that is not known. A key found
-    /// absent is [`Answer::CasFailedAbsent`], which can be judged more sharply.
+    /// A compare-and-set found another value, which is `None` if not reported. For an absent key,
+    /// [`Answer::CasFailedAbsent`] allows a stricter check.
     CasFailed(Option<Value>),
-    /// To a compare-and-set that expected a value and found the key absent.
+    /// A compare-and-set expected a value and found the key absent.
     CasFailedAbsent,
-    /// To a transaction.
+    /// The result of a transaction.
     Txn(Box<KeyTxnRet>),
 }
 
@@ -208,19 +208,19 @@ impl Answer {
     }
 }
 
-/// What a server claimed beside its answer: see [`Versions`]. Where it claims nothing it takes no room.
+/// The [`Versions`] that a server reported with its reply. An empty claim allocates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(from = "Versions", into = "Versions")]
 pub struct Claim(Option<Box<Versions>>);
 
 impl Claim {
-    /// Of a write: the version that it made, and the one that it replaced.
+    /// Returns the claim of a write: the version that it created and the one that it replaced.
     #[must_use]
     pub fn made(made: Option<Version>, replaced: Option<Version>) -> Self {
         Versions { made, replaced, seen: None }.into()
     }
 
-    /// Of a read, or a compare-and-set that failed: the version that it saw.
+    /// Returns the claim of a read or a failed compare-and-set: the version that it observed.
     #[must_use]
     pub fn seen(seen: Option<Version>) -> Self {
         Versions { made: None, replaced: None, seen }.into()
@@ -262,13 +262,13 @@ impl Versions {
     const NONE: Versions = Versions { made: None, replaced: None, seen: None };
 }
 
-/// What came of an operation.
+/// The outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// It was answered.
     Ok(Answer, Claim),
-    /// It surely had no effect and never will, for this reason.
+    /// It had no effect and never will, for this reason.
     Failed(String),
     /// It may have had an effect, or may yet have one at any later time, for this reason.
     Unknown(String),
@@ -279,15 +279,15 @@ pub enum Outcome {
 pub struct Operation {
     /// Its id.
     pub id: OpId,
-    /// Who called.
+    /// The client.
     pub client: ClientId,
     /// The key.
     pub key: Arc<str>,
-    /// What was asked for.
+    /// The request.
     pub call: Call,
     /// When it was called, in nanoseconds since the start of the recording.
     pub invoked_ns: u64,
-    /// When it returned and with what; `None`: never, which is judged like [`Outcome::Unknown`].
+    /// The time and outcome of its return. `None` is treated like [`Outcome::Unknown`].
     pub returned: Option<(u64, Outcome)>,
     /// The node that answered, where known, e.g. `n3`.
     pub node: Option<Arc<str>>,
@@ -321,13 +321,13 @@ impl Operation {
         }
     }
 
-    /// Whether it surely had no effect.
+    /// Whether it definitely had no effect.
     #[must_use]
     pub fn is_failed(&self) -> bool {
         matches!(&self.returned, Some((_, Outcome::Failed(_))))
     }
 
-    /// Whether it may have had, or may yet have, an effect that nobody told its client of.
+    /// Whether its outcome is unknown, so that it may take effect at any time.
     #[must_use]
     pub fn is_open(&self) -> bool {
         matches!(&self.returned, None | Some((_, Outcome::Unknown(_))))
@@ -341,11 +341,11 @@ pub enum Event {
     Invoke {
         /// The operation that begins.
         op: OpId,
-        /// Who calls.
+        /// The client.
         client: ClientId,
         /// The key.
         key: Arc<str>,
-        /// What is asked for.
+        /// The request.
         call: Call,
         /// When, in nanoseconds since the start of the recording.
         time_ns: u64,
@@ -356,7 +356,7 @@ pub enum Event {
         op: OpId,
         /// When, in nanoseconds since the start of the recording.
         time_ns: u64,
-        /// What came of it.
+        /// The outcome.
         outcome: Outcome,
         /// The node that answered, where known.
         node: Option<Arc<str>>,

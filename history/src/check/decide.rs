@@ -1,4 +1,4 @@
-//! How one key is decided: without a search where its operations are of a kind that needs none, by the search otherwise.
+//! Decides one key: by a fast path if its operations allow one, and by the search otherwise.
 
 use std::sync::atomic::Ordering;
 

@@ -1,9 +1,8 @@
-//! The judge: looks for an order of the operations of each key that explains every answer, and for claims that cannot
-//! all be true.
+//! The checkers. [`Pipeline`] takes a file of any model to its verdict, and [`check()`] checks a key-value
+//! history.
 //!
-//! Keys are judged on all cores, in rounds: first with few steps each, then with more, so that one hard key does not
-//! keep the others from their verdict. Whatever is not decided within the budget is unknown, never valid; so is a key
-//! whose judgement panicked.
+//! Keys are checked in parallel, in rounds with a growing step limit, so that one hard key cannot starve the
+//! others. A key that exceeds the budget, or whose check panics, is unknown and never valid.
 
 mod analysis;
 pub(crate) mod decide;
@@ -47,12 +46,12 @@ use crate::history::History;
 use crate::linear::{Limit, Limits};
 use crate::operation::{Claim, OpId, Operation};
 
-/// What a judgement may cost. Beyond it the verdict is [`Verdict::Unknown`].
+/// The limits of a check. Beyond them the verdict is [`Verdict::Unknown`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
     /// Wall time.
     pub time: Duration,
-    /// Bytes of remembered configurations, over all keys that are judged at once.
+    /// The memory for search states, shared by all keys that are checked concurrently.
     pub memory_bytes: usize,
 }
 
@@ -63,7 +62,7 @@ impl Default for Budget {
     }
 }
 
-/// How far the judge is.
+/// The progress of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Keys with a verdict.
@@ -74,12 +73,12 @@ pub struct Progress {
     pub elapsed: Duration,
 }
 
-/// Judges a history.
+/// Checks a key-value history for linearizability.
 pub fn check(history: &History, budget: &Budget, progress: &(dyn Fn(Progress) + Sync)) -> Report {
     check_until(history, budget, progress, &AtomicBool::new(false))
 }
 
-/// As [`check`], and gives up as soon as `stop` is set: what is not decided then is unknown.
+/// Like [`check`], but gives up once `stop` is set. Undecided keys are then unknown.
 pub fn check_until(
     history: &History,
     budget: &Budget,
@@ -89,16 +88,16 @@ pub fn check_until(
     let mut keys: Vec<Key<'_>> =
         history.by_key().into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
     let counts = counts(history);
-    let mut judge = Judge::new(budget, progress, stop, keys.len());
-    judge.has_claims = counts.claims > 0;
-    judge.search(&mut keys);
+    let mut checker = Checker::new(budget, progress, stop, keys.len());
+    checker.has_claims = counts.claims > 0;
+    checker.search(&mut keys);
     let judged: Vec<(KeyReport, Vec<Anomaly>)> =
-        keys.par_iter().map(|key| guarded(key, || judge.conclude(key))).collect();
+        keys.par_iter().map(|key| guarded(key, || checker.conclude(key))).collect();
     let (keys, anomalies): (Vec<KeyReport>, Vec<Vec<Anomaly>>) = judged.into_iter().unzip();
     let mut anomalies: Vec<Anomaly> = anomalies.into_iter().flatten().collect();
     anomalies.sort_by_cached_key(Anomaly::rank);
     let verdict = Verdict::of_keys(keys.iter().map(|key| key.verdict));
-    let elapsed_ms = u64::try_from(judge.start.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let elapsed_ms = u64::try_from(checker.start.elapsed().as_millis()).unwrap_or(u64::MAX);
     Report { verdict, counts, keys, anomalies, elapsed_ms }
 }
 
@@ -107,11 +106,13 @@ pub fn verdict(history: &History, budget: &Budget) -> Verdict {
     let keys = history.by_key().into_iter();
     let mut keys: Vec<Key<'_>> = keys.map(|(name, operations)| Key::new(name, operations)).collect();
     let stop = AtomicBool::new(false);
-    let judge = Judge::new(budget, &|_| {}, &stop, keys.len());
-    judge.search(&mut keys);
+    let checker = Checker::new(budget, &|_| {}, &stop, keys.len());
+    checker.search(&mut keys);
     let of_key = |key: &Key<'_>| match &key.found {
         Found::NoOrder(_) => Verdict::Invalid,
-        Found::Order(_) | Found::GaveUp(_) | Found::Nothing => guarded(key, || judge.conclude(key)).0.verdict,
+        Found::Order(_) | Found::GaveUp(_) | Found::Nothing => {
+            guarded(key, || checker.conclude(key)).0.verdict
+        }
     };
     let verdicts: Vec<Verdict> = keys.par_iter().map(of_key).collect();
     Verdict::of_keys(verdicts.iter().copied())
@@ -158,7 +159,7 @@ const FIRST_ROUND_STEPS: u64 = 1 << 18;
 /// Each round has so many times the steps of the one before, so that all the rounds before one cost a fraction of it.
 const ROUND_FACTOR: u64 = 16;
 
-struct Judge<'a> {
+struct Checker<'a> {
     start: Instant,
     deadline: Instant,
     /// Explanations may take this much longer, since a verdict without its reason is half a verdict.
@@ -172,7 +173,7 @@ struct Judge<'a> {
     has_claims: bool,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     fn new(
         budget: &Budget,
         progress: &'a (dyn Fn(Progress) + Sync),
@@ -182,7 +183,7 @@ impl<'a> Judge<'a> {
         let start = Instant::now();
         // A time too long to add is no limit; a year is none either.
         let time = budget.time.min(Duration::from_secs(365 * 24 * 3600));
-        Judge {
+        Checker {
             start,
             deadline: start + time,
             explain_deadline: start + time + time / 2,
@@ -229,12 +230,12 @@ impl<'a> Judge<'a> {
             Decision::GaveUp(Limit::Steps, ..) => Found::Nothing,
             Decision::GaveUp(limit, placed, of) => {
                 let why = match limit {
-                    Limit::Time | Limit::Steps => "the time",
-                    Limit::Memory => "the memory",
-                    Limit::Stopped => "the patience of the caller",
+                    Limit::Time | Limit::Steps => "ran out of time",
+                    Limit::Memory => "ran out of memory",
+                    Limit::Stopped => "was cancelled",
                 };
                 Found::GaveUp(format!(
-                    "{why} ended after {steps} steps, with {placed} of {of} operations in order"
+                    "the search {why} after {steps} steps, with {placed} of {of} operations in order"
                 ))
             }
         };
@@ -335,7 +336,7 @@ mod tests {
     #[test]
     fn one_key_has_all_the_memory() {
         let (budget, stop) = (Budget::default(), AtomicBool::new(false));
-        let memory_bytes = |keys: usize| Judge::new(&budget, &|_| {}, &stop, keys).memory_bytes;
+        let memory_bytes = |keys: usize| Checker::new(&budget, &|_| {}, &stop, keys).memory_bytes;
         assert_eq!(memory_bytes(1), budget.memory_bytes);
         assert_eq!(memory_bytes(0), budget.memory_bytes);
         assert_eq!(memory_bytes(10_000), budget.memory_bytes / rayon::current_num_threads());

@@ -34,15 +34,15 @@ pub enum Object {
     Queue,
     /// A lock, free at first.
     Lock,
-    /// A bank with so much on its accounts at first.
+    /// A bank with these initial balances.
     Bank(Vec<u64>),
     /// A store of keys with transactions, empty at first.
     Txn,
 }
 
-/// A name that is that of no such thing.
+/// An unknown model name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is none of set, counter, queue, lock, txn, bank=10,10,10 (what is on each account at first)")]
+#[error("`{0}` is none of set, counter, queue, lock, txn, bank=10,10,10 (the initial balances)")]
 pub struct UnknownObject(String);
 
 impl FromStr for Object {
@@ -81,7 +81,7 @@ impl fmt::Display for Object {
     }
 }
 
-/// What came of judging one.
+/// The result of [`judge_object`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectReport {
     /// The verdict.
@@ -90,7 +90,7 @@ pub struct ObjectReport {
     pub counts: Counts,
     /// The verdict in one sentence, its word first.
     pub sentence: String,
-    /// Few operations that no order explains, in words, by the time of their calls.
+    /// The counterexample in words, in the order of invocation.
     pub core: Vec<String>,
     /// How long it took, in milliseconds.
     pub elapsed_ms: u64,
@@ -207,7 +207,9 @@ impl<'a> Objects<'a> {
                     Form::Nil | Form::Bool(false) => None,
                     Form::Bool(true) if is_mutex => Some(0),
                     _ => {
-                        return Err(invalid("a lock starts free, and a mutex takes true or false".to_owned()));
+                        return Err(invalid(
+                            "a lock starts free, and a mutex takes true or false".to_owned(),
+                        ));
                     }
                 };
                 self.simple(&Lock { holder, token: 0 }, ops, |op| decode::lock(op, is_mutex))

@@ -1,13 +1,12 @@
-//! Judging while a run is going: event by event, in memory for what is open and what can still be read, however long it
-//! lasts.
+//! Checks a history event by event while it is recorded, in memory that does not grow with its length.
 //!
-//! For keys on which each value is written once, by writes alone (compare-and-sets that failed count as reads): there the zones of the values
-//! decide (see `fast::zones`), and a fault shows with the return that makes two of them quarrel. A key on which something else is asked
-//! is left to the judge at the end ([`Online::left_out`]).
+//! It handles keys whose values are unique and set by plain writes; a failed compare-and-set counts as a
+//! read. A violation shows at the return that makes two zones conflict (see `fast::zones`). Other keys are
+//! left to the final check ([`Online::left_out`]).
 //!
-//! A value is forgotten when whoever still reads it reads it too late: when a value that must follow it was there before the
-//! oldest call that is open. (The values before it are forgotten first, so that none of them loses a witness against it.) Who
-//! shows a value that is not known, shows one that nobody wrote, or one that was long overwritten: a fault both times.
+//! A value is forgotten once a value that must follow it was in place before the oldest pending call. Older
+//! values are forgotten first, so none loses its witness. A read of an unknown value is thus either a phantom
+//! or stale.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,20 +20,20 @@ use crate::operation::{Answer, Call, Event, OpId, Outcome, Value};
 pub struct Finding {
     /// The key.
     pub key: Arc<str>,
-    /// The operation with whose return it showed.
+    /// The operation whose return revealed the violation.
     pub op: OpId,
     /// One that it contradicts, if one is known.
     pub other: Option<OpId>,
     /// When it showed, in nanoseconds since the start of the recording.
     pub time_ns: u64,
-    /// What is wrong, in a few words.
+    /// A short description.
     pub what: &'static str,
 }
 
 /// Values that a key has at least before it is looked for some to forget.
 const FORGET_MIN: usize = 64;
 
-/// The judge of a run that is going.
+/// The online checker.
 #[derive(Debug, Default)]
 pub struct Online {
     keys: FastMap<Arc<str>, Key>,
@@ -126,7 +125,7 @@ impl Online {
         }
     }
 
-    /// Keys that are not judged here, ascending.
+    /// Returns the keys that this checker skips, in ascending order.
     #[must_use]
     pub fn left_out(&self) -> Vec<Arc<str>> {
         let left_out = self.keys.iter().filter(|(_, key)| key.is_left_out);

@@ -1,7 +1,7 @@
-//! What the search has to solve for one key: which operations must be put into an order, which may be, and by when.
+//! Builds the search problem for one key: the operations that must or may take effect, and their deadlines.
 //!
-//! Here the cheap, sound reductions are made that need to know of keys and values; those of the search itself are in `linear`. Each is argued where it stands; the agreement tests hold them against brute
-//! force and against stateright's tester.
+//! The reductions here depend on keys and values; the generic ones are in `linear`. Tests compare both with
+//! brute force and with stateright.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,10 +1,9 @@
-//! The order of a client's own operations, where a clock is too coarse to show it.
+//! Enforces each client's own order when the clock is too coarse to show it.
 //!
-//! Operations whose times touch overlap: nobody knows which of two clients came first. Of one client it is known: what it calls
-//! after an answer comes behind that answer, also in the same millisecond. Such an order is no matter of times alone, and so
-//! whoever decides by times may find one that a client contradicts. Then:
-//! 1. the operations get other times, by which each client's own do not touch any more: an order by those is one by the old ones;
-//! 2. where there is none, the search goes through all orders of the old times with a store that makes a client wait for its turn.
+//! Operations whose times touch are concurrent, except those of one client. If a linearization found from the
+//! times alone violates a client's order, the times are narrowed so that a client's operations no longer
+//! touch. If that has no linearization, the search runs on the original times with a model that tracks each
+//! client's position.
 
 use std::collections::HashMap;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! What the judge says: a verdict, and for each broken promise a sentence and the few operations that show it.
+//! The result of a key-value check: a verdict, and a description and the operations of each anomaly.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub enum Verdict {
     Valid,
     /// No order explains the answers of some key, or a claim is broken.
     Invalid,
-    /// Nothing wrong was found, but the budget ended, or the checker failed, before all was judged.
+    /// No violation was found, but the check is incomplete.
     Unknown,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What kind of promise is broken.
+/// The kind of an anomaly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AnomalyKind {
@@ -53,21 +53,21 @@ pub enum AnomalyKind {
     StaleRead,
     /// Two reads one after the other, and the later one sees the older value.
     NonMonotonicRead,
-    /// A read sees what nobody wrote.
+    /// A read returns a value that was never written.
     Phantom,
     /// An acknowledged write is gone.
     LostUpdate,
-    /// A read sees a write that surely failed.
+    /// A read returns the value of a failed write.
     FailedWriteVisible,
     /// A read sees a write that was called only after the read had returned.
     FutureRead,
     /// An append took effect twice.
     DuplicateAppend,
-    /// Appends stand in an order that contradicts time, or that another read contradicts.
+    /// The order of appends contradicts real time or another read.
     ReorderedAppend,
     /// A compare-and-set succeeded on a value that was not current, or failed on the value that it expected.
     WrongCas,
-    /// A transaction was done although what it compares was not so, or was not done although it was.
+    /// A transaction took the branch that its guards ruled out.
     WrongTransaction,
     /// One write of a transaction was seen and another of it was not.
     TornTransaction,
@@ -108,21 +108,22 @@ impl fmt::Display for AnomalyKind {
     }
 }
 
-/// One broken promise.
+/// One violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Anomaly {
     /// The key.
     #[serde(serialize_with = "as_str")]
     pub key: Arc<str>,
-    /// What kind of promise.
+    /// The kind of violation.
     pub kind: AnomalyKind,
-    /// What happened, for a person, in one line.
+    /// A one-line description.
     pub sentence: String,
-    /// The few operations that matter: first the one that shows it, then those that it contradicts.
+    /// The culprit, followed by the operations that it contradicts.
     pub operations: Vec<OpId>,
     /// When it showed: the return of the first of `operations`.
     pub at_ns: u64,
-    /// Of a stale read: how long before its call the first write that it misses had been acknowledged. Else 0.
+    /// For a stale read, the time from the acknowledgement of the first missed write to the read's call;
+    /// otherwise 0.
     pub late_ns: u64,
 }
 
@@ -140,7 +141,7 @@ pub(crate) fn lateness(kind: AnomalyKind, read: &Operation, missed: Option<&Oper
     acknowledged.map_or(0, |ns| read.invoked_ns.saturating_sub(ns))
 }
 
-/// How one key was judged.
+/// The result for one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct KeyReport {
     /// The key.
@@ -152,21 +153,21 @@ pub struct KeyReport {
     pub operations: usize,
     /// Steps of the search.
     pub steps: u64,
-    /// Why the verdict is unknown, and how far the search got.
+    /// The reason for an unknown verdict.
     pub note: Option<String>,
-    /// What backs the verdict.
+    /// The evidence for the verdict.
     #[serde(skip)]
     pub certificate: Certificate,
 }
 
-/// How many operations there are, by what came of them.
+/// The number of operations by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct Counts {
     /// All of them.
     pub operations: usize,
     /// Answered.
     pub ok: usize,
-    /// Surely without effect.
+    /// Definitely without effect.
     pub failed: usize,
     /// Unknown, or never returned.
     pub unknown: usize,
@@ -175,7 +176,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Those whose outcome is known. Without any, nothing is shown.
+    /// Returns the number of operations with a known outcome.
     #[must_use]
     pub fn known(&self) -> usize {
         self.ok + self.failed
@@ -190,7 +191,7 @@ impl Counts {
     }
 }
 
-/// The judgement of a history.
+/// The result of checking a key-value history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The verdict on the whole.
@@ -199,9 +200,9 @@ pub struct Report {
     pub counts: Counts,
     /// Every key, ascending.
     pub keys: Vec<KeyReport>,
-    /// What is broken, in the order of time.
+    /// The violations: first those other than stale reads, by time, then the stalest reads.
     pub anomalies: Vec<Anomaly>,
-    /// How long the judging took, in milliseconds.
+    /// The duration of the check.
     pub elapsed_ms: u64,
 }
 

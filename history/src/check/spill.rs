@@ -1,10 +1,9 @@
-//! Histories that are larger than memory: divided by their keys into files that are not, each to be judged for itself.
+//! Splits a history that exceeds memory into files by key. Linearizability is local, so each is checked
+//! separately.
 //!
-//! A history of many keys is linearizable exactly when that of each key is, and the judge judges each key for itself, so the
-//! verdicts on the parts together are the verdict on the whole. One pass reads the file as [`crate::history::HistoryBuilder`] would,
-//! with the same errors, and writes each event to the part that its key belongs to, in the compact form; it holds
-//! the open calls and nothing of those that have returned. A part that came out too large is divided again. A single key cannot
-//! be divided: the memory that is needed is that of the largest key, or of a part.
+//! One pass validates the events as [`crate::history::HistoryBuilder`] does and writes them in the binary
+//! format, holding only pending calls. A part that is still too large is split again. A single key cannot be
+//! split.
 
 use std::hash::Hasher;
 use std::path::{Path, PathBuf};
@@ -41,13 +40,13 @@ pub struct Parts {
     files: Vec<PathBuf>,
     /// Operations of all parts.
     pub operations: usize,
-    /// What a reader of the verdict should know.
+    /// Warnings about the file.
     pub warnings: Vec<String>,
     /// The differences between the parts and the file.
     pub caveats: Caveats,
 }
 
-/// What to divide, and how.
+/// The arguments of [`Parts::of`].
 pub struct Division<'a> {
     /// The history.
     pub path: &'a Path,
@@ -59,8 +58,7 @@ pub struct Division<'a> {
     pub look: &'a mut dyn FnMut(OpId, &str, &Call) -> bool,
 }
 
-/// About what a history takes in memory: the compact form has some 20 bytes for an operation that then takes 330; the
-/// lines of all others are about as long as what they become.
+/// Estimates the memory that a history needs, from the size of its file.
 ///
 /// # Errors
 /// [`FormatError`], when the file cannot be read.

@@ -1,5 +1,5 @@
-//! Replays an order of the operations on one key: no key is called valid on the word of whoever found the order. Knows nothing
-//! of searches, of fast paths or of the model that they use.
+//! Replays a linearization of one key. It shares no code with the search, the fast paths or their model, so a
+//! bug in those cannot make a history valid.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,6 +1,5 @@
-//! What the server claimed: every acknowledged write names the version that it made and the one that it replaced, every
-//! read the one that it saw. Together they must form one chain that grows with time. A write that fell out of the chain
-//! is lost data, even when nobody reads the key again.
+//! Checks the versions that a server reported. Each write names the version that it created and the one that
+//! it replaced, and these must form one chain in real-time order. This finds lost writes that are never read.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Times, values and operations in words, for the sentences about anomalies.
+//! Formats times, values and operations for messages and tables.
 
 mod timeline;
 pub mod txn;

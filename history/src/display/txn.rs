@@ -1,4 +1,4 @@
-//! Transactions and their answers in words.
+//! Formats transactions and their results.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub fn asked(txn: &KeyTxn) -> String {
     }
 }
 
-/// What an answer told: `done, a1 = "55"`, or `not done, a0 = "45"`.
+/// Describes a result: `done, a1 = "55"`, or `not done, a0 = "45"`.
 #[must_use]
 pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
     let told = told(txn, ret);

@@ -43,9 +43,9 @@ pub enum FormatError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
-        /// What to do.
+        /// A suggested fix.
         hint: &'static str,
     },
     /// No format that is known begins like this.
@@ -61,11 +61,11 @@ pub enum FormatError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The position.
         place: Place,
-        /// What is wrong.
+        /// The problem.
         detail: String,
-        /// What to do.
+        /// A suggested fix.
         hint: &'static str,
     },
     /// An event that cannot follow those before it.
@@ -73,9 +73,9 @@ pub enum FormatError {
     Impossible {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The position.
         place: Place,
-        /// Why.
+        /// The cause.
         source: HistoryError,
     },
     /// Something that the format to be written cannot say.
@@ -83,7 +83,7 @@ pub enum FormatError {
     Unwritable {
         /// The file to be written.
         path: PathBuf,
-        /// What.
+        /// The problem.
         detail: String,
     },
     /// Our own format has errors of its own.
@@ -113,7 +113,7 @@ impl FormatError {
     }
 }
 
-/// What goes wrong inside a reader, which does not know the name of its file.
+/// An error of a reader, which does not know the name of its file.
 #[derive(Debug)]
 pub(crate) enum ParseError {
     Io(io::Error),

@@ -25,7 +25,7 @@ pub const FORMAT_VERSION: u64 = 2;
 /// The one model that there is: a store of keys with text values, all absent at first.
 pub const MODEL: &str = "key-value";
 
-/// The longest line: a value of 1 MiB whose every byte is escaped takes 6 MiB; the rest is room for key and reasons.
+/// The longest line. A fully escaped value of 1 MiB takes 6 MiB, which leaves space for the other fields.
 pub const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// The first line of a file.
@@ -35,7 +35,7 @@ pub struct Header {
     /// Version of the format, see [`FORMAT_VERSION`].
     #[serde(rename = "ordeal-history")]
     pub version: u64,
-    /// What was tested, see [`MODEL`].
+    /// The model; always [`MODEL`].
     pub model: String,
     /// Whatever the recorder wants to remember: the run, the seed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -55,11 +55,11 @@ pub struct Loaded {
     pub header: Header,
     /// Its operations.
     pub history: History,
-    /// What a reader of the verdict should know, e.g. that the last record was torn.
+    /// Warnings about the file, such as a torn last record.
     pub warnings: Vec<String>,
 }
 
-/// A file that is no history, or a damaged one.
+/// A file that is damaged or not a history.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file cannot be opened or read.
@@ -67,9 +67,9 @@ pub enum ReadError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
-        /// What to do.
+        /// A suggested fix.
         hint: &'static str,
     },
     /// Nothing in it.
@@ -86,9 +86,9 @@ pub enum ReadError {
     NotAHistory {
         /// The file.
         path: PathBuf,
-        /// Where in the first line, from 1.
+        /// The column in the first line, from 1.
         column: usize,
-        /// What is wrong.
+        /// The problem.
         detail: String,
     },
     /// Our format, in a version that this build does not know.
@@ -110,9 +110,9 @@ pub enum ReadError {
         line: usize,
         /// The byte in the line, from 1.
         column: usize,
-        /// What is wrong.
+        /// The problem.
         detail: String,
-        /// What to do.
+        /// A suggested fix.
         hint: &'static str,
     },
     /// A line that is well-formed, but cannot follow those before it.
@@ -122,7 +122,7 @@ pub enum ReadError {
         path: PathBuf,
         /// The line, from 1.
         line: usize,
-        /// Why.
+        /// The cause.
         source: HistoryError,
     },
 }
@@ -282,7 +282,7 @@ pub(crate) fn header_of(path: &Path, line: &[u8]) -> Result<Header, ReadError> {
     let header: Header =
         serde_json::from_slice(text).map_err(|error| not_ours(error.column().max(1), words(&error)))?;
     if header.model != MODEL {
-        return Err(not_ours(1, format!("the model is `{}`, this build judges `{MODEL}`", header.model)));
+        return Err(not_ours(1, format!("the model is `{}`, this build checks `{MODEL}`", header.model)));
     }
     Ok(header)
 }

@@ -45,7 +45,7 @@ pub enum Format {
     Binary,
     /// `history.edn` of Jepsen, Knossos and Maelstrom.
     Jepsen,
-    /// The same of Jepsen's etcd test: each value stands behind its version, `[key [version value]]`.
+    /// `history.edn` of Jepsen's etcd test, with values of the form `[key [version value]]`.
     JepsenVersions,
     /// `history.txt` of Jepsen.
     JepsenText,
@@ -122,9 +122,9 @@ impl fmt::Display for Format {
     }
 }
 
-/// A name that is that of no format.
+/// An unknown format name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no format, expected one of {names}", names = Format::NAMES)]
+#[error("`{0}` is not a format, expected one of {names}", names = Format::NAMES)]
 pub struct UnknownFormat(String);
 
 impl FromStr for Format {

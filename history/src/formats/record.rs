@@ -1,4 +1,4 @@
-//! Records: what a file of any format is read as, one after the other.
+//! The records that a key-value history of any format is read as.
 
 use crate::operation::Event;
 
@@ -7,20 +7,20 @@ use crate::operation::Event;
 pub enum Record {
     /// A call or a return.
     Event(Event),
-    /// Something that befell the system: a line of a nemesis.
+    /// A nemesis entry.
     Fault(FaultNote),
 }
 
-/// What a nemesis did, as its file says it.
+/// A nemesis entry. Its fields are EDN texts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FaultNote {
     /// When, in nanoseconds since the start of the recording.
     pub time_ns: u64,
-    /// Who did it: mostly `:nemesis`.
+    /// The process, usually `:nemesis`.
     pub process: String,
-    /// What: e.g. `:start-partition`.
+    /// The function, such as `:start-partition`.
     pub what: String,
-    /// To whom, or with what effect; `nil` where the file does not say.
+    /// The target or the effect, or `nil`.
     pub value: String,
 }
 

@@ -18,7 +18,7 @@ pub(crate) trait Source {
     /// The next record; `None` at the end.
     fn next(&mut self) -> Result<Option<Record>, ParseError>;
 
-    /// Takes all that is left into a history, and what befell the system into a list.
+    /// Adds all remaining events to a history, and the faults to a list.
     fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
         // Not in `formats`: here the loop knows whose `next` it calls.
         while let Some(record) = self.next().map_err(Halt::Parse)? {
@@ -27,15 +27,15 @@ pub(crate) trait Source {
         Ok(())
     }
 
-    /// Where the record stood that was handed out last.
+    /// Returns the position of the last record.
     fn place(&self) -> Place;
 
-    /// What the file says about itself.
+    /// Returns the header of the file.
     fn header(&self) -> Header {
         Header::default()
     }
 
-    /// What a reader of the history should know; complete at the end.
+    /// Returns warnings about the file. Complete only at the end.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }

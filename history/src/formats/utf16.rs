@@ -1,4 +1,4 @@
-//! Text in UTF-16, as PowerShell and Notepad write what is sent to a file: known by its byte-order mark, read as UTF-8.
+//! Decodes UTF-16 with a byte-order mark, as PowerShell and Notepad write it.
 
 use std::io::{self, Read};
 

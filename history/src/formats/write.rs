@@ -96,7 +96,7 @@ impl Writer {
         file.write_all(text.as_bytes()).map_err(|error| io_error(&self.path, error))
     }
 
-    /// Writes the rest and brings it to the disk. Returns what could not be said in this format.
+    /// Completes and syncs the file. Returns warnings about records that the format cannot hold.
     ///
     /// # Errors
     /// [`FormatError`].

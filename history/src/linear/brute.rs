@@ -1,9 +1,9 @@
-//! Two judges without any cleverness: one confirms an order, one tries all of them.
+//! Two deliberately simple checkers: one verifies an order, and one tries all orders.
 
 use super::{Entry, Model, Trace};
 
-/// Confirms that an order, as places in the trace, has every operation that returned once, contradicts no time, and gives
-/// every answer. The error says what is wrong with it.
+/// Verifies that an order (positions in the trace) contains each completed operation once, respects real time
+/// and yields every result. The error describes the first violation.
 ///
 /// # Errors
 /// What is wrong.

@@ -1,4 +1,4 @@
-//! Operations that ask the same and are answered the same are of one *class*: the search knows them by its number.
+//! Numbers the *classes* of operations: those with equal calls and equal results.
 
 use super::fast_hash::FastMap;
 use super::{Model, Trace};

@@ -1,12 +1,12 @@
-//! Configurations: what is in the order so far, as far as that still matters; and sets of them without those that can do
-//! nothing that another one cannot.
+//! Search configurations, and sets of them that drop dominated members.
 //!
 //! ```text
 //! state │ done slots … │ absorbable slots … │ (optional class, how many of it are used) …
 //! ```
-//! A pending operation is *done* when it is in the order. A pending quiet one that is not done is *absorbable* when some blind
-//! operation was put into the order since its call: it may be put right before that one, where nobody sees it, whenever it
-//! pleases. So one that is absorbable can do all that one that is done can, and more.
+//!
+//! A pending operation is *done* once it is linearized. A pending quiet operation is *absorbable* if a blind
+//! one was linearized since its call: it can be placed, unobserved, just before that one. Absorbable
+//! therefore dominates done.
 
 use std::collections::hash_map::Entry as Place;
 

@@ -1,23 +1,21 @@
-//! Few operations that nothing explains, out of many.
+//! Minimizes a counterexample.
 //!
-//! A step towards them is only taken where it keeps every explanation that there might be: if the operations before it had
-//! an order, those after it would have one. So that what is left has none proves that the whole has none. (Merely deleting a
-//! write would not do: it would turn whoever read it into a fault.) The steps:
-//! * leave out what was **called after** a moment and forget the returns after it: an order of all, cut before the first one
-//!   called later, explains the rest;
-//! * leave out a **pure** operation: it changes nothing;
-//! * **forget a return**, so that the operation may take effect at any time from its call on, or never: it still may when it did;
-//! * leave out an operation without a return that **nobody can have seen** ([`Model::is_out_of_sight`]).
+//! Each step preserves linearizability, so a remainder that is not linearizable proves that the whole is not.
+//! Simply deleting a write would not qualify, since its readers would become violations. The steps are:
+//! * cut the history at some time, dropping later calls and forgetting later returns;
+//! * drop a pure operation;
+//! * forget a return, which makes the operation optional;
+//! * drop an optional operation that no other can have observed ([`Model::is_out_of_sight`]).
 
 use super::classes::{Classes, Member};
 use super::search::{at_once, search};
 use super::states::States;
 use super::{Decision, Entry, Limits, Model, Trace};
 
-/// Few operations that nothing explains.
+/// A minimized counterexample.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Core {
-    /// Those whose answers contradict each other, as places in the trace, by ascending call.
+    /// The positions of the operations whose results contradict each other, in the order of invocation.
     pub answered: Vec<usize>,
     /// Those that may have taken effect beside them, at any time from their calls on.
     pub open: Vec<usize>,

@@ -1,19 +1,15 @@
-//! From one configuration of a level to those that follow by one more operation.
+//! Expands a configuration by one operation. These rules prune the choices without losing a linearization:
 //!
-//! What need not be tried, and why nothing is lost (the agreement tests hold all of it against every order):
-//! * A **pure** operation is put in at once when its answer is right: in any order that has it later it can be moved
-//!   here, since it changes nothing there and nothing here.
-//! * Of optional operations that ask the same, the first called is used first (see `plan`). One that **changes nothing** here is
-//!   not used: without it the order is as good. (Unless it is blind, and others could hide behind it that cannot yet:
-//!   without this exception one history of 56,000 was judged wrongly.)
-//! * An optional operation is not used when it leaves behind a state of **no use** ([`Sights`](super::Sights)): up to the next
-//!   blind one nothing but quiet operations and answers that merely deny other states come behind it, and all of those could
-//!   be put in without it. A quiet one that is not optional is then put in only when it is the one that returns: it can as well
-//!   come behind those, and right before the blind one it is absorbed.
-//! * A blind operation **right behind a quiet one that nobody made use of** is not tried: if that one is optional, the order
-//!   without it is as good; if not, the order without it leaves it absorbable, and that covers having it done.
-//! * Nothing is put in before its time: an operation that is neither the one that returns here nor needed before it comes later.
-//! * Configurations that others **cover** (see `configs`).
+//! * A pure operation is linearized as soon as its result fits, since it changes no state.
+//! * Among equal optional operations, the earliest is used first (see `plan`). One that changes nothing is
+//!   skipped, unless it is blind and makes another one absorbable.
+//! * An optional operation is skipped if it leads to a state that nothing observes
+//!   ([`Sights`](super::Sights)). A required quiet one that does so waits until its return, since it can be
+//!   absorbed later.
+//! * A blind operation is not tried directly after an unobserved quiet one: leaving that one out, or
+//!   absorbable, is at least as good.
+//! * An operation is linearized only when it returns or is needed by one that does.
+//! * Dominated configurations are dropped (see `configs`).
 
 use super::configs::Shape;
 use super::plan::{NONE, slots_of};

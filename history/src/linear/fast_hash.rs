@@ -1,4 +1,4 @@
-//! A quick hash for tables that only this process fills: no defence against chosen keys, and none needed.
+//! A fast hash for internal tables. It does not resist chosen keys.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};

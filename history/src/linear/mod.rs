@@ -1,12 +1,11 @@
-//! Whether any order of some operations explains their answers: the search, for any model.
+//! The linearizability search, generic over the model.
 //!
-//! * [`Model`]: the sequential thing that a history is compared with; [`Spec`] makes one of any stateright specification,
-//!   [`Possible`] one of a nondeterministic thing.
-//! * [`Entry`]: an operation with its times. One that never returned may take effect at any time after its call, or never.
-//! * [`decide`]: the search. Just-in-time linearisation (Lowe, "Testing for linearizability", 2017): operations are put
-//!   into the order only when one of them returns and must be in it. See `search`.
-//! * [`replay`]: confirms an order; [`all_orders`]: decides by trying all of them, slow and simple; [`smallest_core`]: few operations
-//!   that nothing explains.
+//! * [`Model`] is a sequential specification. [`Spec`] adapts one from stateright, [`Possible`] a
+//!   nondeterministic one.
+//! * [`Entry`] is an operation with its times.
+//! * [`decide`] searches by just-in-time linearization (Lowe, "Testing for linearizability", 2017).
+//! * [`replay`] verifies an order, [`all_orders`] is brute force, and [`smallest_core`] minimizes a
+//!   counterexample.
 
 mod brute;
 mod classes;
@@ -35,11 +34,11 @@ pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;
 
-/// What a history is compared with. A value is one state of it; the state that a history starts from is handed in.
+/// A sequential specification. A value of the type is one state.
 pub trait Model: Clone + Eq + Hash + Send + Sync {
-    /// What is asked.
+    /// An operation.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
-    /// What is answered.
+    /// The result of an operation.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
 
     /// The state after an operation, if this can be its answer; without an answer: if it can take effect at all.
@@ -52,26 +51,26 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
         false
     }
 
-    /// Whether an operation leaves the same state behind whatever was there, and gives the same answer.
+    /// Whether both the next state and the result of an operation are independent of the current state.
     #[must_use]
     fn is_blind(_op: &Self::Op) -> bool {
         false
     }
 
-    /// Whether an operation gives the same answer whatever was there, whatever it leaves behind.
+    /// Whether the result of an operation is independent of the current state.
     #[must_use]
     fn is_quiet(op: &Self::Op) -> bool {
         Self::is_blind(op)
     }
 
-    /// Whether an operation that never returned can be left out, as nobody among these can have seen it: if they have an
-    /// order with it, they have one without it.
+    /// Whether an unfinished operation can be dropped because no other one can have observed it: if the
+    /// others are linearizable with it, they are without it.
     #[must_use]
     fn is_out_of_sight(_op: &Self::Op, _others: &Trace<Self>) -> bool {
         false
     }
 
-    /// What the answers of a trace say of states; `None`: there is no telling.
+    /// Returns the states that the results in a trace distinguish, if the model can determine them.
     #[must_use]
     fn sights(_trace: &Trace<Self>) -> Option<Sights<Self>> {
         None
@@ -90,8 +89,8 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
         None
     }
 
-    /// Operations in groups that have nothing to do with each other, as places in the trace, ascending: each group is judged for
-    /// itself. `None`: all may have to do with all.
+    /// Partitions the trace into independent groups of ascending positions, which are checked separately.
+    /// `None` means a single group.
     #[must_use]
     fn groups(_trace: &Trace<Self>) -> Option<Vec<Vec<usize>>> {
         None
@@ -104,11 +103,11 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
     }
 }
 
-/// What answers say of states.
+/// The states that the results in a trace distinguish.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sights<M> {
-    /// States that some operation tells from others, ascending: which do not lead to any of these, are alike, and only quiet
-    /// operations and those that deny other states can be put in there.
+    /// The states that some operation observes, in ascending order. All states that lead to none of them are
+    /// equivalent, and admit only quiet operations and those that deny other states.
     pub told: Vec<M>,
     /// Those of them that some answer merely denies, ascending: it can be given in every other state.
     pub denied: Vec<M>,
@@ -145,23 +144,23 @@ pub fn step_of_spec<S: SequentialSpec + Clone>(state: &S, op: &S::Op, ret: Optio
     }
 }
 
-/// A thing that may go on in several ways from one state.
+/// A specification in which an operation may lead to several states.
 pub trait Nondeterministic: Clone + Ord + Hash + Send + Sync {
-    /// What is asked.
+    /// An operation.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
-    /// What is answered.
+    /// The result of an operation.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
 
     /// Every state that may follow an operation with this answer; without an answer: with any.
     fn steps(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Vec<Self>;
 }
 
-/// A nondeterministic thing as a model: the set of states that it may be in, ascending, each once, never empty.
+/// A nondeterministic specification as a model: the sorted, non-empty set of its possible states.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Possible<N>(Vec<N>);
 
 impl<N: Nondeterministic> Possible<N> {
-    /// Surely in this state.
+    /// Returns the set of just this state.
     pub fn surely(state: N) -> Self {
         Possible(vec![state])
     }
@@ -186,11 +185,12 @@ impl<N: Nondeterministic> Model for Possible<N> {
 /// An operation with its times, in any unit. One that returns when another is called overlaps it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry<Op, Ret> {
-    /// What was asked.
+    /// The operation.
     pub op: Op,
-    /// When.
+    /// The time of the call.
     pub called: u64,
-    /// When it returned and with what answer; `None`: it may take effect at any time after its call, or never.
+    /// The time and result of its return. `None` means that it may take effect at any time after its call, or
+    /// never.
     pub returned: Option<(u64, Ret)>,
 }
 
@@ -210,7 +210,7 @@ pub struct Limits<'a> {
     pub stop: &'a AtomicBool,
 }
 
-/// What came of a search.
+/// The result of a search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// An order that explains all answers, as places in the trace.
@@ -224,23 +224,23 @@ pub enum Decision {
 /// How far a search got. Where none was needed only the culprit is known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stuck {
-    /// Operations, of those that returned, up to whose returns an order was found.
+    /// The number of returns in the longest linearizable prefix.
     pub returns: usize,
     /// The longest such order, as places in the trace: it explains all answers given until then.
     pub order: Vec<usize>,
-    /// The operation whose return no order was found for.
+    /// The operation whose return ends the linearizable prefix.
     pub culprit: Option<usize>,
 }
 
 /// Which limit was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Limit {
-    /// Of steps.
+    /// The step limit.
     Steps,
-    /// Of time.
+    /// The deadline.
     Time,
-    /// Of memory.
+    /// The memory limit.
     Memory,
-    /// The caller's patience.
+    /// The caller cancelled the search.
     Stopped,
 }

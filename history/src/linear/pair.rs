@@ -1,8 +1,8 @@
-//! Two searches side by side, where one alone takes long: one dives and sweeps, for an order; the other goes wide, to find that
-//! there is none. What one of them remembers the other does not know, so that neither waits.
+//! Races two independent searches on a hard history: depth-first and beam search for a linearization, and
+//! breadth-first search for a refutation.
 //!
-//! They go on in rounds of as many steps each, and at the end of a round the one that looks for an order is asked first: so the
-//! history alone decides what comes of it, on one core as on many.
+//! They run in rounds of equal steps and are polled in a fixed order, so the result does not depend on
+//! scheduling.
 
 use super::search::{Search, Turn, Way};
 use super::{Decision, Model};

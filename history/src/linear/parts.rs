@@ -1,5 +1,5 @@
-//! Many objects in one history: each is judged for itself. A history of several objects is linearizable exactly when that of
-//! each is (Herlihy and Wing's locality; Horn and Kroening, "Faster linearizability checking via P-compositionality").
+//! Checks independent objects separately (Herlihy and Wing's locality; Horn and Kroening, "Faster
+//! linearizability checking via P-compositionality").
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use rayon::prelude::*;
 
 use super::{Decision, Entry, Limits, Model, Stuck, Trace, decide};
 
-/// Objects of one kind, each under its key, as one object. An operation is a key and what is asked of that object.
+/// A map of independent objects as one model. An operation is a key and an operation on that object.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Keyed<K: Ord, M> {
     /// What every object is at first.
@@ -19,7 +19,7 @@ pub struct Keyed<K: Ord, M> {
 }
 
 impl<K: Ord, M> Keyed<K, M> {
-    /// Where every object is like this at first.
+    /// Returns a map in which every object has the given initial state.
     pub fn new(initial: M) -> Self {
         Keyed { initial, objects: BTreeMap::new() }
     }
@@ -106,7 +106,7 @@ fn in_whole(stuck: Stuck, places: &[usize]) -> Stuck {
     }
 }
 
-/// Judges each object of a trace for itself, on all cores; keys ascend. Orders are of places in the whole trace.
+/// Checks each object separately and in parallel. Keys ascend, and orders are positions in the whole trace.
 pub fn decide_in_parts<K, M>(
     initial: &M,
     trace: &Trace<Keyed<K, M>>,

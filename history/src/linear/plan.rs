@@ -1,8 +1,7 @@
-//! A trace made ready for the search: levels and slots.
+//! Prepares a trace for the search.
 //!
-//! A *level* is the return of an operation: the moment at which it must be in the order. Between its call and its return an
-//! operation has a *slot*, the lowest that is free, so that a set of pending operations is a few words however long the
-//! history is.
+//! A *level* is the return of an operation, by which it must be linearized. A pending operation occupies the
+//! lowest free *slot*, so a set of pending operations takes a few words however long the history is.
 
 use std::collections::HashMap;
 

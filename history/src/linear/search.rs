@@ -1,13 +1,11 @@
-//! The search for an order: level by level, from every configuration to those that follow from it.
+//! The search over configurations, level by level. Three strategies take turns, each time for twice as long:
 //!
-//! It dives first, from the newest configuration on: a history that can be explained mostly shows its order soon. Where that led
-//! astray it sweeps: from the lowest level to the highest, at each over a few configurations that spent the fewest optional
-//! operations, over twice as many the next time. Those are what a dive runs out of, many levels after it spent them. Then
-//! it goes wide: it finishes the lowest level that is not finished, so that a history that cannot be explained needs memory for one
-//! level only, and few configurations survive it. The three take turns, each time for twice as long; the history alone decides
-//! what is done when. What takes long is given to two searches, see `pair`.
+//! * *Dive* is depth-first, and usually finds a linearization at once.
+//! * *Sweep* is a widening beam search that prefers configurations with few optional operations used. A dive
+//!   notices only many levels later that it used them too early.
+//! * *Wide* is breadth-first. It refutes a history with the memory of one level.
 //!
-//! Nothing here recurses; the clock is read every few steps.
+//! The search is deterministic and does not recurse. A long one continues as two (see `pair`).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

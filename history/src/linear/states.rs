@@ -1,4 +1,4 @@
-//! Every state that came up, once, so that a configuration holds a number; and what follows from each.
+//! Interns model states, and caches their transitions.
 
 use super::classes::Class;
 use super::fast_hash::FastMap;

@@ -1,4 +1,4 @@
-//! The search behind stateright's interface: put it in place of `LinearizabilityTester`.
+//! A drop-in replacement for stateright's `LinearizabilityTester`.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -9,10 +9,10 @@ use stateright::semantics::{ConsistencyTester, SequentialSpec};
 
 use super::{Decision, Entry, Limits, Spec, decide};
 
-/// What was asked, and what was answered if it was, in the order of effect.
+/// The operations and their results, in linearization order.
 pub type Serialized<S> = Vec<(<S as SequentialSpec>::Op, Option<<S as SequentialSpec>::Ret>)>;
 
-/// Collects what threads ask and are answered, and decides whether it is linearizable.
+/// Records the invocations and returns of threads, and checks them for linearizability.
 ///
 /// As with stateright's own tester a thread has one operation open at a time, and one that never returns may take effect or
 /// not. A thread that asks while it waits, or is answered unasked, makes the history ill-formed: an error, and never consistent
@@ -37,7 +37,7 @@ where
     S::Op: Clone + Eq + Hash + Debug + Send + Sync,
     S::Ret: Clone + Eq + Hash + Debug + Send + Sync,
 {
-    /// Of an object in this state.
+    /// Returns a tester for an object with this initial state.
     pub fn new(initial: S) -> Self {
         Tester { initial, entries: Vec::new(), open: Vec::new(), clock: 0, is_well_formed: true }
     }
@@ -54,7 +54,7 @@ where
         self.entries.is_empty()
     }
 
-    /// An order that explains all answers, if there is one: what was asked, and what was answered if it was.
+    /// Returns a linearization, if there is one.
     #[must_use]
     pub fn serialized_history(&self) -> Option<Serialized<S>> {
         let stop = AtomicBool::new(false);

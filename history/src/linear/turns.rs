@@ -1,4 +1,4 @@
-//! Groups of operations of which each must stand behind the one before: only the times can contradict that.
+//! Checks a forced sequence of groups of operations against real time.
 
 /// All of them in such an order, those of a group by ascending call. An error names two that stand the wrong way round: the second
 /// returned before the first was called. What never returned has `u64::MAX` for its return.

@@ -4,15 +4,15 @@ use stateright::semantics::SequentialSpec;
 
 use crate::linear::{Model, step_of_spec};
 
-/// What is on each account.
+/// The balance of each account.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Bank(pub Vec<u64>);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum BankOp {
-    /// To move money. Answered by [`BankRet::Done`], or by [`BankRet::Refused`] when there is too little or no such
-    /// account.
+    /// Moves money. Returns [`BankRet::Done`], or [`BankRet::Refused`] if the balance is too low or an
+    /// account is missing.
     Transfer {
         /// The account that it is taken from.
         from: usize,
@@ -21,18 +21,18 @@ pub enum BankOp {
         /// How much.
         amount: u64,
     },
-    /// What is on each account. Answered by [`BankRet::Balances`].
+    /// Returns [`BankRet::Balances`].
     Read,
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum BankRet {
-    /// It was done.
+    /// The operation succeeded.
     Done,
-    /// It was not to be.
+    /// The operation was refused.
     Refused,
-    /// What is on each account.
+    /// The balance of each account.
     Balances(Vec<u64>),
 }
 

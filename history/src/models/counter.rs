@@ -11,19 +11,19 @@ use crate::linear::{Entry, Model, Trace, step_of_spec};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Counter(pub i64);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CounterOp {
-    /// To add this. Answered by [`CounterRet::Done`].
+    /// Adds an amount. Returns [`CounterRet::Done`].
     Add(i64),
     /// The sum. Answered by [`CounterRet::Sum`].
     Read,
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CounterRet {
-    /// It was done.
+    /// The operation succeeded.
     Done,
     /// The sum.
     Sum(i64),

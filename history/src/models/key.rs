@@ -1,4 +1,4 @@
-//! The store that histories are compared with: one key, sequential, without faults.
+//! The sequential model of one key.
 
 use stateright::semantics::SequentialSpec;
 

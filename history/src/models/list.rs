@@ -11,7 +11,7 @@ use crate::linear::{Model, Trace, step_of_spec};
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct List<V>(pub Vec<V>);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ListOp<V> {
     /// All elements. Answered by [`ListRet::All`].
@@ -20,12 +20,12 @@ pub enum ListOp<V> {
     Append(V),
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ListRet<V> {
     /// All elements.
     All(Vec<V>),
-    /// It was done.
+    /// The operation succeeded.
     Done,
 }
 

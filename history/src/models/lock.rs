@@ -4,33 +4,33 @@ use stateright::semantics::SequentialSpec;
 
 use crate::linear::{Model, step_of_spec};
 
-/// Who holds it, and the newest token.
+/// The state of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Lock {
-    /// Who holds it.
+    /// The client that holds the lock.
     pub holder: Option<u32>,
     /// At least so large is the next token.
     pub token: u64,
 }
 
-/// What a client asks.
+/// An operation of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockOp {
-    /// To hold it from now on. Answered by [`LockRet::Granted`], [`LockRet::Done`] where there are no tokens, or
-    /// [`LockRet::Refused`] when somebody holds it, be it the same client.
+    /// Takes the lock. Returns [`LockRet::Granted`], [`LockRet::Done`] without tokens, or
+    /// [`LockRet::Refused`] if any client holds it.
     Acquire(u32),
-    /// To hold it no more. Answered by [`LockRet::Done`], or by [`LockRet::Refused`] when the client does not hold it.
+    /// Frees the lock. Returns [`LockRet::Done`], or [`LockRet::Refused`] if the client does not hold it.
     Release(u32),
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockRet {
     /// It is held now, with a token larger than all before.
     Granted(u64),
-    /// It was done.
+    /// The operation succeeded.
     Done,
-    /// It was not to be.
+    /// The operation was refused.
     Refused,
 }
 

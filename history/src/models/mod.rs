@@ -1,5 +1,5 @@
-//! Sequential things that histories are compared with, each a stateright `SequentialSpec` and a [`Model`](crate::linear::Model)
-//! for the search. The key of a key-value store is [`crate::models::key::KeyModel`]; several keys are [`crate::linear::Keyed`].
+//! The sequential models that histories are checked against. Each implements [`Model`](crate::linear::Model),
+//! and [`ModelKind`] names them.
 
 mod bank;
 mod counter;
@@ -16,7 +16,7 @@ mod store;
 pub mod tagged;
 pub(crate) mod versioned;
 
-/// What the models are, for whoever plays one.
+/// The trait through which the models can be executed directly.
 pub use stateright::semantics::SequentialSpec;
 
 pub use bank::{Bank, BankOp, BankRet};

@@ -8,23 +8,23 @@ use stateright::semantics::SequentialSpec;
 
 use crate::linear::{Model, step_of_spec};
 
-/// What is in it, the oldest first.
+/// The elements, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Queue<V>(pub VecDeque<V>);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QueueOp<V> {
-    /// To put this in. Answered by [`QueueRet::Done`].
+    /// Adds an element. Returns [`QueueRet::Done`].
     Enqueue(V),
-    /// To take the oldest out. Answered by [`QueueRet::Taken`].
+    /// Removes the oldest element. Returns [`QueueRet::Taken`].
     Dequeue,
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QueueRet<V> {
-    /// It was done.
+    /// The operation succeeded.
     Done,
     /// The oldest; `None`: it was empty.
     Taken(Option<V>),

@@ -11,24 +11,23 @@ use crate::linear::{Model, Trace, step_of_spec};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Register<V>(pub V);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterOp<V> {
     /// The value. Answered by [`RegisterRet::Value`].
     Read,
-    /// To hold this value. Answered by [`RegisterRet::Done`].
+    /// Sets the value. Returns [`RegisterRet::Done`].
     Write(V),
-    /// To hold the second value if it holds the first. Answered by [`RegisterRet::Done`], or else by
-    /// [`RegisterRet::Refused`].
+    /// Replaces the first value by the second. Returns [`RegisterRet::Done`] or [`RegisterRet::Refused`].
     Cas(V, V),
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterRet<V> {
     /// The value that it holds.
     Value(V),
-    /// It was done.
+    /// The operation succeeded.
     Done,
     /// It held something else.
     Refused,

@@ -13,12 +13,12 @@ use crate::linear::{Entry, Model, Trace, step_of_spec};
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Set<V: Ord>(pub BTreeSet<V>);
 
-/// What is asked.
+/// An operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum SetOp<V> {
-    /// To have this element. Answered by [`SetRet::Done`].
+    /// Inserts an element. Returns [`SetRet::Done`].
     Add(V),
-    /// To have this element no more. Answered by [`SetRet::Done`].
+    /// Removes an element. Returns [`SetRet::Done`].
     Remove(V),
     /// Whether it has this element. Answered by [`SetRet::Has`].
     Contains(V),
@@ -26,10 +26,10 @@ pub enum SetOp<V> {
     Read,
 }
 
-/// What is answered.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum SetRet<V> {
-    /// It was done.
+    /// The operation succeeded.
     Done,
     /// Whether the element was there.
     Has(bool),

@@ -1,10 +1,8 @@
-//! A store of several keys with transactions as etcd has them: if all compares hold, then these operations, else those, at one
-//! moment.
+//! A store of several keys with atomic, guarded transactions.
 //!
-//! Every write of a key makes a version of it, which is the store's to choose: greater than all versions that the key had before. It is told by
-//! answers, or not. So a state knows the version of a value where an answer told it, and a compare with a version holds where
-//! that is the one known. A version that nobody was told of before the transaction was called cannot be asked
-//! for; whoever asks was told by an answer, and in every order that answer stands before, so that the state knows.
+//! The store chooses an increasing version for each write, and the model knows it only from replies. A guard
+//! may name only a version that was returned before the transaction was called. That reply precedes it in
+//! every linearization, so the state knows the version.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -50,26 +48,26 @@ impl<V> Cell<V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Txn<K, V> {
-    /// What must hold, all of it.
+    /// The guards.
     pub compares: Vec<Compare<K, V>>,
-    /// What is done then, in this order.
+    /// The operations to run if all guards hold.
     pub then: Vec<TxnOp<K, V>>,
-    /// What is done else.
+    /// The operations to run otherwise.
     #[serde(rename = "else")]
     pub or_else: Vec<TxnOp<K, V>>,
 }
 
-/// What must hold of a key.
+/// A guard on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare<K, V> {
     /// Which.
     pub key: K,
-    /// What it must be.
+    /// The condition.
     pub test: Test<V>,
 }
 
-/// What a key must be.
+/// The condition of a guard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Test<V> {
@@ -81,21 +79,21 @@ pub enum Test<V> {
     HasVersion(Version),
 }
 
-/// What is done with a key.
+/// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TxnOp<K, V> {
-    /// Read it. Answered by [`Told::Value`].
+    /// Reads the key. Returns [`Told::Value`].
     Get(K),
-    /// Give it a value. Answered by [`Told::Made`].
+    /// Sets the key. Returns [`Told::Made`].
     Put(K, V),
-    /// Add to its end; an absent one counts as empty. Answered by [`Told::Made`].
+    /// Appends to the value; an absent key counts as empty. Returns [`Told::Made`].
     Append(K, V),
-    /// Remove it; that it is absent is no failure. Answered by [`Told::Made`], without a version.
+    /// Removes the key if it exists. Returns [`Told::Made`] without a version.
     Delete(K),
 }
 
-/// What is answered: whether all compares held, and what came of each operation of that branch.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TxnRet<V> {
@@ -105,19 +103,19 @@ pub struct TxnRet<V> {
     pub told: Vec<Told<V>>,
 }
 
-/// What came of an operation.
+/// The outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Told<V> {
-    /// The value, and its version if the store tells versions; `None`: the key is absent.
+    /// The value and, if the store reports it, its version; `None` if the key is absent.
     Value(Option<(V, Option<Version>)>),
-    /// It was done, and made this version, if the store tells versions.
+    /// The version that the write created, if the store reports it.
     Made(Option<Version>),
 }
 
 /// A value that can be added to.
 pub trait Grows {
-    /// With this at its end.
+    /// Returns the value with `tail` appended.
     #[must_use]
     fn grown(&self, tail: &Self) -> Self;
 }
@@ -154,13 +152,13 @@ impl<K, V> Txn<K, V> {
         Txn { compares: Vec::new(), then: vec![op], or_else: Vec::new() }
     }
 
-    /// What is done if all compares hold, or if not.
+    /// Returns the operations of one branch.
     #[must_use]
     pub fn branch(&self, succeeded: bool) -> &[TxnOp<K, V>] {
         if succeeded { &self.then } else { &self.or_else }
     }
 
-    /// Whether an answer is of its kind: something told of each operation, of a read its value.
+    /// Whether `ret` has a result of the right kind for each operation of its branch.
     #[must_use]
     pub fn takes(&self, ret: &TxnRet<V>) -> bool {
         let ops = self.branch(ret.succeeded);
@@ -346,8 +344,8 @@ where
     }
 }
 
-/// Transactions in groups that share no key, by the place of each in the trace: those of a group must be judged together, and the
-/// groups can be judged each for itself (as keys can, see [`crate::linear::Keyed`]).
+/// Partitions transactions into groups that share no key, and so can be checked separately. Returns their
+/// positions.
 #[must_use]
 pub fn tied<'a, K: Ord + 'a, V: 'a>(txns: impl IntoIterator<Item = &'a Txn<K, V>>) -> Vec<Vec<usize>> {
     let mut number_of: BTreeMap<&K, usize> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The store that the operations on a tag with transactions are compared with, and what can be said of one without its answer.
+//! The model of the keys under one tag, and the reductions for its transactions.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ fn is_blind_on(txn: &KeyTxn, key: &Value) -> bool {
     txn.compares.is_empty() && matches!(first, None | Some(TxnOp::Put(..) | TxnOp::Delete(_)))
 }
 
-/// A value with its version, where it was told; `None`: absent.
+/// A value with its version, if reported; `None` if the key is absent.
 pub type Seen = Option<(Value, Option<Version>)>;
 
 /// What an answered transaction told of its keys as they were before it.
@@ -123,7 +123,7 @@ pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     seen
 }
 
-/// What an answered transaction told of its keys as it left them.
+/// Returns the state of the keys after a completed transaction, as far as its result shows it.
 #[must_use]
 pub fn after(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     let mut left: BTreeMap<Value, Seen> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Records a history while it happens, from many threads, one write(2) an event, so that whoever kills the process
-//! leaves a readable prefix behind.
+//! Records a history from many threads, with one write(2) per event, so that a killed process leaves a
+//! readable prefix.
 
 pub(crate) mod tap;
 
@@ -33,7 +33,7 @@ struct State {
     tap: Option<Arc<Tap>>,
 }
 
-/// An event could not be written. What was recorded before it is on its way to the disk.
+/// An event could not be written. The earlier events were.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: cannot record the history: {detail}\nhint: check the free space and the health of the disk")]
 pub struct RecordError {
@@ -121,8 +121,8 @@ impl Recorder {
         self.write(&mut self.lock(), &event)
     }
 
-    /// Hands on what is recorded from now on, in the order of the file, to whoever takes it; at most so many events wait. One at a
-    /// time: an earlier tap gets nothing more.
+    /// Returns a tap that receives all later events in file order, through a bounded buffer. It replaces any
+    /// earlier tap.
     #[must_use]
     pub fn tap(&self, events_max: usize) -> Arc<Tap> {
         let tap = Arc::new(Tap::new(events_max));

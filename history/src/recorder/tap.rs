@@ -1,5 +1,5 @@
-//! A second way out of a recorder: events as they are written, in the order of the file, for whoever judges while the recording goes
-//! on. The recorder never waits for it: whoever does not keep up loses the rest, and is told so.
+//! Passes recorded events to the online checker, in file order. The recorder never blocks: a consumer that
+//! falls behind gets an overflow error.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -51,7 +51,7 @@ impl Tap {
         queue.events.push(event.clone());
     }
 
-    /// Takes what came since the last time.
+    /// Returns the events recorded since the last call.
     ///
     /// # Errors
     /// When it overflowed, now and for ever.

@@ -63,11 +63,7 @@ fn operations_are_checked_where_they_begin() {
     check(&format!("{call}\n{{:process 0, :f :a, :type :ok, :f :read}}"), (2, 1), ":f twice");
     check(&format!("{call}\n{call}"), (2, 1), "process 0 invokes :read while its :read is pending");
     check(&format!("{call}\n{{:process 1, :type :ok, :f :read}}"), (2, 1), "without an invocation");
-    check(
-        &format!("{call}\n{{:process 0, :type :ok, :f :write, :value 1}}"),
-        (2, 1),
-        "but invoked :read",
-    );
+    check(&format!("{call}\n{{:process 0, :type :ok, :f :write, :value 1}}"), (2, 1), "but invoked :read");
     check(&format!("{call}\n{{:process 1, :type :invoke, :f :enqueue}}"), (2, 1), "--model queue");
     check(&format!("{call}\n{{:process 1, :type :invoke, :f :cas, :value 7}}"), (2, 1), "expected [old new]");
     check(&format!("{call}\n{{:process 1, :time \"x\", :type :invoke, :f :read}}"), (2, 1), ":time is \"x\"");

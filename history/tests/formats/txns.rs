@@ -152,8 +152,8 @@ fn a_line_by_hand_says_what_the_format_says_it_does() {
         let error = found.expect_err("it is refused").to_string();
         assert!(error.contains(words), "{error}");
     };
-    refused("{b3}", "b3", "is a transaction on \"b3\", which is no tag in braces");
-    refused("{b3}", "{b3}a", "which is no tag in braces");
+    refused("{b3}", "b3", "is a transaction on \"b3\", which is not a tag in braces");
+    refused("{b3}", "{b3}a", "which is not a tag in braces");
     refused(",{\"value\":[\"50\",\"1.42\"]}", "", "the answer to #0 is not of the kind");
     let write = r#"{"invoke":{"op":1,"client":2,"key":"{b3}a","time_ns":2,"call":"read"}}"#;
     refused("\"1.42\"]}]}}}}", &format!("\"1.42\"]}}]}}}}}}}}\n{write}"), "by transactions alone");

@@ -1,7 +1,8 @@
-//! Keys with nothing but reads and appends, each text appended once and none the beginning of another, so that a value can be
-//! taken apart in one way only. The longest value read gives the order of the appends that it shows; every read stands behind
-//! the last append that it shows; what no read shows stands behind all, if it was answered, and need not have happened if not.
-//! So the order is forced, and only the times can contradict it.
+//! The fast path for keys with only reads and appends, where no appended text is a prefix of another.
+//!
+//! A value then splits into appends in one way only. The longest read gives their order, each read follows
+//! the last append that it shows, and acknowledged appends that no read shows come last. The order is forced,
+//! so only real time can contradict it.
 
 use super::Fast;
 use crate::check::problem::View;

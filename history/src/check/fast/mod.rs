@@ -1,9 +1,9 @@
-//! Keys that can be decided without a search, in time that grows with the history almost as if it were merely read.
+//! Fast paths that decide a key in almost linear time, without a search.
 //!
-//! * [`registers`]: each value is written once. Then every answer says which write it comes from.
-//! * [`appends`]: nothing but reads and appends, each text appended once. Then every read says in which order.
+//! * [`registers`]: each value is written once, so every result identifies its write.
+//! * [`appends`]: each text is appended once, so every read shows their order.
 //!
-//! That a history is of such a kind is seen in it, never assumed. Operations without an answer cost nothing here.
+//! The preconditions are verified, never assumed. Operations with unknown outcomes add no cost.
 
 mod appends;
 mod registers;

@@ -1,13 +1,12 @@
-//! Keys on which each value is written once, by a write or by a compare-and-set; no deletes, no appends.
+//! The fast path for keys on which each value is written once, by a write or a compare-and-set.
 //!
-//! A *cluster* is the call that makes a value with all answers that show it: they stand together in every order. A
-//! compare-and-set that succeeded stands right behind the cluster of the value that it expected, so that clusters form *blocks*:
-//! chains whose order is forced. Between blocks the times decide (see `zones`).
+//! A *cluster* is a write with all operations that observe its value; it is contiguous in every
+//! linearization. A successful compare-and-set directly follows the cluster of its expected value, so
+//! clusters form *blocks* with a forced order. Real time orders the blocks (see `zones`).
 //!
-//! * A call without an answer whose value nobody shows, and no compare-and-set that took effect expected, need not take effect: no
-//!   answered one looks at what it leaves behind. One whose value is shown took effect, at any time after its call.
-//! * A compare-and-set that failed without saying what it found is put in afterwards, where something else than it
-//!   expected stands. Where that does not work out at once, the search is asked.
+//! * An unacknowledged write took effect if its value was observed, and can be dropped otherwise.
+//! * A compare-and-set that failed without reporting a value is inserted afterwards, at a point where the key
+//!   held another value than expected. If that fails, the search decides.
 
 use super::Fast;
 use super::values::{AHEAD, Values};

@@ -1,4 +1,4 @@
-//! Texts, each once, and their numbers: a table that stays small beside millions of texts, since it holds none of them.
+//! Numbers distinct values. The table stores no text, so it stays small for millions of values.
 
 use std::hash::Hasher;
 

@@ -1,10 +1,9 @@
-//! Blocks of operations that must stand together, and whether they can stand one behind the other (Gibbons and Korach, "Testing
-//! shared memories", 1997; zones as in Golab, Li and Shah, "Analyzing consistency properties for fun and profit", 2011).
+//! Orders blocks of operations that must be contiguous (Gibbons and Korach, "Testing shared memories", 1997;
+//! zones as in Golab, Li and Shah, "Analyzing consistency properties for fun and profit", 2011).
 //!
-//! Block A must stand before block B when something in A returned before something in B was called: when A's first return is
-//! before B's last call. Let the blocks be such that no two must stand before each other. Then there is an order of all: were
-//! there a longer circle, take the block of it with the first return of all: it must stand before every other one of the
-//! circle, also before the one that must stand before it.
+//! Block A must precede block B if A's first return is before B's last call. An order exists unless two
+//! blocks must precede each other: in a longer cycle, the block with the earliest return must precede all
+//! others, including its own predecessor.
 //!
 //! ```text
 //! forward zone:  first return ▏═══════▕ last call     nothing else may be here as a whole, nor another forward zone in part

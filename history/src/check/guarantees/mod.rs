@@ -1,11 +1,10 @@
-//! Promises that are weaker than linearizability, each judged for itself: so that of a history that breaks the strong one it
-//! is known what its clients could still rely on; and how stale reads were.
+//! Checks guarantees weaker than linearizability and measures staleness, to show what clients could still
+//! rely on.
 //!
-//! Judged are keys where every value is written once (no deletes), and keys of appends of single words: there each answer says
-//! where in the order of writes its client stood. On other keys all of them are kept where the key is linearizable, as that
-//! implies them, and else it is not known. "Broken" is always a proof. Of two values the older one is that whose
-//! write was answered before that of the other was called: so where an order that contradicts these times explains a history, it is
-//! sequentially consistent, and the other promises may be broken all the same.
+//! They are decided on keys where each result identifies a write: unique values without deletes, or appends
+//! of single words. On other keys they hold if the key is linearizable, and are unknown otherwise. "Broken"
+//! is always proven. One value is older than another if its write returned before the other was called, so a
+//! sequentially consistent history may still break the session guarantees.
 
 mod write_order;
 
@@ -19,17 +18,18 @@ use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::history::History;
 use crate::operation::{Call, ClientId, Operation};
 
-/// What clients may rely on.
+/// A consistency guarantee weaker than linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Promise {
-    /// One order of all operations explains all answers in which each client's stand as it called them, whatever the times.
+    /// Some order of all operations explains every result and respects each client's order, regardless of
+    /// real time.
     SequentialConsistency,
-    /// Who has read a value never reads an older one.
+    /// A client that has read a value never reads an older one.
     MonotonicReads,
-    /// Nobody sees two writes of one client the wrong way round.
+    /// Two writes of one client are never observed in reverse order.
     MonotonicWrites,
-    /// Who has written never reads an older value.
+    /// A client never reads a value older than its own last write.
     ReadYourWrites,
 }
 
@@ -54,19 +54,19 @@ impl Promise {
     }
 }
 
-/// Whether a promise was kept.
+/// Whether a guarantee held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kept {
-    /// It was.
+    /// It held.
     Kept,
-    /// It cannot be told.
+    /// The history does not decide it.
     Unknown,
-    /// It was not.
+    /// It was violated.
     Broken,
 }
 
-/// The verdict on a promise.
+/// The verdict on one guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PromiseReport {
     /// Which.
@@ -82,13 +82,13 @@ pub struct PromiseReport {
 /// How stale reads were.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Staleness {
-    /// Reads on keys where it can be told.
+    /// The number of reads whose staleness can be determined.
     pub reads: usize,
     /// Those that missed a write that had been answered before they were called.
     pub stale: usize,
-    /// At most so long after the first such answer.
+    /// The longest time from such an acknowledgement to the read.
     pub worst_ns: u64,
-    /// At most so many such writes.
+    /// The most acknowledged writes that one read missed.
     pub worst_writes: usize,
     /// The stalest by time, in a sentence.
     pub worst: Option<String>,
@@ -101,15 +101,15 @@ pub struct Promises {
     pub verdicts: Vec<PromiseReport>,
     /// How stale reads were.
     pub staleness: Staleness,
-    /// Of the broken promises that the judge names: writes that were lost, took effect twice, or were never made.
+    /// The number of lost writes.
     pub lost: usize,
-    /// See `lost`.
+    /// The number of writes that took effect twice.
     pub duplicated: usize,
-    /// See `lost`; with values whose write had failed.
+    /// The number of reads of values that were never written, or whose write failed.
     pub phantom: usize,
 }
 
-/// Judges them.
+/// Checks all guarantees.
 #[must_use]
 pub fn promises(history: &History, report: &Report) -> Promises {
     let mut tally = Tally::default();
@@ -117,7 +117,7 @@ pub fn promises(history: &History, report: &Report) -> Promises {
     tally.finish(history, report)
 }
 
-/// Judges them key by key, in any order of the keys.
+/// Checks the guarantees key by key, in any order.
 #[derive(Debug, Default)]
 pub struct Tally {
     /// How often, and the key and sentence of the first key.
@@ -139,7 +139,7 @@ impl Tally {
         }
     }
 
-    /// Takes over what was told of other keys.
+    /// Merges the tally of other keys.
     pub fn join(&mut self, other: Tally) {
         for (promise, (count, key, what)) in other.broken {
             let told = self.broken.entry(promise).or_insert_with(|| (0, Arc::clone(&key), what.clone()));
@@ -159,7 +159,8 @@ impl Tally {
         }
     }
 
-    /// With the report on all keys, and a history that has at least the operations that its anomalies name.
+    /// Returns the verdicts, given the report on all keys and a history with at least the operations that it
+    /// names.
     #[must_use]
     pub fn finish(mut self, history: &History, report: &Report) -> Promises {
         let count = |kinds: &[AnomalyKind]| {
@@ -205,7 +206,7 @@ impl Tally {
             Kept::Unknown => self.not_known(Promise::SequentialConsistency),
             Kept::Broken => {
                 let what = format!(
-                    "no order of the operations on {key} in which each client's stand as it called them explains all answers"
+                    "no order of the operations on {key} respects each client's order and explains all results"
                 );
                 self.break_it(Promise::SequentialConsistency, key, what);
             }

@@ -1,5 +1,4 @@
-//! Keys on which every answer says where in the order of writes its client stood: registers whose values are written once, and
-//! lists of words.
+//! The order of writes on a key where each result identifies a write: unique values, or lists of words.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

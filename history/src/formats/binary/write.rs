@@ -40,7 +40,7 @@ impl BinaryWriter {
         Ok(writer)
     }
 
-    /// Opens a file to go on where it ends; what a crash has torn is cut off.
+    /// Opens a file for appending, and truncates a torn last frame.
     ///
     /// # Errors
     /// [`FormatError`] where it cannot be opened, or is damaged anywhere but at its end.
@@ -66,7 +66,7 @@ impl BinaryWriter {
         if self.packer.bytes.len() >= FRAME_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Writes what was added so far.
+    /// Writes the buffered records.
     ///
     /// # Errors
     /// [`FormatError::Io`].
@@ -84,7 +84,7 @@ impl BinaryWriter {
         self.write(&frame(&packer.bytes))
     }
 
-    /// Writes what was added so far and brings it to the disk.
+    /// Writes the buffered records and syncs the file.
     ///
     /// # Errors
     /// [`FormatError::Io`].

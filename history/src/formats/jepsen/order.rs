@@ -1,7 +1,7 @@
-//! Records in the order of their times. Our recorder writes a return a little after its time was taken; in a foreign format
-//! the order of the lines is all that counts.
+//! Sorts records by time, because Jepsen's checkers go by line order and our recorder writes slightly out of
+//! order.
 //!
-//! Records at one time are concurrent: calls come before returns there, but a client's own events stay in their order.
+//! Records with equal times are concurrent: calls precede returns, except within one client.
 
 use std::collections::{BTreeMap, HashMap};
 

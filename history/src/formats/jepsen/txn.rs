@@ -211,8 +211,8 @@ fn compare(op: &Op, form: &Form) -> Result<Compare<Value, Value>, String> {
     Ok(Compare { key: key_name(op, key).into(), test })
 }
 
-/// A transaction that compares with a version which no answer had told before it was called: how the store chose it nobody
-/// knows, so that nothing can be said.
+/// Finds a transaction that compares with a version that no earlier reply returned. The model cannot evaluate
+/// it.
 pub(crate) fn unfounded<'a, K: Hash + Eq + 'a, V: 'a>(
     trace: impl Iterator<Item = (&'a Txn<K, V>, u64, Option<(u64, &'a TxnRet<V>)>)> + Clone,
 ) -> Option<usize> {
