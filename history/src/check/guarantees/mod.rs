@@ -8,7 +8,7 @@
 
 mod write_order;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::check::guarantees::write_order::{Line, Stale, line_of};
 use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::history::History;
+use crate::linear::fast_hash::FastMap;
 use crate::operation::{Call, ClientId, Operation};
 
 /// A consistency guarantee weaker than linearizability.
@@ -211,7 +212,7 @@ impl Tally {
                 self.break_it(Promise::SequentialConsistency, key, what);
             }
         }
-        let mut by_client: HashMap<ClientId, Vec<usize>> = HashMap::new();
+        let mut by_client: FastMap<ClientId, Vec<usize>> = FastMap::default();
         for (at, operation) in operations.iter().enumerate() {
             by_client.entry(operation.client).or_default().push(at);
         }

@@ -1,9 +1,8 @@
 //! The order of writes on a key where each result identifies a write: unique values, or lists of words.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
 use crate::check::guarantees::{Kept, Promise};
 use crate::display::{deed, moment, observed, sight, span};
+use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call, ClientId, Operation};
 
 /// Newer writes that are looked at for one stale read: how far it is behind is told up to here.
@@ -26,13 +25,39 @@ struct Write {
     at: Option<usize>,
 }
 
+/// The values that one operation read and wrote. Inline, because there may be millions.
+#[derive(Default)]
+struct Met {
+    values: [usize; 2],
+    count: usize,
+}
+
+impl Met {
+    fn of(value: Option<usize>) -> Met {
+        Met { values: [value.unwrap_or(0), 0], count: value.is_some().into() }
+    }
+
+    fn push(&mut self, value: usize) {
+        self.values[self.count] = value;
+        self.count += 1;
+    }
+}
+
+impl std::ops::Deref for Met {
+    type Target = [usize];
+
+    fn deref(&self) -> &[usize] {
+        &self.values[..self.count]
+    }
+}
+
 /// A key with its writes.
 pub(crate) struct Line<'a> {
     operations: &'a [&'a Operation],
     /// Values by number; 0 is the absent one. Of a list a value is that up to a word.
     writes: Vec<Write>,
     /// Of each operation the values that its client met there, in their order.
-    met: Vec<Vec<usize>>,
+    met: Vec<Met>,
     /// Of lists the numbers are the order. Of registers only times say which value is older.
     is_ordered: bool,
     /// There is a value that nobody can have written, or an order that contradicts itself.
@@ -55,7 +80,7 @@ const AT_FIRST: Write = Write { called_ns: 0, answered_ns: Some(0), at: None };
 
 fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
     let mut writes = vec![AT_FIRST];
-    let mut numbers: HashMap<&str, usize> = HashMap::new();
+    let mut numbers: FastMap<&str, usize> = FastMap::default();
     for (at, operation) in operations.iter().enumerate() {
         let is_refused = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
         match &operation.call {
@@ -73,7 +98,7 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
     let mut is_broken = false;
     let mut is_loose = false;
     let met = operations.iter().map(|operation| {
-        let mut met = Vec::new();
+        let mut met = Met::default();
         if let Some(seen) = observed(operation) {
             match seen.map(|value| numbers.get(value.as_str())) {
                 None => met.push(0),
@@ -94,7 +119,7 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
 }
 
 fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
-    let mut appends: HashMap<&str, usize> = HashMap::new();
+    let mut appends: FastMap<&str, usize> = FastMap::default();
     for (at, operation) in operations.iter().enumerate() {
         match &operation.call {
             Call::Read => {}
@@ -110,7 +135,7 @@ fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
         || operations.iter().filter_map(|operation| observed(operation)?.map(|value| value.as_str()));
     let longest = values().max_by_key(|value| value.len()).unwrap_or_default();
     let mut writes = vec![AT_FIRST];
-    let mut numbers: HashMap<usize, usize> = HashMap::new();
+    let mut numbers: FastMap<usize, usize> = FastMap::default();
     // The value up to each word ends there.
     let mut ends = vec![0];
     let mut is_broken = false;
@@ -139,9 +164,9 @@ fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
             let value = seen.map_or("", |value| value.as_str());
             let number = ends.binary_search(&value.len()).ok().filter(|_| longest.starts_with(value));
             is_broken |= number.is_none();
-            return number.into_iter().collect();
+            return Met::of(number);
         }
-        operation.answer().and(numbers.get(&at)).copied().into_iter().collect()
+        Met::of(operation.answer().and(numbers.get(&at)).copied())
     });
     let met = met.collect();
     Some(Line { operations, writes, met, is_ordered: true, is_broken, is_loose: false })
@@ -150,8 +175,7 @@ fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
 impl Line<'_> {
     /// Reads that say where their client stood.
     pub(crate) fn reads(&self) -> usize {
-        let read =
-            |(operation, met): &(&&Operation, &Vec<usize>)| operation.call == Call::Read && !met.is_empty();
+        let read = |(operation, met): &(&&Operation, &Met)| operation.call == Call::Read && !met.is_empty();
         self.operations.iter().zip(&self.met).filter(read).count()
     }
 
@@ -168,14 +192,14 @@ impl Line<'_> {
         if self.is_broken {
             return Kept::Broken;
         }
-        let mut last: HashMap<ClientId, usize> = HashMap::new();
+        let mut last: FastMap<ClientId, usize> = FastMap::default();
         // A value is there for one stretch of the order, so whoever meets two of them meets them in their order.
-        let mut before: BTreeSet<(usize, usize)> = BTreeSet::new();
+        let mut before = Vec::new();
         for (operation, met) in self.operations.iter().zip(&self.met) {
-            for &value in met {
+            for &value in met.iter() {
                 let earlier = last.insert(operation.client, value).unwrap_or(0);
                 if earlier != value {
-                    before.insert((earlier, value));
+                    before.push((earlier, value));
                 }
                 // Who reads what it writes only later.
                 let is_early = self.writes[value].at.is_some_and(|at| {
@@ -189,7 +213,7 @@ impl Line<'_> {
         }
         let is_fine = match self.is_ordered {
             true => before.iter().all(|(one, other)| one < other),
-            false => has_no_circle(self.writes.len(), &before),
+            false => is_acyclic(self.writes.len(), &before),
         };
         match is_fine {
             false => Kept::Broken,
@@ -296,23 +320,26 @@ impl Line<'_> {
     }
 }
 
-/// Whether numbers can be put in an order that has each first one before its second.
-fn has_no_circle(count: usize, before: &BTreeSet<(usize, usize)>) -> bool {
+/// Whether the graph with these edges has a topological order that starts at 0.
+fn is_acyclic(count: usize, before: &[(usize, usize)]) -> bool {
     let mut waits = vec![0_usize; count];
-    let mut next: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for &(one, other) in before {
+    // The edges of each vertex form a linked list.
+    let (mut first_edge, mut next_edge) = (vec![usize::MAX; count], Vec::with_capacity(before.len()));
+    for (edge, &(one, other)) in before.iter().enumerate() {
         // What was there at first comes before all.
         if other == 0 {
             return false;
         }
         waits[other] += 1;
-        next.entry(one).or_default().push(other);
+        next_edge.push(std::mem::replace(&mut first_edge[one], edge));
     }
     let mut free: Vec<usize> = (0..count).filter(|&number| waits[number] == 0).collect();
     let mut placed = 0;
     while let Some(number) = free.pop() {
         placed += 1;
-        for &other in next.get(&number).map_or(&[][..], Vec::as_slice) {
+        let mut edge = first_edge[number];
+        while let Some(&(_, other)) = before.get(edge) {
+            edge = next_edge[edge];
             waits[other] -= 1;
             if waits[other] == 0 {
                 free.push(other);
