@@ -100,6 +100,11 @@ impl Pipeline {
         }
         let (mut imported, caveats) = self.load()?;
         let history = &imported.loaded.history;
+        if caveats.omitted.is_empty()
+            && let Some(analysis) = transactions::check_lists(history, self)
+        {
+            return Ok(Checked::Other(Box::new(Analysis { warnings: imported.loaded.warnings, ..analysis })));
+        }
         let mut report = super::check(history, &self.budget, progress);
         caveats.apply(history, &mut report);
         if report.verdict == Verdict::Invalid {

@@ -1,16 +1,23 @@
 //! Streams the transactions of a file into the dependency-graph checker. No parsed form outlives its transaction.
 
-use super::isolation::{self, Atom, Header, Transactions};
+use super::isolation::{self, Atom, Header, InputError, Transactions};
 use super::{Analysis, CheckError, Pipeline};
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{MicroOp, key_name, micro_ops};
-use crate::formats::{Form, Remarks};
-use crate::models::ModelKind;
+use crate::formats::{Form, Format, Imported, Remarks};
+use crate::models::{ModelKind, TxnOp};
+use crate::{Call, History, Verdict};
 
 /// Returns the result, the remarks on the file, and the candidates for an initial value.
 pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<String>), CheckError> {
+    let is_own = matches!(pipeline.input.detected_format()?, Format::Ordeal | Format::Binary);
+    if is_own && pipeline.model != ModelKind::Txn && pipeline.input.initial.is_none() {
+        let (Imported { loaded, faults, .. }, caveats) = pipeline.input.load()?;
+        let analysis = analyze(&Transactions::from_history(&loaded.history)?, pipeline)?;
+        return Ok((analysis, Remarks { faults, warnings: loaded.warnings, caveats }, Vec::new()));
+    }
     let mut feeder = Feeder {
         txns: Transactions::default(),
         model: &pipeline.model,
@@ -34,14 +41,34 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
         }
     }
     let remarks = pipeline.input.scan(true, |op, _| feeder.add(op))?;
-    let report = isolation::check(&feeder.txns, &pipeline.consistency_models, &pipeline.budget);
-    let report = report.map_err(|error| CheckError::Mismatch(error.to_string()))?;
+    Ok((analyze(&feeder.txns, pipeline)?, remarks, Vec::from_iter(feeder.early_read)))
+}
+
+/// Decides a key-value history that consists of list-append transactions, which are too hard for the search.
+pub(super) fn check_lists(history: &History, pipeline: &Pipeline) -> Option<Analysis> {
+    let mut has_append = false;
+    for operation in &history.operations {
+        let Call::Txn(txn) = &operation.call else { return None };
+        has_append |= txn.then.iter().any(|op| matches!(op, TxnOp::Append(..)));
+    }
+    let txns = has_append.then(|| Transactions::from_history(history).ok())??;
+    analyze(&txns, pipeline).ok().filter(|analysis| analysis.verdict != Verdict::Unknown)
+}
+
+impl From<InputError> for CheckError {
+    fn from(error: InputError) -> Self {
+        CheckError::Mismatch(error.to_string())
+    }
+}
+
+fn analyze(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis, InputError> {
+    let report = isolation::check(txns, &pipeline.consistency_models, &pipeline.budget)?;
     let mut analysis = Analysis::new(report.verdict, &report.summary());
     (analysis.counts, analysis.keys) = (report.counts, report.keys);
     analysis.counterexample =
         report.anomalies.iter().take(1).flat_map(|anomaly| &anomaly.transactions).map(|txn| txn.id).collect();
     analysis.isolation = Some(report);
-    Ok((analysis, remarks, Vec::from_iter(feeder.early_read)))
+    Ok(analysis)
 }
 
 struct Feeder<'a> {

@@ -35,7 +35,7 @@ fn time_ends_a_hard_search_as_unknown() {
     assert_eq!(report.verdict, Verdict::Unknown);
     assert!(elapsed < time * 2, "{elapsed:?}");
     let note = report.keys[0].note.as_deref().unwrap_or_default();
-    assert!(note.starts_with("the time ended after"), "{note}");
+    assert!(note.starts_with("the search ran out of time after"), "{note}");
     assert!(note.contains("of 32 operations in order"), "{note}");
     assert!(report.sentence().starts_with("unknown: 1 of 1 keys are undecided"), "{}", report.sentence());
 }
@@ -46,7 +46,7 @@ fn memory_ends_a_hard_search_as_unknown() {
     assert_eq!(report.verdict, Verdict::Unknown);
     assert!(elapsed < Duration::from_secs(30), "{elapsed:?}");
     let note = report.keys[0].note.as_deref().unwrap_or_default();
-    assert!(note.starts_with("the memory ended after"), "{note}");
+    assert!(note.starts_with("the search ran out of memory after"), "{note}");
 }
 
 #[test]

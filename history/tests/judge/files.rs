@@ -205,7 +205,7 @@ fn lines_that_are_no_events_are_refused_with_line_and_column() {
     );
     refused(
         "{\"return\":{\"op\":0,\"time_ns\":2,\"ok\":\"done\",\"made\":\"4\"}}\n",
-        "line 2, column 53: `4` is no version, expected one like `1.42`",
+        "line 2, column 53: `4` is not a version, expected one like `1.42`",
     );
     let wrong = CALL.replace("}}}", "}},\"crc\":\"00000000\"}");
     let (what, hint) = error_of(&wrong);
