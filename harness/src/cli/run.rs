@@ -208,6 +208,14 @@ impl RunArgs {
         let (written, set) = script.map(|script| (self.in_time(script.faults), script.asked)).unzip();
         let mut asked = self.asked.clone().or(set.unwrap_or_default());
         let mut options = self.options.clone().or(stored.unwrap_or_default());
+        if !options.consistency_models.is_empty()
+            && *asked.workload.get_or_insert(WorkloadKind::ListAppend) != WorkloadKind::ListAppend
+        {
+            let error = anyhow::anyhow!(
+                "--consistency-models applies only to the list-append workload\nhint: use --workload list-append"
+            );
+            return Err(Failure { cause: Cause::Usage, error });
+        }
         if self.stop_at_violation {
             asked.workload.get_or_insert(WorkloadKind::Register);
         }

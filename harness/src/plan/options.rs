@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
+use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::lexer::quoted;
 use super::overrides::parse_flag;
@@ -40,6 +41,10 @@ pub struct Options {
     /// Failover time that paces episodes until they have measured it
     #[arg(long, value_name = "TIME", value_parser = super::span)]
     pub failover: Option<Duration>,
+    /// Isolation levels that --workload list-append must satisfy, such as read-committed, snapshot-isolation or
+    /// serializable [default: strict-serializable]
+    #[arg(long, value_name = "MODELS", value_delimiter = ',')]
+    pub consistency_models: Vec<ConsistencyModel>,
 }
 
 #[derive(Parser)]
@@ -59,6 +64,10 @@ impl Options {
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
             failover: self.failover.or(other.failover),
+            consistency_models: match self.consistency_models.is_empty() {
+                true => other.consistency_models,
+                false => self.consistency_models,
+            },
         }
     }
 
@@ -99,6 +108,10 @@ impl fmt::Display for Options {
         {
             let names: Vec<String> = kinds.iter().map(ToString::to_string).collect();
             writeln!(f, "set faults {}", names.join(","))?;
+        }
+        if !self.consistency_models.is_empty() {
+            let names: Vec<String> = self.consistency_models.iter().map(ToString::to_string).collect();
+            writeln!(f, "set consistency-models {}", names.join(","))?;
         }
         self.failover.map_or(Ok(()), |time| writeln!(f, "set failover {}ms", time.as_millis()))
     }

@@ -13,7 +13,7 @@ pub(crate) fn models(dir: &RunDir) -> Result<Option<Vec<ConsistencyModel>>, Stor
     if dir.read_plan()?.settings.workload != WorkloadKind::ListAppend {
         return Ok(None);
     }
-    Ok(Some(Vec::new()))
+    Ok(Some(dir.read_options()?.consistency_models))
 }
 
 /// Checks the isolation of a run, if its workload calls for that.
