@@ -1,4 +1,4 @@
-//! Exit codes, and which one is given when several hold.
+//! Exit codes and their precedence.
 
 /// Why a command did not simply succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,4 +1,4 @@
-//! A thing that happens once, and that threads can wait for with a limit.
+//! A one-shot flag that threads can wait for with a timeout.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
-//! Where chance comes from: one seed, and a stream of its own for every use, so that one more draw here changes nothing
-//! there.
+//! Random streams derived from one seed. Each use has its own, so an extra draw in one changes no other.
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;

@@ -39,7 +39,7 @@ fn the_catalog_names_every_scenario_and_others_are_refused() {
         rows.len() > 50
             && rows.iter().all(|row| row["source"]
                 .as_str()
-                .is_some_and(|of| of.starts_with("Test") || of.starts_with("lesson")))
+                .is_some_and(|of| of.starts_with("Test") || of.starts_with("not in the suite")))
     );
     let text = done(&mut ordeal(["catalog"])).exits(0).stdout;
     assert_eq!(text.lines().count(), rows.len());

@@ -1,13 +1,4 @@
-//! Availability around faults, as it stands in `verdict.json`. What each figure means exactly stands in docs/testing.md; how it is
-//! drawn from a history, in `verdict::availability`.
-//!
-//! ```text
-//!             began                        ended
-//!   ──success──▐█████████ fault ████████████▌──────────────────────▶ time
-//!              │◀──── first ────▶success    │◀─ recover ─▶ every shard gave a success
-//!              │◀── lost: successes here ──▶│◀──── normal ────▶ nine tenths of what it was before
-//!              │◀───────────────── gap: the longest within ──────▶│
-//! ```
+//! Availability metrics as stored in `verdict.json`. docs/faults.md defines them.
 
 use std::fmt;
 

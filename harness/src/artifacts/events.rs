@@ -1,4 +1,4 @@
-//! What happened in a run beside the clients' operations, as JSON lines with one write(2) each.
+//! The event log of a run: phases, faults, leaders and crashes, as JSON lines with one write(2) each.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};

@@ -1,4 +1,4 @@
-//! Numbers with limits, and what was counted on the wire: what a scenario leaves beside its verdict.
+//! A scenario's measurements, their limits, and its traffic counts.
 
 use std::collections::BTreeMap;
 use std::fmt;

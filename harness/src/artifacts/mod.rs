@@ -1,22 +1,7 @@
-//! Runs on disk. A run is written while it happens, in the order in which things happen, so that a killed harness leaves
-//! a readable prefix.
+//! Run directories. Files are written as the run proceeds, so a killed harness leaves a readable prefix.
 //!
-//! ```text
-//!   ordeal-runs/
-//!     2026-11-22T07-00-12-seed42/
-//!       plan.json       what was to be done                      written first
-//!       schedule        the same for people and `ordeal run --schedule`, in the end as it came
-//!       require.json    what is required of its availability     where anything is
-//!       shrunk          the same, made short by `ordeal shrink`         where it was
-//!       history.jsonl   what clients saw                         grows
-//!       events.jsonl    phases, faults and their proofs          grows, locked while the run is alive
-//!       stopped/        what nodes left to be seen at a violation where a run is stopped at it
-//!       packets.log     what became of packets, and packets.pcap        where they were treated or recorded
-//!       verdict.json    what came of it                          written last, aside and renamed
-//!       report.html     the same for people
-//!       nodes/n1/log    what the node said; nodes/n1/data stays only when the run failed
-//!     latest -> 2026-11-22T07-00-12-seed42
-//! ```
+//! The event log is locked while the run is alive, and `verdict.json` is written last, by rename.
+//! docs/faults.md lists the files.
 
 mod availability;
 mod coverage;

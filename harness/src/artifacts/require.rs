@@ -1,5 +1,5 @@
-//! What a user requires of the availability of a run: `recover<5s`, `kill.recover<2s`, `lost<20%`. Kept in the run's directory, so
-//! that whoever judges it again judges by the same.
+//! Availability requirements such as `recover<5s`. They are stored with the run, so a later check applies the
+//! same limits.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! One run on disk.
+//! Reads and writes the files of one run.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};

@@ -1,4 +1,4 @@
-//! Where a run was stopped at its first violation, and how soon after it.
+//! The record of a run that was stopped at its first violation.
 
 use std::fmt;
 

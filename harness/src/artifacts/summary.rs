@@ -1,4 +1,4 @@
-//! What came of a run: `verdict.json`, and the one line of `ordeal run --json`.
+//! The result of a run: `verdict.json` and the output of `ordeal run --json`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A line of a schedule, word by word. Who reads one says what was expected where something else stands.
+//! Splits a schedule line into words. Errors name the word and what was expected.
 
 use std::str::FromStr;
 

@@ -1,8 +1,6 @@
-//! What a run will do, drawn from its seed before anything is started: printable, storable, the same on every machine.
+//! The plan of a run: its settings and faults, drawn from the seed before anything starts.
 //!
-//! The plan fixes every decision: which faults, when, for how long, on whom. What it cannot fix is time, so a victim
-//! "the leader" is looked up when its moment has come, and a victim that is down already gives way to the next node
-//! (see `run::schedule`).
+//! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
 
 mod faults;
 mod generate;

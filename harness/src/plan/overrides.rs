@@ -1,4 +1,4 @@
-//! What is asked for of a run, as far as it is said: the flags of `ordeal run`, and the `set` lines of a schedule, which are the same.
+//! Optional settings, given as flags of `ordeal run` or as `set` lines of a schedule.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,12 +1,4 @@
-//! A schedule as a file: what a run is to be, and its faults, to be read, written by hand, and played by `ordeal run --schedule`.
-//!
-//! ```text
-//! # a remark
-//! set nodes 5                        a flag of `ordeal run`: --nodes 5
-//! set node-arg --sync=never
-//! set node-bin "/jobs/#7/ordeal"     in quotes what would be a remark
-//! 1.043 kill leader n3 for 2.104     a fault, see `text.rs`
-//! ```
+//! Parses, prints and validates schedule files. docs/faults.md has the syntax.
 
 use std::fmt;
 use std::str::FromStr;

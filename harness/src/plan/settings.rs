@@ -1,4 +1,4 @@
-//! What a run is asked to be, and which of it makes sense.
+//! The settings of a run, their limits, and the fault kinds that they allow.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,5 @@
-//! A mix of faults that differs from seed to seed: some kinds often, some not at all, long ones or short ones, most at the leader or at
-//! nobody in particular. One kind of fault may hide what another would show, so that worlds with a few of them find what a world
-//! with all of them never does (Groce and others, "Swarm Testing", 2012).
+//! Swarm testing (Groce et al., 2012): each seed uses a different subset, rate and target of faults, because
+//! one kind can mask the bug that another exposes.
 
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};

@@ -1,14 +1,7 @@
-//! What a fault waits for when its time has come.
+//! Triggers: conditions that a fault waits for after its time has come.
 //!
-//! ```text
-//! 1.043 on answer 987: kill leader for 2.104          as soon as 987 operations were answered, and at 1.043 s at the earliest
-//! 0 when n3 leads g1: partition mute n3 for 1.500     as soon as n3 leads that group
-//! 2 after 5 AppendEntries n1 n2: kill n1 for 1.000    when the fifth from n1 to n2 is on its way, counted from 2 s on
-//! 2 before sync 3 of n1: power n1 for 0.000           the third from 2 s on has been asked for, and never comes to be
-//! ```
-//!
-//! The schedule that a run leaves behind has the first of each fault: in a replay that goes slower it comes at the same point of what
-//! clients did, not of time.
+//! A stored schedule gives each fault an `on answer N` trigger, so a slower replay injects it at the same
+//! point of the workload.
 
 use std::fmt;
 use std::num::NonZeroU64;

@@ -1,11 +1,4 @@
-//! Whom a fault concerns: nodes by their names, or by the role that they have when the moment has come.
-//!
-//! ```text
-//! n2 n4               these
-//! leader              whoever leads then
-//! leader n3           the same; n3 where nobody does. In the schedule of a run that was: n3, who led
-//! majority n3 n4 n5   more than half of all nodes, these as far as they run
-//! ```
+//! The targets of a fault: named nodes (`n2 n4`), or a role with optional fallbacks (`leader n3`).
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The result on a terminal: a short table and one sentence.
+//! The terminal summary of a run.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Which kinds of faults this machine allows, found out by doing before anything is planned.
+//! Probes which fault kinds this machine supports.
 
 use crate::lab::{NetChoice, choose, clocks, disk};
 use crate::plan::{FaultKind, Means};

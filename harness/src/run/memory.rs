@@ -1,4 +1,4 @@
-//! Whether the history of a run will fit into memory: at the end all of it is judged and drawn at once.
+//! Warns if a run's history will not fit into memory for the final check.
 
 use ordeal_history::Operation;
 

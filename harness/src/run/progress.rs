@@ -1,5 +1,4 @@
-//! What a run says while it goes on, on stderr: lines, and a spinner where stderr is a terminal; elsewhere a plain line now
-//! and then. That nobody reads is no failure.
+//! Progress on stderr: a spinner on a terminal, and otherwise an occasional line. A closed pipe is ignored.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! Plays schedules made of a stored run again, each as a run of its own, and tells whether it ended in the same way.
+//! Runs a stored schedule again and decides whether it failed in the same way.
 
 use std::path::PathBuf;
 

@@ -1,24 +1,9 @@
-//! Scenarios: the Raft, KVRaft and ShardKV tests of the MIT suite (6.5840, labs 2 to 4 until 2023, 3 to 5 from 2024) with real processes, a network that loses, delays and reorders whole frames, and limits measured on the wire.
+//! Scripted tests of the built-in store: the Raft, KVRaft and ShardKV tests of MIT 6.5840, with real
+//! processes and limits measured on the wire.
 //!
-//! ```text
-//!   perform    one scenario: lab, cluster, watch, script, healing, last reads, verdict      a run directory like any other
-//!     ├ stage      what a script can say and do          ├ controls   to the cluster and its network
-//!     │                                                  └ asks       of the cluster: one_leader, agree(3), …
-//!     ├ hands      clients that record what they do      └ watch      beside it: leaders, digests, logs, always
-//!   election, agreement, backup, persistence, figure8, churn, snapshots, rsm     the scripts: Raft as seen through its clients
-//!   matrix, special, single, lock                                        the scripts: the store on top
-//!   controller, sharded, concurrent, reconfigure, administrators, handover     the scripts: shards that move between groups
-//!     ├ groups     what is done with groups and shards       ├ desk      administrators, and what they were told
-//!     └ writers    clients beside a script
-//! ```
-//!
-//! Always checked, whatever a script asks for: no two leaders in one term; equal digests at equal applied indexes; the whole
-//! history linearizable, every append once and in order; what was acknowledged is read at the end; all replicas end up
-//! equal; no node ends uninvited; a fault that was asked for has happened.
-//!
-//! What the suite does wrong is not done here; where a script differs for that reason it says `suite:` and why. In
-//! general: a judge that gives up fails the scenario instead of passing it; sizes of logs are watched under load, not
-//! only after it; a crash is a `kill -9` and what the disk holds then, not what a tester had saved.
+//! Every scenario also checks linearizability, one leader per term, equal replicas, unexpected exits, and
+//! that each requested fault happened. Comments that start with `suite:` explain where a script differs from
+//! the original.
 
 mod context;
 mod kv;
@@ -152,7 +137,7 @@ mod tests {
         for scenario in catalog() {
             let fits = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
             assert!(scenario.name.chars().all(fits), "{}", scenario.name);
-            let says = scenario.source.starts_with("Test") || scenario.source.starts_with("lesson");
+            let says = scenario.source.starts_with("Test") || scenario.source.starts_with("not in the suite");
             assert!(says, "{} says where it comes from", scenario.name);
             assert!(scenario.nodes >= 1 && scenario.seconds >= 1, "{}", scenario.name);
         }

@@ -1,13 +1,7 @@
-//! Makes a failing schedule short: takes out time, faults, clients and keys as long as what is left fails in the same way.
+//! Delta debugging (Zeller and Hildebrandt, 2002) for failures that do not always reproduce.
 //!
-//! ```text
-//!   the schedule ─▶ how often does it fail?
-//!                ─▶ cut the end, thin out, calm down, shorten; after each: does it still fail? else back
-//!                ─▶ without each fault that is left: how often does it fail then? one that is not needed goes, and once more
-//! ```
-//!
-//! Delta debugging (Zeller and Hildebrandt, 2002) of something that does not fail each time: each candidate is played until it is
-//! clear whether it fails often or hardly ever ([`Odds`]). This room plays nothing itself: an [`Oracle`] does.
+//! Removes time, faults, clients and keys while the schedule still fails. An [`Oracle`] runs each candidate
+//! until [`Odds`] can decide whether it fails often or rarely.
 
 mod odds;
 mod steps;

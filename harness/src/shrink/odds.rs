@@ -1,4 +1,4 @@
-//! How often something fails: estimated with its interval, and tested one play at a time.
+//! Failure rates: confidence intervals and a sequential test.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What can be taken out of a schedule.
+//! The reduction steps.
 
 use std::time::Duration;
 

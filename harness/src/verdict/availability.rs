@@ -1,8 +1,7 @@
-//! How available the system was around each fault, from what clients saw. The figures are defined in docs/testing.md ("Availability").
+//! Computes availability around each fault from the history. docs/faults.md defines the metrics.
 //!
-//! A *success* is an answer at the time of its return: refusals and unknown outcomes are none. A shard is *asked* while an
-//! operation on it is under way, and after one without success in a pause of at most [`PAUSE_NS_MAX`] until the next: a shard that
-//! nobody asks is not away.
+//! A shard counts as unavailable only while it has a request pending, or for up to [`PAUSE_NS_MAX`] after an
+//! unsuccessful one.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Numbers drawn from a history: how many, how fast, and how long without any answer.
+//! Counts, throughput, latency and gaps of a history.
 
 use hdrhistogram::Histogram;
 use ordeal_history::{History, Operation, Outcome};

@@ -1,4 +1,4 @@
-//! Which requirements the availability of a run breaks, in sentences that name the fault and the figure.
+//! Checks availability requirements, and names the fault that broke each.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,4 @@
-//! A run that was stopped at its first violation: what the judge of the whole history says to it, and what was kept.
-//!
-//! The judge of the running run sees one event after the other and rests on each value being written once; the judge at the end
-//! sees all of them and rests on nothing of the kind. So the one is held against the other, whatever the verdict is.
+//! Confirms the online checker's finding against the final check, which makes fewer assumptions.
 
 use ordeal_history::{Report, Verdict};
 

@@ -1,4 +1,5 @@
-//! What a good verdict says nothing about, in words: faults that never came, and histories that no answer could have been wrong in.
+//! Warnings about what a valid verdict did not test: faults without effect, and histories without
+//! observations.
 
 use ordeal_history::models::Told;
 use ordeal_history::{Answer, Call, Claim, History, Operation};

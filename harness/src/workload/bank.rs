@@ -1,14 +1,7 @@
-//! The bank: accounts are the keys of a tag, `{b3}a0` to `{b3}a4`, so that a bank has one shard and several banks have several.
+//! The bank workload: transfers between five accounts that share a tag, and therefore a shard.
 //!
-//! ```text
-//!   open      if no account is there   put 20 on each           else get them all
-//!   transfer  if two are as known      put less, put more, get the others     else get them all
-//!   look      get them all
-//! ```
-//!
-//! Every answer but that of an opening tells of all accounts, so that whoever is refused knows what to ask next, and the judge sees
-//! the total each time. Half of the transfers compare the versions of both accounts beside their values, and some demand a balance that
-//! is not there.
+//! Every reply lists all balances, so the checker sees the total each time. Half of the transfers also
+//! compare versions, and some expect a wrong balance and must be refused.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! Shapes of partitions: which directed links are cut. Pure: the order of the nodes says *who* (the plan draws it, or
-//! puts the leader first), the shape says *how*.
+//! Partition shapes. A shape maps an order of nodes to the directed links that are cut.
 
 use std::collections::BTreeSet;
 use std::fmt;

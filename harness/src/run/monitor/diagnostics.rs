@@ -1,7 +1,6 @@
-//! What is kept of nodes that stand still, in the directory `stopped` of the run: the end of what each said, the end of its log where
-//! the system can tell it, and how each was.
+//! Saves the logs and status of frozen nodes in the run's `stopped` directory.
 //!
-//! What cannot be had is said in its place: the run has a violation to report, and no look at a node is worth losing that.
+//! Errors are written in place of the data, so that they cannot hide the violation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

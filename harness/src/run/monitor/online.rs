@@ -1,15 +1,7 @@
-//! The judge of a run that is going, on a thread of its own: it reads what the recorder writes, and stops the run at the first
-//! violation.
+//! Checks the history while it is recorded, and freezes the nodes at the first violation.
 //!
-//! ```text
-//!  clients ──▶ recorder ──▶ history.jsonl
-//!                 └──▶ tap, bounded ──▶ judge ──▶ nothing wrong
-//!                                        └──▶ a violation: all nodes stand still ──▶ logs are gathered ──▶ they go on, and
-//!                                             say how they are ──▶ the run ends as it would have at its time
-//! ```
-//!
-//! The recorder never waits for the judge: one that cannot follow is turned off, which the report says. What it says is confirmed by
-//! the judge of the whole at the end, or the run is an error of ours.
+//! The recorder never waits: an online checker that falls behind is switched off with a warning. The final
+//! check must confirm its finding, or the run is an internal error.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Whether anything hinders the cluster: what excuses a change that it did not make in time, and nothing else does.
+//! Tracks active faults, which are the only excuse for an admin change that does not finish in time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,13 +1,8 @@
-//! Faults that the cluster itself carries out: who belongs to it, and who leads. Each kind has a thread of its own beside the
-//! schedule, as a change waits for a majority, and may wait for the schedule to give one back.
+//! Faults that use the admin API: membership changes, leadership transfers and migrations.
 //!
-//! ```text
-//!   begins ──▶ asked again and again ──▶ proven ───────────▶ undone, asked again and again until it is
-//!                     │                                              ▲
-//!                     ├── its time is over, beside other faults: missed, told so, and undone all the same
-//!                     ├── a group must come back first, which another change sent away: waited for, at most until the clients end
-//!                     └── nothing hinders the cluster, and still not: not verified, an error of the run
-//! ```
+//! Each kind has its own thread, because a change waits for a quorum that another fault may have taken away.
+//! A change is retried until it is verified. It counts as missed if other faults were active, and as an error
+//! otherwise. It is undone in either case, since it may take effect late.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,12 +1,6 @@
-//! Kills who has a part in the move of a shard: opens one, watches how it stands until its moment has come, and kills that leader.
+//! Starts a migration, polls until it reaches a given stage, and kills a leader involved in it.
 //!
-//! ```text
-//!   open a move ──▶ Opened ──▶ Copied ──▶ Frozen ──▶ Over        as the leaders of the two groups say of themselves
-//!                      └──────────┴── kill -9 ──┴───────┘ ──▶ undone: start it, and wait until the shard is on its way no more
-//! ```
-//!
-//! A moment may be over before anybody could see it: a shard is frozen for some milliseconds. Then the next one is taken, and the
-//! name of the fault says which it was.
+//! A stage may last only milliseconds. If it is missed the next one is used, and the fault's name says which.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

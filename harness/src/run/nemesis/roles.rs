@@ -1,4 +1,4 @@
-//! Who has a role at this moment, as the nodes say of themselves.
+//! Resolves a role to nodes, from their process state and reported status.
 
 use std::collections::BTreeMap;
 

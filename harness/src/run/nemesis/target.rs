@@ -1,4 +1,4 @@
-//! What a run needs of a cluster. Behind a trait so that the schedule can be tested without processes.
+//! The cluster as the nemesis sees it. It is a trait so that schedules can be tested without processes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
-//! What a fault may wait for beside its time, so that a schedule keeps its place in a run that goes slower or faster than the one
-//! that it was written for.
+//! Evaluates the triggers of timed faults.
 
 use std::time::Duration;
 

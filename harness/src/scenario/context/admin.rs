@@ -1,5 +1,5 @@
-//! Administrators of a scenario, and what any of them was ever told: a configuration of a number stays what it was, and of a
-//! shard the epoch never falls.
+//! Admin clients. They check that a numbered configuration never changes and that a shard's epoch never
+//! falls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;

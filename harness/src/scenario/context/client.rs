@@ -1,5 +1,4 @@
-//! Clients of a scenario. A hand is one client of the system that records whatever it does; it can be let near some nodes
-//! only, as the suite's clerks are by its network.
+//! Recording clients, which can be restricted to some nodes like the suite's clerks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};

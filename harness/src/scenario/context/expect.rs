@@ -1,4 +1,5 @@
-//! What a script asks of the cluster, with the suite's limits: a leader in 5 s, an agreement in 10 s, none without a majority.
+//! Expectations with the suite's limits: a leader within 5 s, agreement within 10 s, and none without a
+//! majority.
 
 use std::collections::BTreeMap;
 use std::thread::ScopedJoinHandle;

@@ -1,4 +1,4 @@
-//! What a script does to the cluster and its network. Each is noted as a fault of the run, with its proof.
+//! The faults that scripts inject. Each is logged with its evidence.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,7 @@
-//! What a script does with groups and shards: keys that are spread over them, a group that is shut down as a whole, changes of who
-//! owns what with a limit of time.
+//! Operations on groups and shards.
 //!
-//! The suite's controller has servers of its own. Here every node has a member of group 0, and the first five vote in it. So
-//! g1, of n1 to n3, leaves at the beginning: these nodes are then the controller's majority and nothing else, and any of the
-//! other groups may be shut down as a whole while the controller lives.
+//! The suite's controller has its own servers. To match that, g1 (n1 to n3) leaves at the start, so those
+//! nodes only form the controller's majority and any other group can be shut down whole.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;

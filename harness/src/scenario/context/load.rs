@@ -1,4 +1,4 @@
-//! Clients that write or read beside a script, without pause or nearly so, until it ends.
+//! Background readers and writers.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

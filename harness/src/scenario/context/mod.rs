@@ -1,5 +1,4 @@
-//! What a script has in its hands: a cluster, its network, clients, limits. What can be done to the cluster stands in
-//! `controls`, what can be asked of it in `asks`.
+//! The context of a script: its cluster, network, clients and measurements.
 
 pub(super) mod admin;
 pub(super) mod client;

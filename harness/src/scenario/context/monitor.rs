@@ -1,5 +1,4 @@
-//! What is looked at all the time: every node's own account of itself, past the lab, so that no fault of the network hides it.
-//! Two leaders in one term, or two states at one applied index, are the end of a scenario.
+//! Polls every node's status directly, bypassing network faults, and checks the safety invariants.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

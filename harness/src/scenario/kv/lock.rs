@@ -1,7 +1,5 @@
-//! Locks made of compare-and-set: the tests of `kvsrv1/lock` of 2025 and 2026.
-//!
-//! The holder is known from inside this process, too: a counter of holders that is ever above one is the proof, whatever
-//! the store says.
+//! Locks built on compare-and-set (`kvsrv1/lock`). An in-process count of holders checks mutual exclusion
+//! independently of the store.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

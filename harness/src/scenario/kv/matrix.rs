@@ -1,9 +1,8 @@
-//! `GenericTest` of the suite: clients without pause, and any of an unreliable network, partitions, kills of all nodes, and
-//! short logs. One function and a table.
+//! The suite's `GenericTest`: continuous clients under combinations of an unreliable network, partitions,
+//! restarts and short logs.
 //!
-//! suite: clients rest while nodes are killed, and the log is measured when all is quiet. Here clients go on, several of
-//! them on a key, and the log is watched all the time. Where the suite gives each client a key of its own, up to four
-//! share one; its variants with random keys are those with compare-and-set here.
+//! suite: clients pause during kills and each has its own key. Here they continue, up to four share a key,
+//! and the log size is checked throughout.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Operations that wait while their leader goes: the tests of `kvraft1/rsm` of 2025. Its counter is here a key to which
-//! every operation adds a word; what Inc returns is how many words there are.
+//! Operations that are pending when their leader is lost (`kvraft1/rsm`). The counter is a key to which each
+//! operation appends a word.
 
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Puts that expect a version, on one node and an unreliable way to it: the tests of `kvsrv1` of 2025. Their versioned put
-//! is here a compare-and-set. Left out is TestMemPutManyClients, whose question is asked of sessions elsewhere.
+//! Versioned puts, as compare-and-set, on one node over an unreliable link (`kvsrv1`). Session tests cover
+//! TestMemPutManyClients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! TestBackup on a larger scale: ten thousand entries diverge, and the round trips are counted on the wire that bring each
-//! log in line (lesson 20: "at most terms + 2").
+//! TestBackup with ten thousand divergent entries. Repairing a log may take one round trip per term, plus
+//! two.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

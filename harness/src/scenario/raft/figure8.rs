@@ -1,5 +1,4 @@
-//! Storms in which the leader falls as soon as it has taken something: TestFigure8, TestUnreliableAgree,
-//! TestFigure8Unreliable.
+//! Leaders that fail right after accepting a write: TestFigure8, TestUnreliableAgree, TestFigure8Unreliable.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

@@ -1,4 +1,4 @@
-//! kill -9 and a start with what the disk holds: TestPersist1 to TestPersist3.
+//! Recovery after SIGKILL: TestPersist1 to TestPersist3.
 
 use crate::scenario::context::{ELECTION, Stage};
 use crate::scenario::{Layout, Scenario, Step};

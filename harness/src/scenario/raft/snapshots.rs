@@ -1,7 +1,6 @@
-//! Logs that are cut and followers that need a snapshot: TestSnapshotBasic to TestSnapshotInit.
+//! Compaction and snapshot transfer: TestSnapshotBasic to TestSnapshotInit.
 //!
-//! suite: the state that Raft persists is at most 2000 bytes at the end of a round. Here the commands in the log are, all
-//! the time and not only when all is quiet.
+//! suite: the 2000-byte limit applies after each round. Here it applies to the log's commands at all times.
 
 use std::time::Duration;
 

@@ -1,12 +1,8 @@
-//! Several administrators, and one that is cut off in the middle of a change: the tests of the suite's sharded store of 2025 and 2026
-//! about its controllers, TestRecoverCtrler to TestLeaseBasicRefresh.
+//! Concurrent and partitioned admin clients: TestRecoverCtrler to TestLeaseBasicRefresh.
 //!
-//! suite: a controller is a client's program that moves shards itself, so another one must finish what the first has begun, and the
-//! first must be kept from going on; in early 2025 by a lease. Here group 0 is the controller, and groups move shards by themselves.
-//! What is left of the question is asked of administrators: a change that somebody is cut off from is made once or not at all, never on
-//! top of a later one, and goes on without whoever asked for it; whoever comes next need not wait for anything.
-//!
-//! An administrator that can be cut off dials from where a node of the last group stands, and loses its links with it.
+//! suite: the controller is a client that moves shards itself. Here groups move them, so the scripts check
+//! that an interrupted change applies at most once, never overrides a later one, and finishes without its
+//! client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,8 +1,6 @@
-//! The tests of the suite's sharded store with clients that write while groups join, leave, are killed and started:
-//! TestConcurrent1 to 3, TestUnreliable1 to 3.
+//! Writes while groups join, leave and restart: TestConcurrent1 to 3, TestUnreliable1 to 3.
 //!
-//! suite: a client's value is compared with what the client said, once at the end. Here the judge sees every operation, too, and
-//! each must be answered in 10 s, whatever is down meanwhile.
+//! suite: only final values are compared. Here every operation is checked and must complete within 10 s.
 
 use std::time::{Duration, Instant};
 

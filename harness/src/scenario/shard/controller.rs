@@ -1,8 +1,7 @@
-//! The tests of the suite's shard controller: TestBasic and TestMulti of `shardctrler`. Five nodes vote, ten shards, and groups
-//! enough: they lie around the nodes, and hold next to nothing.
+//! The shard controller: TestBasic and TestMulti of `shardctrler`.
 //!
-//! suite: its groups are names. Here a configuration has new owners only when the shards are there, so every change is settled before
-//! it is looked at; its "minimal transfers" compare nothing (its loop is over numbers that no group has), here every move is counted.
+//! suite: groups are only names, and its check for minimal transfers compares nothing. Here each change is
+//! settled and its migrations are counted.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Moves of shards at their worst: what engineers who built such stores wrote down as their own mistakes (`lesson` and its
-//! number), told as stories of real processes.
+//! Known migration hazards that the suite does not cover.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "ping-pong",
         "A shard goes to and fro under a writer while letters between groups are seconds late: old ones must not delete what came back.",
-        "lesson 60",
+        "not in the suite",
         30,
         SHORT,
         ping_pong,
@@ -24,7 +23,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "retry-across-move",
         "Writes whose answers are lost are asked for again where their shards have moved to: each is done once.",
-        "lessons 62, 63",
+        "not in the suite",
         12,
         &[],
         retry_across_move,
@@ -32,7 +31,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "opposite-moves",
         "Two groups give each other shards at once, again and again, and the leaders of both are killed in the middle.",
-        "lessons 52, 57, 59",
+        "not in the suite",
         25,
         &[],
         opposite_moves,
@@ -40,7 +39,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "restart-without-controller",
         "All groups are killed with moves open, and started while the controller is down: what they own is served.",
-        "lesson 51",
+        "not in the suite",
         12,
         SHORT,
         restart_without_controller,
@@ -48,7 +47,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "stopped-over-two-configurations",
         "A group is stopped while two configurations pass it by; what is not its own is served, and it catches up.",
-        "lesson 50",
+        "not in the suite",
         20,
         &[],
         stopped_over_two,

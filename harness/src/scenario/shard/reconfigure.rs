@@ -1,8 +1,7 @@
-//! The tests of the suite's sharded store of 2025 and 2026: TestInitQuery to TestJoinLeave5B. Twelve shards, sixty keys.
+//! TestInitQuery to TestJoinLeave5B, with twelve shards and sixty keys.
 //!
-//! suite: a group is a thing that an administrator's program freezes, copies and deletes. Here groups do that between themselves, and
-//! what the suite asks of that program is asked of the cluster: that a change is one step, that it ends when it can, that what does
-//! not move is served meanwhile. Where its scripts need more groups than 12 nodes can hold apart, groups share nodes.
+//! suite: a client freezes, copies and deletes shards. Here the groups do, and the scripts check that a
+//! change is atomic, finishes when it can, and leaves other shards available.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
-//! The tests of the suite's sharded store in which one client looks after each step: TestStaticShards, TestJoinLeave,
-//! TestSnapshot, TestMissChange, and its challenges.
+//! Stepwise tests with one client: TestStaticShards, TestJoinLeave, TestSnapshot, TestMissChange and the
+//! challenges.
 //!
-//! suite: a change of who owns what is over when the controller has it, and scripts sleep until the moves may be over. Here a
-//! change is waited for, and what the suite sleeps is the limit.
+//! suite: scripts sleep until migrations should be over. Here they wait for them, with that sleep as the
+//! limit.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! Our own cluster as a system under test: `EXE node start …` and the client library. What it knows of a node is what a
-//! stranger could know: its flags, its ready line, the public protocol.
+//! The adapter for the built-in store. It uses only the node's flags, its output and the public client.
 
 pub(super) mod admin;
 pub(super) mod load;

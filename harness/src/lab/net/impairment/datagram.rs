@@ -1,4 +1,4 @@
-//! The bytes of an IPv4 packet that the lab has to read, or to make right again.
+//! Parses and patches the IPv4, TCP and UDP headers that the shaper needs.
 
 use std::net::Ipv4Addr;
 

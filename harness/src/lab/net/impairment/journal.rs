@@ -1,9 +1,7 @@
-//! What became of each packet of a treated link, as lines of text: bounded, and written by the thread that decides.
+//! A bounded text log of the outcome of each packet.
 //!
-//! ```text
-//!   nanoseconds of the run, link, number on that link since its treatment began, fate, microseconds on the way, bytes, what it carries
-//!   12345678901 n1>n2 17 late 20113 1448 AppendEntries
-//! ```
+//! A line has the run time in nanoseconds, the link, the packet's number on it, the outcome, the delay in
+//! microseconds, the size and the message type: `12345678901 n1>n2 17 late 20113 1448 AppendEntries`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,13 +1,4 @@
-//! What may befall single packets on a link: a [`Treatment`], drawn packet by packet from a seed.
-//!
-//! * `text`: a treatment as people write it: `delay=20ms,jitter=5ms,loss=10%,burst=8`.
-//! * `road`: a link with its treatment and its dice: what becomes of the next packet, and when it arrives.
-//! * `datagram`: the few bytes of IPv4, TCP and UDP that have to be read, or made right again.
-//! * `journal`: what became of each packet, as lines of text.
-//! * `roll`: files of bounded size.
-//! * `reading`: what probes over a treated link met, and whether that is what was asked for.
-//!
-//! Nothing here has a socket or a clock: the kernel lab has both (`lab::kernel`).
+//! Link impairments, decided packet by packet from a seed. Sockets and clocks belong to the backends.
 
 pub(crate) mod datagram;
 pub(crate) mod journal;

@@ -1,4 +1,4 @@
-//! What probes over a link met, and whether that is what was asked for.
+//! Probe statistics of a link, and whether they match the requested impairment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,7 @@
-//! A directed link with its treatment and its dice.
+//! The model of one impaired link: hold, loss, rate limit, delay with jitter, then reordering.
 //!
-//! ```text
-//!   packet ──▶ held? ──▶ lost? ──▶ line (rate) ──▶ delay + jitter, in order ──▶ reordered: later still ──▶ due
-//! ```
-//!
-//! Every packet takes as many draws as any other, so that the seed and its number alone decide what befalls it.
+//! Every packet consumes the same number of random draws, so its outcome depends only on the seed and its
+//! number.
 
 use std::time::{Duration, Instant};
 

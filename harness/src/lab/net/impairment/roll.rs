@@ -1,4 +1,4 @@
-//! A file of bounded size: when it is half full what it has becomes `old.NAME`, in the place of what was that before.
+//! A file of bounded size. At half the limit it is renamed to `old.NAME` and started again.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};

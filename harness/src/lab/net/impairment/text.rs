@@ -1,4 +1,4 @@
-//! A treatment as people write it and as plans keep it: words with a value, in any order, with commas or spaces between.
+//! The text form of an impairment: `name=value` words in any order, separated by commas or spaces.
 
 use std::fmt;
 use std::str::FromStr;

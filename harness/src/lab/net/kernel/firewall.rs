@@ -1,13 +1,8 @@
-//! Rules of a node's network namespace, by iptables: one atomic replacement of the filter table.
+//! The iptables rules of one node's namespace, replaced atomically.
 //!
-//! ```text
-//!   probes that measure (port 7002)   from treated senders: into the queue; else they pass, whatever is cut
-//!   from cut senders                  dropped
-//!   probes of cuts (port 7001)        pass, however slow the link is
-//!   from treated senders              into the queue
-//! ```
-//!
-//! So each kind of probe meets only the rules that it is to prove. Where nothing is cut or treated there is no rule at all.
+//! Impairment probes (port 7002) bypass the drop rules and partition probes (port 7001) bypass the queue, so
+//! each kind of probe meets only the rules that it verifies. Other traffic is dropped, queued or accepted, in
+//! that order.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,5 +1,4 @@
-//! Probes that measure how a link treats its packets. They go past all cuts, by a port of their own, so that a treatment can be
-//! proven while its links are cut.
+//! Probes that measure an impairment. They have their own port and bypass partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

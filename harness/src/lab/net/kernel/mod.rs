@@ -1,17 +1,8 @@
-//! The kernel lab: real TCP between network namespaces, cut by real packet filters.
+//! The kernel backend: one network namespace per node (10.77.0.N), bridged to the harness (10.77.0.254).
 //!
-//! ```text
-//!        n1  10.77.0.1        n2  10.77.0.2    …      each node in a network namespace of its own
-//!        ══eth0══             ══eth0══                iptables INPUT: drops what comes from cut senders
-//!           │                    │
-//!   ──────ordeal1──────────────ordeal2────────        bridge `ordeal`, in the harness's own network namespace
-//!                10.77.0.254                          the harness and its clients, never cut
-//! ```
-//!
-//! Packets of links under treatment go through a queue of ours on their way (`shaper`); without one there is no queue in the path.
-//!
-//! A link is cut where it ends, so a sender learns nothing of it. Cutting does not close TCP connections: after a heal
-//! they go on when the kernel retransmits, which may take as long again as the cut did.
+//! Partitions drop packets at the receiver, so the sender gets no error and connections stay open. After
+//! healing, TCP resumes at its next retransmission, which may take as long as the partition lasted. Impaired
+//! links pass through `shaper`.
 
 pub(crate) mod firewall;
 mod meter;

@@ -1,12 +1,7 @@
-//! A queue of packets that the kernel has stopped and asks about: NFQUEUE, spoken over a netlink socket.
+//! A minimal NFQUEUE client over netlink. A queued packet costs only its id.
 //!
-//! ```text
-//!   nlmsghdr 16: length, type, flags, 0, 0 │ nfgenmsg 4: family, version, queue (be) │ attributes: length, type, value, to 4 bytes …
-//!   kernel ─▶ us: PACKET_HDR { id (be), … }, PAYLOAD          us ─▶ kernel: VERDICT_HDR { verdict (be), id (be) }, PAYLOAD if it changed
-//! ```
-//!
-//! By hand, as the crate for it (nfq 0.2) shows no descriptor to wait on, so that no packet could wait for its time; and its socket
-//! is inherited by every process that the harness starts. Here a packet that waits costs its number and no memory.
+//! The `nfq` crate (0.2) has no pollable descriptor, which timed releases need, and leaks its socket to child
+//! processes.
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 

@@ -1,7 +1,7 @@
-//! Records all packets of the lab: a packet socket beside the bridge sees each once, where its sender put it on the line.
+//! Captures each packet once, at its sender's bridge port, into `packets.pcap`. Times count from the start of
+//! the run.
 //!
-//! `packets.pcap` is for Wireshark and its like; its times count from the beginning of the run, as those of its history do. What
-//! became of packets is noted in the [`Journal`]: of links under treatment by the thread that treats them, of all others here.
+//! Also writes the [`Journal`] lines of unimpaired links; the shaper writes the others.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,13 +1,8 @@
-//! The thread through whose hands the packets of treated links go: it asks their [`Road`] what becomes of each, and says so to the
-//! kernel when the time has come.
+//! The thread that receives queued packets, asks the link's [`Road`] for each outcome, and gives the kernel a
+//! verdict when it is due.
 //!
-//! ```text
-//!   iptables in the receiver's namespace ──▶ its queue ──▶ Road ──▶ lost
-//!                                                           ├─────▶ waits until it is due ──▶ goes on, whole or with a bit changed
-//!                                                           └─────▶ … and a double is sent from the sender's namespace
-//! ```
-//!
-//! A verdict can not copy a packet; a raw socket in the sender's namespace can. The double is known by its hops, and passes.
+//! A verdict cannot copy a packet, so duplicates are sent from a raw socket in the sender's namespace and
+//! recognised by their TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! The programs of others that the kernel lab needs: `ip` and `iptables-restore`.
+//! Finds and runs `ip` and `iptables-restore`.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Proof of a treatment in the proxy lab: a connection through the gate of a link with both ends in our hands.
+//! Verifies an impairment with a test connection through the proxy.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

@@ -1,6 +1,5 @@
-//! One direction of a connection under treatment: what was read waits until it is due, in its order.
-//!
-//! A stream can be late, slow, held or broken. It loses, doubles, reorders and changes nothing: what does not arrive TCP sends again.
+//! One direction of an impaired connection. A stream can be delayed, rate-limited, held or broken, and keeps
+//! its order.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};

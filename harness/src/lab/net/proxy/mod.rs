@@ -1,21 +1,11 @@
-//! The proxy lab: nodes on loopback, and between them a TCP proxy that can hold its breath. Needs nothing but sockets.
+//! The proxy backend: nodes on loopback, with a TCP listener for each directed link. It needs no privileges.
 //!
-//! ```text
-//!   n1 ──dials──▶ listener n1→n2 ──gate n1→n2──▶ where n2 really listens
-//!   clients ────▶ listener of n2 ───────────────▶ where n2 really listens
-//! ```
+//! A cut link leaves bytes unread and connections open. Cutting n1→n2 stops both directions of the
+//! connections that n1 opened, and none that n2 opened. One thread moves all bytes, so none passes after
+//! [`Lab::cut`] returns.
 //!
-//! A cut link is a black hole: bytes stay unread, connections stay open, new ones are accepted and hear nothing. A heal
-//! lets them go on. As a connection between nodes carries the messages of the one who dialled, cutting n1→n2 stops both
-//! directions of the connections that n1 opened, and none of those that n2 opened.
-//!
-//! A *framed* lab ([`ProxyLab::framed`]) reads along: it cuts every stream into frames, counts messages by kind and way,
-//! and lets each frame have a fate of its own, drawn from a seed: [`Weather`] says how many are lost, late or overtaken,
-//! [`Manner`] what a cut link does. There a node's own socket can be reached past the proxy, too ([`ProxyLab::direct`]).
-//!
-//! Links between nodes can be late, slow, held or broken (`line`), which `gauge` proves. What else may befall a packet befalls no stream.
-//!
-//! One thread moves all bytes, so that after [`Lab::cut`] returns no byte passes the gate any more.
+//! [`ProxyLab::framed`] also decodes the store's frames, counts them, and drops, delays or reorders them one
+//! by one.
 
 mod gauge;
 mod line;

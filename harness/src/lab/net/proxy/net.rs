@@ -1,4 +1,4 @@
-//! The network of a framed proxy: its weather, what cut links do, the dice of every way, and what was counted.
+//! The state of a framed proxy: fault profile, random streams and counters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A connection that the proxy accepted, and what stands on its far side.
+//! An accepted connection and its upstream side.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! Moves whole frames one way between two sockets, each with a fate of its own: it passes, waits, is overtaken or lost.
+//! Forwards frames in one direction, passing, delaying, reordering or dropping each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! The thread of the proxy: accepts, dials, moves bytes, and obeys. It never blocks but for readiness.
+//! The proxy's event loop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

@@ -1,4 +1,4 @@
-//! What was counted on the wire: messages and bytes by kind, and what befell whole frames, for every directed way.
+//! Message, byte and frame counters per direction.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! What may befall whole frames on a link: lost, late, overtaken. The numbers are those of the MIT suite's `labrpc`, so
-//! that its scenarios keep their pressure; the unit is the frame, because over TCP a lost packet is only a late one.
+//! Message-level fault profiles, with the rates of the MIT suite's `labrpc`. They apply to frames, because
+//! TCP turns a lost packet into a late one.
 
 use std::time::Duration;
 
