@@ -24,7 +24,7 @@ fn what_nobody_synced_is_lost_with_the_power_and_not_by_a_kill() {
     }
     let never = ["--node-arg", "--sync=never"];
     let found = run("power", "1", &never).exits(10);
-    assert!(found.stdout.contains("losses of power verified"), "{}", found.stdout);
+    assert!(found.stdout.contains("verified: power"), "{}", found.stdout);
     run("kill", "1", &never).exits(0);
 }
 

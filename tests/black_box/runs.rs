@@ -8,6 +8,8 @@ use super::{Done, ORDEAL, done, ordeal};
 fn valid(result: Done) {
     let result = result.exits(0);
     assert!(result.stdout.contains("valid: "), "{}", result.stdout);
+    assert!(result.stdout.lines().count() <= 12, "{}", result.stdout);
+    assert!(result.stdout.lines().all(|line| line.chars().count() <= 100), "{}", result.stdout);
     assert!(result.stderr.starts_with("network lab: "), "{}", result.stderr);
 }
 
@@ -40,7 +42,7 @@ fn the_proxy_lab_needs_nothing() {
 fn changes_are_made(net: &str, seed: &str, workload: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let words = ["run", "--faults", "members,transfer", "--time", "12s", "--nodes", "4", "--json"];
-    let more = ["--net", net, "--seed", seed, "--workload", workload];
+    let more = ["--strategy", "uniform", "--net", net, "--seed", seed, "--workload", workload];
     let result = done(ordeal(words.into_iter().chain(more)).current_dir(dir.path())).exits(0);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");
     assert_eq!(summary["verdict"], "valid", "{summary}");
@@ -87,7 +89,7 @@ fn an_ordinary_user_needs_no_root() {
 fn stale_reads_are_found_out_and_explained() {
     let dir = tempfile::tempdir().expect("a directory");
     let words = ["run", "--read-level", "stale", "--faults", "partition", "--time", "12s", "--seed", "4"];
-    let result = done(ordeal(words).current_dir(dir.path())).exits(10);
+    let result = done(ordeal(words).args(["--strategy", "uniform", "-v"]).current_dir(dir.path())).exits(10);
     let sentence = result.stdout.lines().last().unwrap_or_default().to_owned();
     for part in ["tale read of k", " had been acknowledged to c", "During that read the partition "] {
         assert!(sentence.contains(part), "`{part}` is not in: {sentence}");
@@ -129,6 +131,50 @@ fn the_same_seed_is_the_same_plan() {
 }
 
 #[test]
+fn uniform_plans_are_those_of_the_first_release() {
+    let words =
+        ["run", "--strategy", "uniform", "--dry-run", "--seed", "42", "--groups", "2", "--time", "10s"];
+    let plan = done(&mut ordeal(words)).exits(0).stdout;
+    let released = include_str!("../releases/uniform-seed42.schedule");
+    let lines: Vec<&str> = plan.lines().filter(|line| !line.starts_with('#')).collect();
+    // A machine may lack packet, power, disk and clock faults, of which there are two each.
+    assert!(lines.len() + 8 >= released.lines().count(), "{plan}");
+    assert!(lines.iter().all(|line| released.lines().any(|old| old == *line)), "{plan}");
+}
+
+#[test]
+fn episodes_reach_their_situations_and_are_stored_for_replay() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
+    let episodes = "0 episode depose-leader for 1\n0 episode lagging-follower for 1\n".repeat(3);
+    let settings =
+        "set nodes 3\nset time 1s\nset node-arg --snapshot-entries=20\nset node-arg --trailing-entries=0\n";
+    std::fs::write(dir.path().join("episodes"), format!("{settings}{episodes}")).unwrap();
+    let summary =
+        crate::json(&here(&["run", "--schedule", "episodes", "--seed", "1", "--json"]).exits(0).stdout);
+    let coverage = &summary["coverage"];
+    for metric in [
+        "leader_changes",
+        "operations_during_faults",
+        "deposed_leader_reads",
+        "snapshots_installed",
+        "failover_ms",
+    ] {
+        assert!(coverage[metric].as_u64() > Some(0), "{metric}: {coverage}");
+    }
+    assert!(coverage["never_reached"].as_array().unwrap().contains(&"pause fault".into()), "{coverage}");
+    let stored = here(&["run", "--schedule", "ordeal-runs/latest/schedule", "--dry-run"]).exits(0).stdout;
+    assert_eq!(
+        (stored.matches(" episode ").count(), stored.matches("--heartbeat").count()),
+        (6, 1),
+        "{stored}"
+    );
+
+    std::fs::write(dir.path().join("empty"), "").unwrap();
+    here(&["run", "--schedule", "empty", "--dry-run"]).exits(0).says("has no faults");
+}
+
+#[test]
 fn doctor_is_true() {
     let result = done(&mut ordeal(["doctor"])).exits(0);
     assert!(result.stdout.contains("iptables"), "{}", result.stdout);
@@ -165,7 +211,10 @@ fn what_is_required_of_availability_is_kept_or_broken() {
 fn shards_move_and_no_client_notices() {
     let dir = tempfile::tempdir().expect("a directory");
     let words = ["run", "--groups", "2", "--faults", "move-shards,join-leave", "--time", "12s", "--json"];
-    let result = done(ordeal(words.into_iter().chain(["--seed", "5"])).current_dir(dir.path())).exits(0);
+    let result = done(
+        ordeal(words.into_iter().chain(["--seed", "5", "--strategy", "uniform"])).current_dir(dir.path()),
+    )
+    .exits(0);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");
     assert_eq!(summary["verdict"], "valid", "{summary}");
     let counts = summary["faults"].as_array().expect("counts");

@@ -52,8 +52,10 @@ fn nobody_stops_for_want_of_a_descriptor() {
 fn a_failing_run_is_replayed_and_made_short() {
     let dir = tempfile::tempdir().expect("a directory");
     let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
-    let words = ["run", "--read-level", "stale", "--faults", "partition,pause", "--time", "10s", "--json"];
-    let first = json(&here(&[&words[..], &["--seed", "4", "--nodes", "3"]].concat()).exits(10));
+    let words = ["run", "--read-level", "stale", "--faults", "partition,pause", "--time", "4s", "--json"];
+    let first = json(
+        &here(&[&words[..], &["--seed", "4", "--nodes", "3", "--workload", "register"]].concat()).exits(10),
+    );
     let run = first["run"].as_str().expect("its name");
     let replayed = json(&here(&["replay", run, "--times", "2", "--json"]).exits(10));
     assert_eq!((&replayed["code"], &replayed["replays"]), (&10.into(), &2.into()), "{replayed}");
@@ -64,8 +66,7 @@ fn a_failing_run_is_replayed_and_made_short() {
     assert!(short.stdout.contains(" faults ") && short.stdout.contains(" replays"), "{}", short.stdout);
     let shrunk = format!("ordeal-runs/{run}/shrunk");
     let plan = json(&here(&["run", "--schedule", &shrunk, "--dry-run", "--json"]).exits(0));
-    let before =
-        first["faults"].as_array().expect("counts").iter().filter_map(|of| of["verified"].as_u64()).sum();
+    let before = first["coverage"]["episodes"].as_array().expect("episodes").len() as u64;
     let left = plan["faults"].as_array().expect("faults").len() as u64;
     assert!(left < before, "{left} of {before} are left: {plan}");
     assert_eq!(plan["settings"]["read_level"], "stale");

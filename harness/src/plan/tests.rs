@@ -233,8 +233,8 @@ fn settings_out_of_range_are_named() {
 fn the_text_is_a_schedule_that_can_be_played() {
     let mut of_one_group = settings(42, 5, 30_000);
     of_one_group.faults.retain(|kind| !kind.is_of_groups());
-    let told = "6 transfers, 6 treatments of packets, 6 losses of power, 6 troubles of disks, 6 faults of clocks, \
-                6 shortages of resources, 6 damaged files; all undone by 2";
+    let told = "6 transfers, 6 packet faults, 6 power failures, 6 disk faults, 6 clock faults, \
+                6 resource limits, 6 corrupted files; all undone by 2";
     assert!(draw(&of_one_group).to_string().contains(told), "{}", draw(&of_one_group));
     let plan = draw(&settings(42, 5, 30_000));
     let text = plan.to_string();
@@ -243,10 +243,10 @@ fn the_text_is_a_schedule_that_can_be_played() {
     assert_eq!(script.asked.settings(0, kinds(&script.faults)), plan.settings, "{text}");
     assert!(
         text.contains(
-            "84 faults: 6 kills, 6 pauses, 6 partitions, 6 changes of members, 6 transfers, 6 moves of shards, \
-             6 groups that left and joined, 6 kills in the middle of a move, 6 treatments of packets, \
-             6 losses of power, 6 troubles of disks, \
-             6 faults of clocks, 6 shortages of resources, 6 damaged files; all undone by 2"
+            "84 faults: 6 kills, 6 pauses, 6 partitions, 6 membership changes, 6 transfers, 6 shard migrations, \
+             6 group departures, 6 kills during a migration, 6 packet faults, \
+             6 power failures, 6 disk faults, \
+             6 clock faults, 6 resource limits, 6 corrupted files; all undone by 2"
         ),
         "{text}"
     );
