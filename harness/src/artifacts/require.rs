@@ -80,17 +80,7 @@ impl FromStr for Requirement {
 
 /// A positive time of at most a day, to the millisecond.
 fn read_ns(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-    let (number, unit) = text.split_at(digits);
-    let ms_per_unit: u64 = match unit.trim_start() {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    let thousandths = read_thousandths(number)?;
-    let ns = thousandths.checked_mul(ms_per_unit)?.checked_mul(1_000)?;
+    let ns = crate::plan::span(text).ok()?.as_nanos().try_into().ok()?;
     (1_000_000..=LIMIT_NS_MAX).contains(&ns).then_some(ns)
 }
 

@@ -61,6 +61,29 @@ impl Run<'_> {
         })
     }
 
+    /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
+    fn require_progress(&self, completed: u64) -> anyhow::Result<()> {
+        let session = &self.session;
+        if session.has_findings() || session.interrupt.asked() {
+            return Ok(());
+        }
+        let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
+        if completed == 0 {
+            session.report(
+                Cause::Undecided,
+                "no operation completed before the final reads; try a longer --op-timeout",
+            );
+        } else if crate::plan::has_episodes(&session.plan.faults)
+            && !session.dir.read_events()?.iter().any(is_effect)
+        {
+            session.report(
+                Cause::Undecided,
+                "no episode could inject a fault; check the leader probe, or try a longer --time",
+            );
+        }
+        Ok(())
+    }
+
     fn time(&self) -> Duration {
         Duration::from_millis(self.order.settings.time_ms)
     }
@@ -92,7 +115,9 @@ impl Run<'_> {
         self.session.phase("clients")?;
         let watched = self.judged(cluster, judge, || self.faults_until_over(cluster, &lanes));
         // Whatever was met: clients end, and the cluster is made whole.
+        let tally = Arc::clone(lanes.tally());
         let lanes = lanes.stop();
+        self.session.report_error(self.require_progress(tally.counts().0));
         self.session.phase("heal")?;
         cluster.mend_disks();
         for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {

@@ -189,12 +189,19 @@ impl<'a> Session<'a> {
                 NodeState::Crashed { last_words, .. } => last_words,
                 NodeState::Down | NodeState::Up { .. } | NodeState::Paused { .. } => Vec::new(),
             };
-            let tail = last_words.last().map(|line| format!(" (stderr: {line})")).unwrap_or_default();
+            // Rust prints a panic's message on the line after its location, and then a backtrace.
+            let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
+            let line = panic.or_else(|| last_words.iter().rfind(|line| !line.starts_with("hint: ")));
+            let tail = line.map(|line| format!(" (stderr: {line})")).unwrap_or_default();
             self.report(Cause::Cluster, format!("{node} exited unexpectedly: {how}{tail}"));
             let event = Event::Crashed { at_ns, node, how, last_words };
             self.report_error(self.events.write(&event).map_err(Into::into));
         }
         !crashes.is_empty()
+    }
+
+    pub(crate) fn has_findings(&self) -> bool {
+        !self.findings().is_empty()
     }
 
     fn findings(&self) -> MutexGuard<'_, Vec<(Cause, String)>> {

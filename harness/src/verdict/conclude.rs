@@ -232,7 +232,11 @@ fn summarize(
     let word = match words::word(judged.report.verdict, judged.report.counts.known()) {
         // What nodes say of themselves is as good a proof as what clients saw.
         Word::Valid | Word::Unknown | Word::NotJudged if safety_broken => Word::Unsafe,
-        Word::Valid if known.broke_off => Word::NotJudged,
+        Word::Valid
+            if known.broke_off || known.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
+        {
+            Word::NotJudged
+        }
         word => word,
     };
     let (anomalies, headline) = describe(judged, isolation, &spans);
