@@ -27,7 +27,7 @@ pub struct Asked {
     /// Operations that clients send [default: mixed; uniform: register]
     #[arg(long, value_enum)]
     pub workload: Option<WorkloadKind>,
-    /// Requests per second over all clients [default: 1000]
+    /// Requests per second over all clients [default: 600; uniform: 1000]
     #[arg(long, value_name = "N")]
     pub rate: Option<u32>,
     /// Keys live at once [default: a quarter of the clients; uniform: half]

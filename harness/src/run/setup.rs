@@ -151,6 +151,8 @@ pub(crate) fn aimed_defaults(mut asked: Asked, options: &Options, seed: u64) -> 
     if options.system.is_some() {
         return asked;
     }
+    // On a small machine more load would blur the timing of episodes.
+    asked.rate.get_or_insert(600);
     let mut rng = crate::rng::generator(seed, Stream::Settings);
     let varied = crate::system::ordeal::tuning::draw(&mut rng, asked.node_bin.as_deref(), &asked.node_args);
     asked.node_args.splice(..0, varied);

@@ -76,6 +76,11 @@ impl Observers {
         self.loss.enabled.store(enabled, Ordering::Relaxed);
     }
 
+    /// Delays the next request on a lossy link until after its retry.
+    pub(crate) fn delay_request(&self) {
+        self.loss.delay_next.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn replies_lost(&self) -> u64 {
         self.loss.lost.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! A TCP relay between clients and one node that can lose replies.
+//! A TCP relay between clients and one node that can lose replies and delay requests.
 //!
 //! Requests always pass. While replies are being lost, the first byte from the node closes the connection, so the
 //! client must retry a request that has already taken effect.
@@ -7,11 +7,16 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
-/// The switch and counter shared by all relays of a run.
+/// Long enough for the client to retry a delayed request and move on to later ones.
+const DELAY: Duration = Duration::from_secs(1);
+
+/// The switches and counter shared by all relays of a run.
 #[derive(Debug, Default)]
 pub(super) struct ReplyLoss {
     pub(super) enabled: AtomicBool,
+    pub(super) delay_next: AtomicBool,
     pub(super) lost: AtomicU64,
 }
 
@@ -52,25 +57,38 @@ fn forward(client: &TcpStream, node: &str, loss: &ReplyLoss) -> io::Result<()> {
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;
     std::thread::scope(|scope| {
-        std::thread::Builder::new().spawn_scoped(scope, || copy(client, &node, &ReplyLoss::default()))?;
-        copy(&node, client, loss);
+        std::thread::Builder::new().spawn_scoped(scope, || {
+            let mut was_delayed = false;
+            copy(client, &node, || {
+                if loss.delay_next.swap(false, Ordering::Relaxed) {
+                    was_delayed = true;
+                    std::thread::sleep(DELAY);
+                }
+                true
+            });
+            // A node may discard a request that arrives together with the end of its connection.
+            if was_delayed {
+                std::thread::sleep(DELAY);
+            }
+            let _ = node.shutdown(Shutdown::Both);
+        })?;
+        copy(&node, client, || {
+            let is_lost = loss.enabled.load(Ordering::Relaxed);
+            loss.lost.fetch_add(is_lost.into(), Ordering::Relaxed);
+            !is_lost
+        });
+        let _ = client.shutdown(Shutdown::Both);
         Ok(())
     })
 }
 
-fn copy(mut from: &TcpStream, mut to: &TcpStream, loss: &ReplyLoss) {
+/// Forwards data until either side closes or `admit` refuses a chunk.
+fn copy(mut from: &TcpStream, mut to: &TcpStream, mut admit: impl FnMut() -> bool) {
     let mut buffer = [0; 8 << 10];
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
-        if loss.enabled.load(Ordering::Relaxed) {
-            loss.lost.fetch_add(1, Ordering::Relaxed);
-            break;
-        }
-        if to.write_all(&buffer[..count]).is_err() {
-            break;
-        }
-    }
-    // Ends the opposite direction too.
-    let _ = to.shutdown(Shutdown::Both);
+    while let Ok(count @ 1..) = from.read(&mut buffer)
+        && admit()
+        && to.write_all(&buffer[..count]).is_ok()
+    {}
 }
 
 #[cfg(test)]

@@ -21,7 +21,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
     let spare = cx.run.order.settings.spare();
     if let Some(node) = spare {
-        cx.cluster.act(&Action::Start { node }).map_err(|reason| stuck("add a node", reason))?;
+        cx.cluster
+            .act(&Action::Start { node })
+            .map_err(|reason| ScheduleError::new(Cause::Cluster, "add a node".to_owned(), reason))?;
     }
     let outcome = change_members(cx);
     cx.heal()?;
@@ -95,7 +97,8 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
     let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
     let (old, followers, group) = (cx.leader, cx.others(&[cx.leader]), cx.group);
     let (term, contact, since_ns) = (cx.term(old), contact(cx, 2.0), cx.run.session.now_ns());
-    cx.slow_links()?;
+    // Quick enough that the successor serves before the old leader times out.
+    cx.delay_links(HOP / 3.0)?;
     let new = std::thread::scope(|scope| {
         scope.spawn(|| admin.transfer(&contact, group, followers[0]));
         cx.candidate(&followers, term)?;
@@ -147,11 +150,7 @@ pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
                 Ok(evidence) => break evidence,
                 Err(_) if Instant::now() < deadline => cx.wait(0.2)?,
                 Err(reason) => {
-                    cx.run.session.report(
-                        Cause::Cluster,
-                        format!("a migration did not finish within {FINISH_TIMEOUT:?} of healing: {reason}"),
-                    );
-                    cx.run.session.stop.set();
+                    report_stuck(cx, &reason);
                     return Ok(());
                 }
             }
@@ -183,7 +182,12 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         calm: CALM_TIME_MAX,
         stop: session.stop,
     };
-    changes.run_numbered(kind, cx.next_id().0)?;
+    match changes.run_numbered(kind, cx.next_id().0) {
+        // No other fault is active, so the cluster has no excuse.
+        Err(ScheduleError::NotVerified { reason, .. }) => report_stuck(cx, &reason),
+        Err(error) => return Err(error.into()),
+        Ok(_) => {}
+    }
     Ok(())
 }
 
@@ -191,8 +195,11 @@ fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
     Contact { members: cx.cluster.lab().members(), deadline: cx.failover().mul_f64(failovers) }
 }
 
-fn stuck(name: &str, reason: NotVerified) -> ScheduleError {
-    ScheduleError::new(Cause::Cluster, name.to_owned(), reason)
+fn report_stuck(cx: &Context<'_>, reason: &NotVerified) {
+    cx.run
+        .session
+        .report(Cause::Cluster, format!("a migration did not finish in a healthy cluster: {reason}"));
+    cx.run.session.stop.set();
 }
 
 /// Probes until the replicas are seen at the same position, so that the monitor can compare them.

@@ -143,7 +143,11 @@ impl<'a> Context<'a> {
         if let Some(view) = self.view(self.leader).filter(|view| view.voters.len() >= 3) {
             self.nodes.retain(|node| view.voters.contains(node));
         }
-        self.clients.lose_replies(self.rng.random_bool(0.5));
+        if self.coin() {
+            self.clients.lose_replies(true);
+        } else {
+            self.clients.delay_request();
+        }
         Ok(())
     }
 
@@ -302,11 +306,15 @@ impl Context<'_> {
 
     /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in flight.
     pub(super) fn slow_links(&mut self) -> Step {
+        self.delay_links(HOP)
+    }
+
+    pub(super) fn delay_links(&mut self, delay: f64) -> Step {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
         let delay_ms =
-            u32::try_from(self.failover().mul_f64(HOP).as_millis()).expect("the failover time is bounded");
+            u32::try_from(self.failover().mul_f64(delay).as_millis()).expect("the failover time is bounded");
         let treatment = Treatment { delay_us: delay_ms * 1_000, ..Treatment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
         self.inject(&Fault::Packets { reach: Reach::Around, victims, treatment, seed: 0 }).map(drop)
@@ -339,10 +347,8 @@ impl Context<'_> {
                 seed: 0,
             };
             let (kind, verb, step) = match self.drops {
-                true => {
-                    (FaultKind::Partition, "partition", (Action::Cut { links: links.clone() }, Action::Heal))
-                }
-                false => (FaultKind::Packets, "hold packets", (hold(true), hold(false))),
+                true => (FaultKind::Partition, "cut", (Action::Cut { links: links.clone() }, Action::Heal)),
+                false => (FaultKind::Packets, "packets held:", (hold(true), hold(false))),
             };
             let name = format!("{verb} {}", describe(&nodes, &links));
             self.injector.apply(id.0, kind, Injection { name, steps: vec![step] }, None)?;
@@ -504,7 +510,7 @@ fn describe(nodes: &[NodeId], links: &BTreeSet<Link>) -> String {
     if all.iter().filter(|link| near.contains(&link.from) != near.contains(&link.to)).eq(links) {
         format!("{} | {}", names(&near), names(&far))
     } else if *links == all {
-        "on all links".to_owned()
+        "all links".to_owned()
     } else {
         Vec::from_iter(links.iter().map(ToString::to_string)).join(" ")
     }

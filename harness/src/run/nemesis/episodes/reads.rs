@@ -24,6 +24,16 @@ pub(super) fn paused_leader(cx: &mut Context<'_>) -> Step {
     cx.wait(0.5)
 }
 
+/// Restarts the followers of an isolated leader. They forget it, and may elect another before it steps down.
+pub(super) fn restart_followers(cx: &mut Context<'_>) -> Step {
+    let minority = cx.sides().leading;
+    let majority = cx.others(&minority);
+    cx.isolate(&minority)?;
+    cx.restart(&majority)?;
+    cx.replaced(cx.leader, &majority)?;
+    cx.wait(0.3)
+}
+
 /// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
 pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);

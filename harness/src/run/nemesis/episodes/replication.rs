@@ -14,6 +14,12 @@ pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
     cx.isolate(&sides.leading)?;
     cx.clients.burst(cx.leader);
     let (second, _) = stop_next_leader(cx, &sides)?;
+    if cx.rng.random_bool(0.4) {
+        // Recovery must not take the unreplicated entries for committed.
+        cx.restart(&[cx.leader])?;
+        cx.view(cx.leader);
+        cx.view(second[0]);
+    }
     cx.isolate(&second)?;
     cx.wait(HOP)?;
     let third = cx.elected(&cx.others(&second))?;
