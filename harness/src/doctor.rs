@@ -1,5 +1,6 @@
-//! `ordeal doctor`: what this machine can do, what is missing, and the command that installs it. Everything is found out
-//! by doing it: a setting is only read to explain what failed.
+//! `ordeal doctor`: reports what this machine supports and how to get what is missing.
+//!
+//! Each capability is tested by using it. Kernel settings are read only to explain a failure.
 
 use std::fmt::Write as _;
 use std::io::{self, Read, Write};
@@ -20,9 +21,9 @@ use crate::lab::sandbox::probe::{StepKind, Trial};
 use crate::lab::{LabKind, NetChoice, choose};
 use crate::system::{ExternalSystem, System};
 
-/// A run of 30 seconds with five nodes leaves about a tenth of it.
+/// About ten times the size of a 30-second run with five nodes.
 const DISK_BYTES_MIN: u64 = 256 << 20;
-/// Five nodes in the proxy lab and some hundred clients need about a half.
+/// About twice what five nodes and a few hundred clients need with the proxy backend.
 const OPEN_FILES_MIN: u64 = 1024;
 
 /// Flags of `ordeal doctor`.
@@ -33,7 +34,7 @@ const OPEN_FILES_MIN: u64 = 1024;
     ordeal doctor --json\n      \
         the same as one line of JSON")]
 pub struct DoctorArgs {
-    /// One line of JSON
+    /// Print one line of JSON
     #[arg(long)]
     json: bool,
     /// Also check that this preset or system file can run
@@ -44,44 +45,44 @@ pub struct DoctorArgs {
     set: Vec<String>,
 }
 
-/// What this machine can do.
+/// The capabilities of this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Version of this format.
     pub version: u32,
-    /// What was tried.
+    /// The individual checks.
     pub checks: Vec<Check>,
-    /// The network lab that `ordeal run` takes by itself.
+    /// The network backend that `ordeal run` selects by default.
     pub net: LabKind,
-    /// Why that one.
+    /// The reason for that choice.
     pub why: String,
     /// Whether `ordeal run` works at all.
     pub can_run: bool,
 }
 
-/// One thing that was tried.
+/// One check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// What.
+    /// The capability.
     pub what: String,
-    /// What came of it.
+    /// The result.
     pub state: State,
-    /// In words.
+    /// The observation or error.
     pub found: String,
-    /// What to do about it.
+    /// How to fix a failure.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub hint: Option<String>,
 }
 
-/// What came of a check.
+/// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It works.
+    /// The capability works.
     Ok,
-    /// It does not; `ordeal run` does without.
+    /// The capability is missing, and `ordeal run` works without it.
     Missing,
-    /// It does not, and nothing runs without.
+    /// The capability is missing and required.
     Broken,
 }
 
@@ -131,7 +132,7 @@ pub fn doctor() -> Report {
 }
 
 impl Report {
-    /// A line for each check, and a sentence.
+    /// Formats one line per check, and a conclusion.
     #[must_use]
     pub fn text(&self) -> String {
         let width = self.checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
@@ -160,7 +161,7 @@ fn one_line(text: &str) -> String {
     text.lines().collect::<Vec<_>>().join("; ")
 }
 
-/// A failure's words end with a hint where somebody knew one.
+/// Converts a result into a check, moving an error's hint into its own field.
 fn check(what: &str, otherwise: State, result: anyhow::Result<String>) -> Check {
     let what = what.to_owned();
     match result {
@@ -185,7 +186,7 @@ fn loopback() -> anyhow::Result<String> {
     Ok("a connection to 127.0.0.1 carries bytes".to_owned())
 }
 
-/// How every node is started.
+/// Starts a process the way nodes are started.
 fn child() -> anyhow::Result<String> {
     let mut command = this_program();
     command.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
@@ -224,7 +225,7 @@ fn open_files() -> anyhow::Result<String> {
     Ok(format!("a process may open {now}"))
 }
 
-/// The kernel lab, step by step; what it lacks sends `ordeal run` to the proxy lab.
+/// Checks each prerequisite of the kernel backend.
 fn namespaces() -> Vec<Check> {
     let what = "namespaces";
     let with_pids = Trial::in_child(true);
@@ -260,7 +261,7 @@ fn namespaces() -> Vec<Check> {
     checks
 }
 
-/// The settings that may have refused it.
+/// Adds the sysctl that probably caused the refusal.
 fn explained(refused: anyhow::Error) -> anyhow::Error {
     let setting = |name: &str| std::fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
     let culprits = [
@@ -279,7 +280,7 @@ fn explained(refused: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// Whether nodes can have clocks that go wrong.
+/// Checks that clock faults work.
 fn clocks() -> anyhow::Result<String> {
     match clocks::refused() {
         None => Ok("a program was told a time an hour ahead".to_owned()),
@@ -287,7 +288,7 @@ fn clocks() -> anyhow::Result<String> {
     }
 }
 
-/// The setting that forbids to trace even children, if it does.
+/// Returns a hint if Yama forbids tracing children.
 fn tracing_hint() -> &'static str {
     let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
     if scope.trim() >= "2" { "\nhint: as root: sysctl -w kernel.yama.ptrace_scope=1" } else { "" }

@@ -1,5 +1,5 @@
-//! All nodes at a standstill, for a look at them; they go on when the look is over. No action of a schedule meets a frozen node:
-//! whoever wants to act on one waits until it goes on.
+//! Stops all nodes briefly so that their state can be collected. Actions on a frozen node wait until it
+//! continues.
 
 use std::sync::{MutexGuard, TryLockError};
 use std::time::{Duration, Instant};
@@ -10,31 +10,32 @@ use ordeal_client::wire::NodeId;
 use super::running::Seat;
 use super::{Cluster, NodeState};
 
-/// So long the action may take that is being carried out on a node; then the node is left out. Half of the 100 ms in which all
-/// others have to stand still.
+/// How long to wait for an action in progress before leaving its node out. All nodes should stop within 100
+/// ms.
 const TURN_TIME_MAX: Duration = Duration::from_millis(50);
-/// Between two looks whether it is over.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Nodes at a standstill. They go on when it is dropped.
+/// Stopped nodes. They continue when this is dropped.
 #[derive(Default)]
 pub struct Frozen<'a> {
     still: Vec<Still<'a>>,
-    /// How each node of the cluster is, in words, by their numbers.
+    /// A description of each node's state, in id order.
     pub told: Vec<(NodeId, String)>,
 }
 
-/// A node on which nobody else acts meanwhile.
+/// A locked node.
 struct Still<'a> {
     node: NodeId,
     seat: &'a Seat,
-    /// That of the process that was stopped for it.
+    /// The process that the freeze stopped, if any.
     pid: Option<i32>,
     _turn: MutexGuard<'a, ()>,
 }
 
 impl Cluster {
-    /// Stops all nodes that run, and proves it. One on which an action takes too long is left out, and that is told.
+    /// Stops all running nodes and verifies it. A node that is busy with a long action is reported as left
+    /// out.
     #[must_use]
     pub fn freeze(&self) -> Frozen<'_> {
         let deadline = Instant::now() + TURN_TIME_MAX;
@@ -56,7 +57,7 @@ impl Cluster {
 }
 
 impl<'a> Frozen<'a> {
-    /// Stops a node, if nobody acts on it; whether that is settled.
+    /// Stops a node. Returns `false` if another action holds its lock.
     fn stop(&mut self, node: NodeId, seat: &'a Seat) -> bool {
         let turn = match seat.turn.try_lock() {
             Ok(turn) => turn,
@@ -72,13 +73,13 @@ impl<'a> Frozen<'a> {
             NodeState::Down => (None, Some("down".to_owned())),
             NodeState::Crashed { how, .. } => (None, Some(format!("has crashed: {how}"))),
         };
-        // Of one that was stopped the proof tells.
+        // `prove` describes the stopped nodes.
         self.told.extend(told.map(|told| (node, told)));
         self.still.push(Still { node, seat, pid, _turn: turn });
         true
     }
 
-    /// Waits until all threads of all that were stopped are, and tells what was seen.
+    /// Waits until every thread has stopped, and records the evidence.
     fn prove(&mut self) {
         for &Still { node, seat, pid, .. } in &self.still {
             let Some(pid) = pid else { continue };
@@ -94,7 +95,7 @@ impl<'a> Frozen<'a> {
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
         for still in self.still.iter().filter(|still| still.pid.is_some()) {
-            // One that has ended meanwhile says no, as it should.
+            // The node may have exited.
             let _ = still.seat.process.signal(Signal::SIGCONT);
         }
     }

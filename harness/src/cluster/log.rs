@@ -1,4 +1,4 @@
-//! What a node says: one file over all its restarts, of bounded size, and its last lines in memory.
+//! A node's output: one rotating file across restarts, and the last lines in memory.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crate::system::printable;
 
-/// At this size a log becomes `log.old` and a new one begins: per node twice this at most, enough for some 100,000 lines.
+/// The size at which the log is rotated to `log.old`.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// Lines kept for the moment when a node crashes: a panic message with its backtrace.
+/// The lines kept for a crash report: enough for a panic message and its backtrace.
 const LAST_LINES: usize = 40;
 
 /// A node's log.
@@ -24,14 +24,14 @@ pub(super) struct NodeLog {
 }
 
 impl NodeLog {
-    /// Opens it, behind what is already there.
+    /// Opens the log for appending.
     pub(super) fn open(path: &Path) -> io::Result<NodeLog> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let bytes = file.metadata()?.len();
         Ok(NodeLog { path: path.to_owned(), file, bytes, start: bytes, last: VecDeque::new() })
     }
 
-    /// A new life of the node begins: a line in between, and its last words start afresh.
+    /// Marks a start of the node and clears the tail.
     pub(super) fn begin(&mut self, line: &str) -> io::Result<()> {
         self.last.clear();
         self.note(line)?;
@@ -46,12 +46,12 @@ impl NodeLog {
         String::from_utf8_lossy(recent.unwrap_or_default()).into_owned()
     }
 
-    /// A line of ours in between.
+    /// Writes a marker line.
     pub(super) fn note(&mut self, line: &str) -> io::Result<()> {
         self.write(format!("--- {line} ---\n").as_bytes())
     }
 
-    /// Adds a line as it came, with its end.
+    /// Appends a line of output, including its line ending.
     pub(super) fn add(&mut self, line: &[u8]) -> io::Result<()> {
         let text = String::from_utf8_lossy(line);
         self.last.push_back(printable(text.trim_end()));
@@ -61,7 +61,7 @@ impl NodeLog {
         self.write(line)
     }
 
-    /// The last lines of this life.
+    /// Returns the last lines since the node started.
     pub(super) fn tail(&self) -> Vec<String> {
         self.last.iter().cloned().collect()
     }

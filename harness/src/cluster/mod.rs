@@ -1,16 +1,8 @@
-//! A cluster of real processes in a lab: starts, kills, pauses, cuts, heals, and proves each.
+//! A cluster of real processes, and the verified faults that can be injected into it.
 //!
-//! * [`running`]: the cluster, and what can be asked of it.
-//! * `act`: carries out an [`Action`] and proves it. `change`: those that the cluster itself carries out.
-//! * `power`: nodes lose power, and their disks what was not synced.
-//! * `spoil`: their disks fail, are full, are slow.
-//! * `damage`: their files are damaged while they are dead.
-//! * `clocks`: what nodes take for the time.
-//! * `strain`: nodes run short of something.
-//! * `freeze`: all nodes at a standstill for a look at them.
-//! * `process`: one node's process: its state, its end, who invited it.
-//! * `spawner`: the one thread that starts processes, because they die with the thread that started them.
-//! * `log`: what a node says, kept in a file of bounded size. `proof`: what /proc says of a process.
+//! [`running`] starts, queries and stops the cluster; `external` does the start-up for system files. `faults`
+//! performs each [`Action`]. `process` supervises one node, using `spawner`, `tree`, `log` and the `/proc`
+//! readers in `proof`. `freeze` stops all nodes for inspection.
 
 mod external;
 mod faults;
@@ -40,147 +32,147 @@ use crate::system::Unmoved;
 pub use freeze::Frozen;
 pub use running::{Clock, Cluster};
 
-/// What can be done to a cluster. Each is verified before it counts.
+/// An operation on a cluster. It counts only once its effect is verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "do")]
 pub enum Action {
-    /// SIGKILL; verified: the process is gone and reaped.
+    /// Sends SIGKILL. Verified when the process has been reaped.
     Kill {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// Start a node that is down; verified: it says that it listens.
+    /// Starts a node that is down. Verified when it listens.
     Start {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// SIGSTOP; verified: every thread is in state T.
+    /// Sends SIGSTOP. Verified when every thread is in state T.
     Pause {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// SIGCONT; verified: no thread is in state T.
+    /// Sends SIGCONT. Verified when no thread is in state T.
     Resume {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// The power of nodes fails at the same moment, and comes back; verified: their processes are gone, and their disks say what they lost.
+    /// Cuts the power of several nodes at once. Verified by their exit and by the losses that their disks
+    /// report.
     LosePower {
-        /// Whose. One that is down already loses what its machine had not written yet.
+        /// The target nodes. One that is already down loses its page cache too.
         nodes: BTreeSet<NodeId>,
-        /// What their disks lose.
+        /// How much unsynced data is lost.
         loss: Loss,
     },
-    /// Start several nodes at once; verified: each says that it listens.
+    /// Starts several nodes in parallel. Verified when each listens.
     StartAll {
-        /// Whom.
+        /// The target nodes.
         nodes: BTreeSet<NodeId>,
     },
-    /// Something is wrong with the disk of a node; verified: a sync of the node fails, or a probe says so. The node may end itself because of it.
+    /// Injects a disk fault, over which the node may exit. Verified by a failed sync or by a probe.
     SpoilDisk {
-        /// Whose.
+        /// The target node.
         node: NodeId,
-        /// What.
+        /// The fault.
         trouble: Trouble,
     },
-    /// Nothing is wrong with it any more, and a node that ended because of it is started; verified: it listens, or a write is synced.
+    /// Clears a disk fault and restarts the node if it exited. Verified by the restart or by a probe.
     MendDisk {
-        /// Whose.
+        /// The target node.
         node: NodeId,
     },
-    /// SIGKILL, and then a file of the node is damaged; verified: as for a kill, and the file was written to.
+    /// Kills a node and corrupts one of its files.
     Damage {
-        /// Whose.
+        /// The target node.
         node: NodeId,
-        /// How.
+        /// The kind of corruption.
         harm: Harm,
-        /// Decides where.
+        /// Selects the file and the offset.
         seed: u64,
     },
-    /// Start it with what is left; where it refuses that, with what it had before. Verified: it says that it listens.
+    /// Restarts a node on its corrupted files. If a node of the built-in store refuses, they are restored.
     StartDamaged {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// Have the clocks of a node go wrong; verified: the node itself is told such a time.
+    /// Injects a clock fault. Verified by a reading taken inside the node.
     SetClocks {
-        /// Whose.
+        /// The target node.
         node: NodeId,
-        /// What is wrong.
+        /// The fault.
         wrong: Wrong,
     },
-    /// Have them go right again; verified: the node itself is told the time of day, and its monotonic clock is right or on
-    /// its way. A node that is down has no clocks, and begins with right ones.
+    /// Clears a clock fault. Verified when the node's wall clock is correct and its monotonic clock is
+    /// converging.
     RightClocks {
-        /// Whose.
+        /// The target node.
         node: NodeId,
     },
-    /// Have a node run short of something; verified: it stands still for its part of the time, or the kernel tells the limit.
+    /// Limits a resource. Verified by the node's thread states or rlimits.
     Strain {
-        /// Whom.
+        /// The target node.
         node: NodeId,
-        /// Of what.
+        /// The resource and its limit.
         strain: Strain,
     },
-    /// Keep nothing from it any more; verified in the same way.
+    /// Lifts a resource limit.
     Relieve {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// Cut exactly these links; verified: probes over them fail, and over all others arrive.
+    /// Cuts exactly these links. Verified when probes are lost on them and arrive on all others.
     Cut {
         /// The links.
         links: BTreeSet<Link>,
     },
-    /// Cut none; verified: probes over all links arrive.
+    /// Restores all links. Verified when every probe arrives.
     Heal,
-    /// Treat the packets of exactly these links so; verified: probes are late, lost, doubled … as asked for, or none is where the
-    /// treatment is none.
+    /// Impairs exactly these links. Verified when probes are delayed, lost or duplicated as requested.
     Treat {
         /// The links.
         links: BTreeSet<Link>,
-        /// How.
+        /// The impairment.
         treatment: Treatment,
-        /// Where chance comes from.
+        /// Seeds the decisions about individual packets.
         seed: u64,
     },
-    /// Make a node a voter of all groups; verified: their leaders and the node itself say that it votes.
+    /// Makes a node a voter of all groups. Verified by the status of the leaders and the node.
     Add {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// Remove a node from all groups; verified: their leaders say that it is no member.
+    /// Removes a node from all groups. Verified by the status of the leaders.
     Remove {
-        /// Whom.
+        /// The target node.
         node: NodeId,
     },
-    /// Have a group led by another node; verified: that one says that it leads, in a higher term.
+    /// Transfers leadership. Verified when the transferee leads in a higher term.
     Transfer {
-        /// Which group.
+        /// The group.
         group: u32,
-        /// By whom.
+        /// The transferee.
         to: NodeId,
     },
-    /// Have a shard owned by another group; verified: a later configuration says so, in a later epoch.
+    /// Migrates a shard. Verified by a configuration with a later epoch.
     MoveShard {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// So many groups on from where it is, in the order of their numbers.
+        /// The distance from the current owner to the recipient, in group order.
         steps: u32,
     },
-    /// Wait until a shard is on its way no more; verified: a configuration says so.
+    /// Waits until a shard's migration has ended.
     Settle {
-        /// Which shard.
+        /// The shard.
         shard: u32,
     },
-    /// Have a group own nothing; verified: a later configuration says so.
+    /// Migrates all shards away from a group. Verified by a later configuration.
     Leave {
-        /// Which group.
+        /// The group.
         group: u32,
     },
-    /// Have a group own its share again; verified: a later configuration says so.
+    /// Rebalances shards back to a group. Verified by a later configuration.
     Join {
-        /// Which group.
+        /// The group.
         group: u32,
     },
 }
@@ -188,43 +180,43 @@ pub enum Action {
 /// Proof that an action took effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// When it was asked for, in nanoseconds of the run.
+    /// When the action was requested, in nanoseconds since the run began.
     pub asked_ns: u64,
-    /// When the injection had been carried out.
+    /// When it was applied.
     pub applied_ns: u64,
-    /// When it was proven.
+    /// When it was verified.
     pub verified_ns: u64,
-    /// How, in words: `pid 4711 is gone (signal 9)`, `10 of 10 cut links are silent, 10 of 10 others answer`.
+    /// The observation, such as `pid 4711 is gone (signal 9)`.
     pub proof: String,
 }
 
-/// An action that could not be carried out, or whose effect could not be proven.
+/// An action that failed or whose effect could not be verified.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{action}: {reason}")]
 pub struct NotVerified {
-    /// What was asked for, in words.
+    /// A description of the action.
     pub action: String,
-    /// What was seen instead.
+    /// The observation or error.
     pub reason: String,
-    /// Whether it only has to wait for another change of ours to be over: for a group that comes back.
+    /// Whether the action can succeed once a group that left has rejoined.
     pub waits: bool,
-    /// Whether it was in force and the node never met it: so nothing is proven, and nothing is wrong.
+    /// Whether the node never encountered the fault. This is a missed fault rather than an error.
     pub unmet: bool,
 }
 
-/// What a node did not meet, in words.
+/// The reason why a node did not encounter a fault.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Unmet(&'static str);
 
 impl NotVerified {
-    /// An action that failed, or did nothing.
+    /// Creates the error for an action that failed or had no effect.
     #[must_use]
     pub fn new(action: impl fmt::Display, reason: impl Into<String>) -> NotVerified {
         NotVerified { action: action.to_string(), reason: reason.into(), waits: false, unmet: false }
     }
 
-    /// The same, as it was told.
+    /// Classifies an error by its type.
     pub(crate) fn because(action: &Action, error: &anyhow::Error) -> NotVerified {
         let waits = matches!(error.downcast_ref(), Some(Unmoved::NowhereToGo(_)));
         let unmet = error.is::<Unmet>();
@@ -232,24 +224,24 @@ impl NotVerified {
     }
 }
 
-/// How a node's process is.
+/// The state of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeState {
-    /// Not started, or killed by us.
+    /// Not started, killed by the harness, or exited because of an injected fault.
     Down,
     /// Running.
     Up {
         /// Process id.
         pid: i32,
     },
-    /// Stopped by us.
+    /// Stopped by the harness.
     Paused {
         /// Process id.
         pid: i32,
     },
-    /// Ended without our doing.
+    /// Exited unexpectedly.
     Crashed {
-        /// How: exit code or signal, in words.
+        /// The exit code or signal.
         how: String,
         /// The last lines of its stderr.
         last_words: Vec<String>,
@@ -261,15 +253,15 @@ pub enum NodeState {
 pub struct ClusterConfig {
     /// Its nodes.
     pub nodes: Vec<NodeId>,
-    /// Nodes that have a place in the lab, and are not started with the others: they join when they are started.
+    /// Nodes that have an address but start later, and then join the cluster.
     pub spares: Vec<NodeId>,
     /// Holds a directory for each node: `n1/data`, `n1/log`.
     pub dir: PathBuf,
-    /// How long a node may take from its start until it says that it listens.
+    /// How long a node may take to print its ready line.
     pub ready_timeout: Duration,
-    /// What lies under their data directories.
+    /// The file system under the data directories.
     pub disks: Disks,
-    /// Whether nodes have clocks of their own, which can go wrong.
+    /// Whether nodes are prepared for clock faults.
     pub clocks: bool,
 }
 
@@ -305,7 +297,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Each behind a space.
+/// Formats each node with a leading space.
 fn listed(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(|node| format!(" {node}")).collect()
 }

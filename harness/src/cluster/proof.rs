@@ -1,19 +1,19 @@
-//! What /proc says of a process: the proof that a signal did what it was sent for.
+//! Reads process states from `/proc`, to verify that a signal had its effect.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Threads of a process by state: how many are stopped, of how many.
+/// Thread counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Threads {
     pub(super) stopped: usize,
     pub(super) all: usize,
 }
 
-/// Whether the process is not there any more, not even as a zombie.
+/// Returns whether a process has exited and been reaped.
 pub(super) fn is_gone(pid: i32) -> bool {
     !PathBuf::from(format!("/proc/{pid}")).exists()
 }
@@ -36,12 +36,12 @@ pub(super) fn parent(pid: i32) -> Option<i32> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// The state letter behind the name, which stands in brackets and may itself hold brackets and spaces.
+/// Returns the state letter. It follows the name, which is in parentheses and may contain some.
 fn state_of(stat: &str) -> Option<char> {
     stat.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
-/// Looks until it is so, or the time is over; returns what was seen last, and whether it was so.
+/// Polls `look` until `so` holds or the time is up. Returns the last observation and whether `so` held.
 pub(super) fn until<T>(timeout: Duration, mut look: impl FnMut() -> T, so: impl Fn(&T) -> bool) -> (T, bool) {
     let start = Instant::now();
     loop {

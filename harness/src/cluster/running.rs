@@ -1,4 +1,4 @@
-//! A running cluster: its start, what can be asked of it, its end. What is done to it stands in `act`.
+//! Starts, queries and stops a cluster. Fault injection is in `faults`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,16 +23,16 @@ use crate::system::{ExternalSystem, NodeView, Place, System, leaders};
 /// Nanoseconds since the run began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// How long a node may take to say how it is: far more than a live one needs, short beside the time between faults.
+/// The timeout of a status request.
 const VIEW_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a node may take to end by itself.
+/// How long a node may take to exit after SIGTERM.
 const TERM_TIME_MAX: Duration = Duration::from_secs(5);
 /// The same for external systems, whose leaders often wait to hand over to peers that are stopping too.
 const EXTERNAL_TERM_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long the kernel may take to end a process.
+/// How long a node may take to exit after SIGKILL.
 pub(super) const KILL_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A cluster of processes. Ends them when it is dropped; and they end when the harness does, however it does.
+/// A cluster of processes. They are stopped when this is dropped, and die if the harness does.
 pub struct Cluster {
     pub(super) config: ClusterConfig,
     pub(super) lab: Arc<dyn Lab>,
@@ -40,22 +40,22 @@ pub struct Cluster {
     pub(super) clock: Clock,
     spawner: Spawner,
     pub(super) seats: BTreeMap<NodeId, Seat>,
-    /// Cuts and their surveys take turns.
+    /// Serializes network changes and their verification.
     pub(super) network: Mutex<()>,
 }
 
-/// A node's place in the cluster.
+/// The cluster's state for one node.
 pub(super) struct Seat {
     pub(super) process: Arc<Process>,
-    /// Actions on one node take turns.
+    /// Serializes actions on the node.
     pub(super) turn: Arc<Mutex<()>>,
-    /// What it is short of at present.
+    /// The active resource limit.
     pub(super) taken: Mutex<Option<Taken>>,
-    /// The clocks of its last process, if they are not the machine's.
+    /// The clock page of each process, the main one first. Empty without clock faults.
     pub(super) clocks: Mutex<Vec<Arc<Page>>>,
-    /// Under its data directory, unless that is the machine's own.
+    /// The simulated disk, if any.
     pub(super) disk: Option<Disk>,
-    /// When it was started, each time.
+    /// The time of each start.
     births: Mutex<Vec<u64>>,
 }
 
@@ -73,10 +73,10 @@ impl Seat {
 }
 
 impl Cluster {
-    /// Starts all nodes at once; each must say that it listens. If one does not, all are ended again.
+    /// Starts all nodes in parallel and waits until they are ready.
     ///
     /// # Errors
-    /// Which node did not start, with its last words.
+    /// If a node does not start. The error includes its last output, and the other nodes are stopped.
     pub fn start(
         config: ClusterConfig,
         lab: Arc<dyn Lab>,
@@ -187,7 +187,7 @@ impl Cluster {
             dir: self.data_dir(node),
             listen: self.lab.listen(node),
             joins: self.is_spare(node),
-            // Whoever joins is told by the others who they are.
+            // A joining node learns the membership from its peers.
             members: if self.is_spare(node) {
                 self.lab.members().into_iter().filter(|(other, _)| *other == node).collect()
             } else {
@@ -205,31 +205,31 @@ impl Cluster {
         self.seats.get(&node).with_context(|| format!("{node} is no node of this cluster"))
     }
 
-    /// Where clients reach its nodes, but for spare ones.
+    /// Returns the client address of each node, without spares.
     #[must_use]
     pub fn members(&self) -> BTreeMap<NodeId, String> {
         self.lab.members().into_iter().filter(|(node, _)| !self.is_spare(*node)).collect()
     }
 
-    /// Its nodes, but for spare ones.
+    /// Returns the nodes, without spares.
     #[must_use]
     pub fn nodes(&self) -> &[NodeId] {
         &self.config.nodes
     }
 
-    /// Its nodes, spare ones too.
+    /// Returns the nodes, including spares.
     #[must_use]
     pub fn all_nodes(&self) -> Vec<NodeId> {
         self.seats.keys().copied().collect()
     }
 
-    /// The network that it runs in.
+    /// Returns the network backend.
     #[must_use]
     pub fn lab(&self) -> &Arc<dyn Lab> {
         &self.lab
     }
 
-    /// What runs in it.
+    /// Returns the system under test.
     #[must_use]
     pub fn system(&self) -> &Arc<dyn System> {
         &self.system
@@ -241,38 +241,39 @@ impl Cluster {
         self.config.dir.join(node.to_string()).join("data")
     }
 
-    /// A node's log; what came before its last 8 MiB is in `log.old` beside it.
+    /// Returns the path of a node's log, which is rotated to `log.old` at 8 MiB.
     #[must_use]
     pub fn log_file(&self, node: NodeId) -> PathBuf {
         self.config.dir.join(node.to_string()).join("log")
     }
 
-    /// How a node's process is; a node that is none of this cluster's is down.
+    /// Returns a node's state. An unknown node is down.
     #[must_use]
     pub fn state(&self, node: NodeId) -> NodeState {
         self.seats.get(&node).map_or(NodeState::Down, |seat| seat.process.state())
     }
 
-    /// How all nodes' processes are, but for spare ones.
+    /// Returns the state of each node, without spares.
     #[must_use]
     pub fn states(&self) -> BTreeMap<NodeId, NodeState> {
         self.config.nodes.iter().map(|&node| (node, self.state(node))).collect()
     }
 
-    /// When a node was started for the first time after this moment, in nanoseconds of the run.
+    /// Returns the time of a node's first start after `since_ns`.
     #[must_use]
     pub fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
         let births = self.seats.get(&node)?.births.lock().unwrap_or_else(PoisonError::into_inner);
         births.iter().copied().find(|&at_ns| at_ns > since_ns)
     }
 
-    /// Ends that were not of our doing, and how: also those of nodes that were started again since.
+    /// Returns all crashes so far, including those of nodes that have restarted.
     #[must_use]
     pub fn crashed(&self) -> Vec<(NodeId, String)> {
         self.ends(|_| true)
     }
 
-    /// Those of them that nobody can have asked for: whoever ends a whole tree of processes tells the nodes, too, and they end in order.
+    /// Like [`crashed`](Self::crashed), but without clean exits, which a signal to the whole process tree
+    /// also causes.
     #[must_use]
     pub fn crashed_in_disorder(&self) -> Vec<(NodeId, String)> {
         self.ends(|crash| !crash.in_order)
@@ -286,14 +287,14 @@ impl Cluster {
         crashes.filter(|(_, crash)| counts(crash)).map(|(node, crash)| (node, crash.how)).collect()
     }
 
-    /// Where this process reaches a node.
+    /// Returns the address at which this process reaches a node.
     #[must_use]
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         let address: SocketAddr = self.lab.reached().get(&node)?.parse().ok()?;
         Some(self.system.external().map_or(address, |system| system.client_address(address.ip())))
     }
 
-    /// What the nodes that run, spare ones too, say of themselves; those that do not answer soon are left out.
+    /// Returns the status of each running node that answers promptly, including spares.
     #[must_use]
     pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
         let is_up = |node: &NodeId| matches!(self.state(*node), NodeState::Up { .. });
@@ -309,27 +310,28 @@ impl Cluster {
         })
     }
 
-    /// Who leads a group, as the nodes see it: of several the one with the highest term.
+    /// Returns the node that claims to lead `group` in the highest term.
     #[must_use]
     pub fn leader(&self, group: u32) -> Option<NodeId> {
         leaders(&self.views()).get(&group).map(|&(_, node)| node)
     }
 
-    /// Ends all nodes: those that do not follow SIGTERM are killed.
+    /// Stops all nodes with SIGTERM, or with SIGKILL if they do not exit.
     pub fn shutdown(self) {
         self.stop();
     }
 
-    /// The same without giving the cluster up: states, logs and crashes can still be read. Nothing can be started after.
+    /// Like [`shutdown`](Self::shutdown), but states, logs and crashes remain readable. No node can start
+    /// afterwards.
     pub fn stop(&self) {
         let patience = if self.system.external().is_some() { EXTERNAL_TERM_TIME_MAX } else { TERM_TIME_MAX };
         std::thread::scope(|scope| {
             for seat in self.seats.values() {
                 scope.spawn(|| {
-                    // Else it would be stopped again and again.
+                    // Ends CPU throttling.
                     drop(seat.taken.lock().unwrap_or_else(PoisonError::into_inner).take());
                     let process = &seat.process;
-                    // A paused one hears nothing else. Those that are down already refuse, as they should.
+                    // A paused node cannot handle SIGTERM. This fails harmlessly if the node is down.
                     let _ = process.signal(Signal::SIGCONT);
                     if process.end(Signal::SIGTERM, patience).is_none() {
                         let _ = process.end(Signal::SIGKILL, KILL_TIME_MAX);
@@ -344,7 +346,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.stop();
-        // Who wants to know whether that works does it before.
+        // Callers that care about errors close the disks themselves.
         let _ = self.close_disks();
     }
 }

@@ -1,6 +1,7 @@
-//! The one thread that starts processes. A process with a parent death signal dies with the *thread* that started it,
-//! so that thread must live as long as the cluster. It is also the only one that may trace them, which it does once: to give a node clocks
-//! of its own before it begins.
+//! The thread that spawns all node processes.
+//!
+//! The parent-death signal fires when the spawning *thread* exits, so that thread must live as long as the
+//! cluster. It is also the only one that may trace its children, which it does to install their clock pages.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -19,7 +20,7 @@ struct Order {
     answer: mpsc::Sender<anyhow::Result<Child>>,
 }
 
-/// Starts processes that end with the harness, however the harness ends.
+/// Spawns processes that die with the harness.
 #[derive(Debug)]
 pub(super) struct Spawner {
     orders: Mutex<Option<mpsc::Sender<Order>>>,
@@ -31,7 +32,6 @@ impl Spawner {
         let (orders, queue) = mpsc::channel::<Order>();
         let thread = std::thread::Builder::new().name("spawner".to_owned()).spawn(move || {
             for Order { mut command, clocks, answer } in queue {
-                // Who ordered waits for the answer.
                 let _ = answer.send(match clocks {
                     Some(clocks) => clocks::spawn(&mut command, &clocks),
                     None => command.spawn().map_err(anyhow::Error::from),
@@ -42,8 +42,7 @@ impl Spawner {
         Ok(Spawner { orders: Mutex::new(Some(orders)), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Starts the command in this network namespace, in a process group of its own, with its output piped, and with these clocks if
-    /// there are any.
+    /// Spawns `command` in `namespace` and in a new process group, with piped output.
     pub(super) fn start(
         &self,
         command: &Command,
@@ -65,7 +64,7 @@ impl Spawner {
         child.recv().context("the spawner thread has ended")?.with_context(|| format!("start {name}"))
     }
 
-    /// Ends the thread, and with it whatever it started that still runs.
+    /// Ends the thread, which kills its remaining children.
     pub(super) fn end(&self) {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {

@@ -1,15 +1,14 @@
-//! Files of a dead node that are damaged, as by a disk that rots, that writes elsewhere, or that forgets what it had synced. Works on any
-//! file system, without root: the harness writes to the files.
+//! Corrupts the files of a stopped node: bit rot, misdirected writes and lost writes. Works on any file
+//! system.
 //!
 //! ```text
-//!   lab-exec damage harm DIR ENDINGS HARM SEED   keeps a copy of DIR beside it, damages a file there, and says what it did
-//!   lab-exec damage mend DIR                     makes DIR what the copy holds
+//!   lab-exec damage backup DIR                   copies DIR
+//!   lab-exec damage harm DIR ENDINGS HARM SEED   corrupts a file and describes the change
+//!   lab-exec damage mend DIR                     restores DIR from the copy
 //! ```
 //!
-//! In a process of its own, as all that touches a disk of ours ([`disk`](super::disk)).
-//!
-//! What was written last is spared where the harm is one that disks do by themselves: nobody can tell damage to it from a write that had
-//! not ended, so nobody promises to survive it.
+//! The work runs in a child process, like every access to a simulated [`disk`](super::disk). Most kinds spare
+//! the latest writes, because corruption there is indistinguishable from a torn write.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -27,48 +26,48 @@ use serde::{Deserialize, Serialize};
 
 use super::sandbox::exec;
 
-/// What a disk writes at once, and what file systems do.
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
-/// So many blocks that were written last are spared, or half of all where there are fewer: far more than one write of a node.
+/// The number of most recent blocks to spare, up to half of all blocks. It far exceeds one write.
 const SPARED: usize = 64;
-/// So many blocks rot at once.
+/// The number of blocks that bit rot affects.
 const ROTTEN: usize = 16;
 
-/// What becomes of a file.
+/// A kind of corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Harm {
-    /// One bit in each of sixteen blocks is another.
+    /// Flips one bit in each of 16 blocks.
     Rot,
-    /// A sector, 512 bytes, is zeros.
+    /// Zeroes a 512-byte sector.
     Sector,
-    /// A block, 4096 bytes, is zeros.
+    /// Zeroes a 4096-byte block.
     Block,
-    /// A block stands in the place of another, and where it belongs are zeros: a write went astray.
+    /// A misdirected write: one block overwrites another and leaves zeros behind.
     Astray,
-    /// The last block that was written is zeros, as if it had never been synced.
+    /// Zeroes the last written block.
     Torn,
-    /// The file ends in the middle of what was written last.
+    /// Truncates the file within its last written block.
     Short,
 }
 
 impl Harm {
-    /// All of them.
+    /// Every kind.
     pub const ALL: [Harm; 6] = [Harm::Rot, Harm::Sector, Harm::Block, Harm::Astray, Harm::Torn, Harm::Short];
 
-    /// Whether a node may have promised to survive it, as long as others are whole: what it did last is spared.
+    /// Returns whether this kind spares the latest writes, so that a replicated system can be expected to
+    /// survive it.
     #[must_use]
     pub fn spares_the_last(self) -> bool {
         !matches!(self, Harm::Torn | Harm::Short)
     }
 }
 
-/// Damages a file in a node's data directory, one whose name ends in one of these ways, told with spaces between; what was
-/// done, in words.
+/// Backs up `dir`, corrupts a file whose name has one of the space-separated `endings`, and describes the
+/// change.
 ///
 /// # Errors
-/// When too little was written there, or a file cannot be read or written.
+/// If there is too little data, or on an I/O error.
 pub fn harm(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyhow::Result<String> {
     run(&["backup".into(), dir.into()])?;
     corrupt(dir, endings, harm, seed)
@@ -80,17 +79,17 @@ pub(crate) fn corrupt(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyho
     run(&words).map(|told| String::from_utf8_lossy(&told).trim().to_owned())
 }
 
-/// Makes the directory what it was before.
+/// Restores `dir` from its backup.
 ///
 /// # Errors
-/// When a file cannot be read or written.
+/// On an I/O error.
 pub fn mend(dir: &Path) -> anyhow::Result<()> {
     run(&["mend".into(), dir.into()]).map(drop)
 }
 
-/// What was there before is not needed any more.
+/// Deletes the backup.
 pub fn forget(dir: &Path) {
-    // Should it stay, it goes with the run.
+    // A leftover is deleted with the run.
     let _ = fs::remove_dir_all(copy_of(dir));
 }
 
@@ -102,10 +101,7 @@ fn run(words: &[OsString]) -> anyhow::Result<Vec<u8>> {
     exec::answer([&["damage".into()], words].concat())
 }
 
-/// What the program does, in a process of its own.
-///
-/// # Errors
-/// As [`harm`] and [`mend`].
+/// The entry point of the child process.
 pub(in crate::lab) fn main(words: &[OsString]) -> anyhow::Result<()> {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     match words[..] {
@@ -143,7 +139,7 @@ fn harm_here(dir: &Path, endings: &str, harm: Harm, seed: u64) -> anyhow::Result
     Ok(told)
 }
 
-/// A file by its name, with what it holds.
+/// A file's path and contents.
 type Named = (PathBuf, Vec<u8>);
 
 fn read(dir: &Path, endings: &str, files: &mut Vec<Named>) -> io::Result<()> {
@@ -160,7 +156,7 @@ fn read(dir: &Path, endings: &str, files: &mut Vec<Named>) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes where a file is to be another, and nowhere else: what a disk holds must not depend on a sync of ours.
+/// Writes only the sectors that differ.
 fn change(path: &Path, before: &[u8], now: &[u8]) -> io::Result<()> {
     if before == now {
         return Ok(());
@@ -187,7 +183,7 @@ fn empty(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Durably, as the power may fail at once.
+/// Copies a directory durably, since a power loss may follow.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -203,7 +199,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to)?.sync_all()
 }
 
-/// Damages one of the files, of which later names are of later writes; what was done, in words.
+/// Corrupts one of `files`, which are ordered oldest first, and describes the change.
 fn spoil(files: &mut [Named], harm: Harm, rng: &mut Pcg64Mcg) -> anyhow::Result<String> {
     let is_written = |bytes: &[u8]| bytes.iter().any(|&byte| byte != 0);
     let blocks = |(file, (_, bytes)): (usize, &Named)| {
@@ -219,7 +215,7 @@ fn spoil(files: &mut [Named], harm: Harm, rng: &mut Pcg64Mcg) -> anyhow::Result<
     let name = files[file].0.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let end = files[file].1.len().min(at + BLOCK);
     let block = &mut files[file].1[at..end];
-    // What is zero already would not change.
+    // Zeroing a zero would have no effect.
     let bytes: Vec<usize> = (0..block.len()).filter(|&byte| block[byte] != 0).collect();
     let &byte = bytes.choose(rng).expect("it was written to");
     Ok(match harm {
@@ -274,7 +270,6 @@ impl fmt::Display for Harm {
 impl FromStr for Harm {
     type Err = String;
 
-    /// Reads what is printed.
     fn from_str(text: &str) -> Result<Harm, String> {
         let found = Harm::ALL.into_iter().find(|harm| harm.to_string() == text);
         found.ok_or_else(|| format!("`{text}` is no harm to files"))

@@ -1,33 +1,33 @@
-//! What a machine can be short of for one process: processor time, descriptors and memory. No root, and the process need not know.
+//! The resource limits that can be imposed on a node without root.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What a process is short of.
+/// A resource limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "short_of")]
 pub enum Strain {
-    /// It runs for this part of the time only: twenty times a second it is stopped for the rest.
+    /// Throttles the CPU by stopping the node 20 times per second.
     Cpu {
-        /// In percent, from 1 to 99.
+        /// The share of time for which it runs, from 1 to 99.
         percent: u32,
     },
-    /// It may have so much more memory than now, and no more.
+    /// Limits the address space.
     Memory {
-        /// In megabytes.
+        /// The allowed growth, in MiB.
         more_mb: u32,
     },
-    /// It may open so many more files and connections, and no others until it closes some.
+    /// Limits file descriptors.
     Files {
-        /// How many.
+        /// The number of additional descriptors allowed.
         more: u32,
     },
 }
 
 impl Strain {
-    /// What should stand where none can be read.
+    /// The expected syntax, for error messages.
     pub const EXPECTED: &str = "what a node is short of, like cpu=20%, files=6 or memory=64mb";
 }
 
@@ -44,7 +44,6 @@ impl fmt::Display for Strain {
 impl FromStr for Strain {
     type Err = &'static str;
 
-    /// Reads what is printed.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let read = |(name, value): (&str, &str)| match name {
             "cpu" => {

@@ -1,13 +1,7 @@
-//! Networks in which nodes can be cut from each other, and disks that forget what was not synced.
+//! The mechanisms of fault injection.
 //!
-//! * [`kernel`]: each node in a network namespace of its own, veth and bridge, cut by iptables. No root: the harness
-//!   re-executes itself in a user, network, mount and pid namespace ([`enter`]).
-//! * [`packets`]: what may befall single packets on a link.
-//! * [`clocks`]: clocks of single processes that go wrong.
-//! * [`strain`]: what a process can be short of.
-//! * [`damage`]: files of a dead node that are damaged.
-//! * [`proxy`]: where the kernel lab cannot be had: a TCP proxy for every directed link, on loopback.
-//! * [`disk`]: a file system of our own under each node's data directory.
+//! [`net`] has the two network backends behind the [`Lab`] trait. [`disk`], [`clocks`], [`limits`] and
+//! [`corruption`] provide the other faults, and [`sandbox`] the namespaces that make root unnecessary.
 
 pub mod clocks;
 pub mod corruption;
@@ -52,28 +46,28 @@ pub use net::partition::Shape;
 pub use net::proxy::{Count, Frames, Manner, ProxyLab, Tally, Traffic, Way, Weather};
 pub use sandbox::enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
 
-/// How long a link must stay silent until it counts as cut: 100 × a probe's usual way of less than 1 ms, and short
-/// enough that a partition is proven within 200 ms.
+/// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);
 
-/// How long a link that must answer is asked again: a lost packet or a busy machine is no cut link.
+/// How long an open link is probed before it counts as silent. This allows for lost packets and a busy
+/// machine.
 pub const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The impairment of each impaired link, with the seed of its random decisions.
 pub type Impairments = BTreeMap<Link, (Treatment, u64)>;
 
-/// A network of nodes.
+/// A network backend.
 pub trait Lab: Send + Sync {
-    /// Which one it is.
+    /// Returns the kind of backend.
     fn kind(&self) -> LabKind;
 
-    /// What the node must listen on, as `ip:port`; port 0 where it may choose.
+    /// Returns the `ip:port` on which a node must listen. Port 0 lets the node choose.
     fn listen(&self, node: NodeId) -> String;
 
-    /// Where the harness's clients reach the nodes; never changes.
+    /// Returns the fixed addresses at which clients reach the nodes.
     fn members(&self) -> BTreeMap<NodeId, String>;
 
-    /// Where this very process reaches the nodes, if that is elsewhere.
+    /// Returns the addresses at which this process reaches the nodes.
     fn reached(&self) -> BTreeMap<NodeId, String> {
         self.members()
     }
@@ -84,7 +78,7 @@ pub trait Lab: Send + Sync {
     /// The network namespace that the node's process must enter.
     fn namespace(&self, node: NodeId) -> Option<PathBuf>;
 
-    /// A node said that it listens here.
+    /// Records the address on which a node listens.
     fn listening(&self, node: NodeId, address: SocketAddr);
 
     /// Cuts exactly these directed links, and heals all others.
@@ -99,26 +93,26 @@ pub trait Lab: Send + Sync {
     /// When no probe could be sent.
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool>;
 
-    /// Probes every link between two nodes at once and returns those over which a probe arrived. Links in `silent` are
-    /// listened to for [`SILENCE`]; the others are asked again until they answer, or until `patience` ends.
+    /// Probes all links at once and returns those on which a probe arrived. Links in `silent` are watched for
+    /// [`SILENCE`]; the others are retried for up to `patience`.
     ///
     /// # Errors
-    /// When no probe could be sent, or the probing itself is broken so that silence would prove nothing.
+    /// If probing itself is broken, so that silence would prove nothing.
     fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>>;
 
-    /// Treats the packets of exactly these links so, and all others not at all; every decision is drawn from the seed.
+    /// Impairs exactly these links. The seed determines the fate of each packet.
     ///
     /// # Errors
-    /// When this lab cannot, with the reason, or the kernel refuses.
+    /// If the backend does not support the impairment, or the kernel refuses it.
     fn treat(&self, _links: &BTreeSet<Link>, treatment: &Treatment, _seed: u64) -> anyhow::Result<()> {
         anyhow::ensure!(treatment.is_none(), "the {} lab treats no packets", self.kind());
         Ok(())
     }
 
-    /// Proves by probes that these links treat their packets so, or that they leave them alone; what was seen, in words.
+    /// Verifies an impairment, or its absence, with probes and describes the evidence.
     ///
     /// # Errors
-    /// When the probes show something else.
+    /// If the probes show anything else.
     fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Treatment) -> anyhow::Result<String> {
         Ok("this lab treats no packets".to_owned())
     }
@@ -145,10 +139,10 @@ pub trait Lab: Send + Sync {
         self.prove_treated(links, &Treatment { hold: held, ..Treatment::default() })
     }
 
-    /// Keeps records of packets from now on.
+    /// Starts recording packets.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// If the records cannot be written.
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
         anyhow::ensure!(
             !keep.pcap,
@@ -158,23 +152,23 @@ pub trait Lab: Send + Sync {
         Ok(())
     }
 
-    /// How many messages of a kind went over a link so far, where packets are recorded.
+    /// Returns how many messages of a kind have crossed a link, if packets are recorded.
     fn passed(&self, _link: Link, _message: &str) -> u64 {
         0
     }
 
-    /// A node's process has ended: until the next `listening` nobody listens for it.
+    /// Records that a node has exited.
     fn ended(&self, _node: NodeId) {}
 }
 
-/// Where a lab keeps what became of packets.
+/// The settings of packet recording.
 #[derive(Debug, Clone)]
 pub struct Keep {
-    /// The directory of the records, which is there.
+    /// An existing directory for the records.
     pub dir: PathBuf,
     /// The beginning of the run.
     pub origin: Instant,
-    /// Whether all packets are recorded, and not only what becomes of those under treatment.
+    /// Whether to capture all packets, rather than only log the impaired ones.
     pub pcap: bool,
 }
 
@@ -184,10 +178,10 @@ impl Keep {
     }
 }
 
-/// Builds the lab that was chosen. The kernel lab is only built inside the harness's own namespaces.
+/// Creates a network. The kernel backend works only inside the sandbox.
 ///
 /// # Errors
-/// When it cannot be built: namespaces refused, tools missing, no free ports.
+/// If namespaces, tools or ports are unavailable.
 pub fn open(kind: LabKind, nodes: &[NodeId]) -> anyhow::Result<Arc<dyn Lab>> {
     Ok(match kind {
         LabKind::Kernel => Arc::new(KernelLab::new(nodes)?),
@@ -195,13 +189,13 @@ pub fn open(kind: LabKind, nodes: &[NodeId]) -> anyhow::Result<Arc<dyn Lab>> {
     })
 }
 
-/// Does something that opens a lab, where another one may have been opened before: what that one left is out of sight.
+/// Runs `work`, which creates a network, in isolation from networks that were created earlier.
 ///
 /// # Errors
-/// Those of the work, and when there is no network for it.
+/// If `work` fails or no namespace can be created.
 pub fn apart<T: Send>(kind: LabKind, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     match kind {
-        // Threads and processes that it starts stay in the network that it is in.
+        // Threads and processes inherit the namespace.
         LabKind::Kernel => net::kernel::namespace::Namespace::new()?.within(work),
         LabKind::Proxy => work(),
     }
@@ -228,9 +222,9 @@ fn check_links(links: &BTreeSet<Link>, known: impl Fn(NodeId) -> bool) -> anyhow
 /// A directed link between two nodes, prints as `n1→n2`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Link {
-    /// Who sends.
+    /// The sender.
     pub from: NodeId,
-    /// Who receives.
+    /// The receiver.
     pub to: NodeId,
 }
 
@@ -246,7 +240,7 @@ impl fmt::Debug for Link {
     }
 }
 
-/// Which lab.
+/// A kind of network backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LabKind {

@@ -1,7 +1,7 @@
-//! The control socket of a cluster by hand: one JSON line asks, one JSON line answers, then the connection ends.
+//! The control socket of a manual cluster: one JSON request and one JSON response per connection.
 //!
-//! The socket is a file in the cluster's directory, so whoever may write there may command. A path to a Unix socket may be
-//! no longer than 107 bytes; it is therefore reached through `/proc/self/fd/…`, however deep the directory lies.
+//! The socket is in the cluster's directory, whose permissions protect it. It is opened through
+//! `/proc/self/fd`, because socket paths are limited to 107 bytes.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -19,17 +19,16 @@ use serde::{Deserialize, Serialize};
 use super::pids;
 use crate::lab::Treatment;
 
-/// A longer line is no request of ours.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// Starting a node may take its ready time, a cut its probes: well beyond both.
+/// Long enough for a node to start or a partition to be verified.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET: &str = "control.sock";
 
-/// What a cluster can be asked for.
+/// A request to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
-    /// How are the nodes?
+    /// Report the state of the nodes.
     Status,
     /// SIGKILL.
     Kill(NodeId),
@@ -41,23 +40,23 @@ pub enum Ask {
     Resume(NodeId),
     /// Cut links, as [`super::split::links_of`] reads them.
     Partition(String),
-    /// Treat packets so, on links as [`super::split::links_of`] reads them, or on `all`.
+    /// Impair `all` links, or those that [`super::split::links_of`] parses.
     Packets(String, Treatment),
-    /// Cut none, and leave all packets alone.
+    /// Remove all partitions and impairments.
     Heal,
     /// Stop everything.
     Down,
 }
 
-/// What it answers.
+/// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Told {
-    /// Done, in words.
+    /// Success, with a description.
     Done(String),
-    /// Not done, and why.
+    /// Failure, with the reason.
     Refused(String),
-    /// How the nodes are.
+    /// The state of the nodes.
     Status(Vec<NodeLine>),
 }
 
@@ -68,13 +67,13 @@ pub struct NodeLine {
     pub node: NodeId,
     /// `up`, `down`, `paused` or `crashed: …`.
     pub state: String,
-    /// Process id, as whoever asks knows it.
+    /// The process id in the caller's pid namespace.
     pub pid: Option<i32>,
     /// Where clients reach it.
     pub address: String,
     /// Groups that it leads, by number.
     pub leads: Vec<u32>,
-    /// What was done to the links of the cluster, and lasts.
+    /// The active network faults.
     pub in_force: Vec<String>,
 }
 
@@ -102,14 +101,14 @@ pub fn ask(dir: &Path, ask: &Ask) -> anyhow::Result<Told> {
     Ok(told)
 }
 
-/// Has the cluster that runs in `dir` stop, and waits until it has: then another may begin there.
+/// Stops the cluster in `dir` and waits until it is gone.
 ///
 /// # Errors
-/// When no cluster runs there, or it does not stop in time.
+/// If no cluster runs there, or it does not stop in time.
 pub fn down(dir: &Path) -> anyhow::Result<()> {
     ask(dir, &Ask::Down)?;
     let until = Instant::now() + ANSWER_TIMEOUT;
-    // Its last deed is to take its socket away.
+    // The cluster removes its socket last.
     while dir.join(SOCKET).exists() {
         if Instant::now() >= until {
             bail!("the cluster in {} was told to stop, and still runs", dir.display());
@@ -141,7 +140,7 @@ impl Control {
                 dir.display()
             );
         }
-        // Nobody answers: what is there was left by a cluster that was killed.
+        // Any existing socket was left by a cluster that was killed.
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(error).with_context(|| format!("remove {}", path.display()));
@@ -153,10 +152,11 @@ impl Control {
         Ok(Control { listener, path })
     }
 
-    /// Answers requests in the background, one at a time, until `answer` says that it was the last, or the socket fails; then tells `over`.
+    /// Serves requests one at a time in the background. Notifies `over` when `answer` returns [`Next::Stop`]
+    /// or the socket fails.
     ///
     /// # Errors
-    /// When it cannot begin.
+    /// If the thread cannot be started.
     pub fn serve(
         &self,
         answer: impl FnMut(Ask) -> (Told, Next) + Send + 'static,
@@ -164,7 +164,7 @@ impl Control {
     ) -> anyhow::Result<()> {
         let listener = self.listener.try_clone()?;
         thread::Builder::new().name("control".to_owned()).spawn(move || {
-            // Where a signal came first nobody waits any more.
+            // The cluster may already be stopping.
             let _ended = over.send(answer_all(&listener, answer));
         })?;
         Ok(())
@@ -180,7 +180,7 @@ fn answer_all(listener: &UnixListener, mut answer: impl FnMut(Ask) -> (Told, Nex
             Ok(ask) => answer(ask),
             Err(error) => (Told::Refused(format!("{error:#}")), Next::GoOn),
         };
-        // Whoever asked may have gone; the deed is done all the same.
+        // The caller may have disconnected.
         let _gone = write_line(&stream, &told);
         if next == Next::Stop {
             break;
@@ -195,12 +195,12 @@ impl Drop for Control {
     }
 }
 
-/// What follows an answer.
+/// Whether to keep serving after a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Another request.
+    /// Accept another request.
     GoOn,
-    /// Nothing: that was the last.
+    /// Stop the cluster.
     Stop,
 }
 

@@ -1,8 +1,7 @@
-//! One loopback port a node, from any shell into the lab.
+//! Forwards one loopback port per node into the sandbox.
 //!
-//! In the kernel lab the nodes live in namespaces that a shell cannot reach by address. The file system is shared, though:
-//! the outer process listens on loopback and passes each connection through a Unix socket to the inner process, which dials
-//! the node.
+//! A shell cannot reach the nodes' network namespaces, but it shares their file system. The outer process
+//! passes each connection through a Unix socket to the inner process, which dials the node.
 //!
 //! ```text
 //!   shell ──tcp──▶ outer, 127.0.0.1:port ──unix, forward-n2.sock──▶ inner ──tcp──▶ n2, 10.77.0.2:7000
@@ -23,19 +22,19 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_client::wire::NodeId;
 
-/// Connections under way at once to one node; more are closed at once. Three threads each, so a bound is needed; and each node has its own,
-/// so that one which answers nobody keeps nobody from the others.
+/// The limit on concurrent connections, which cost three threads each. It is per node, so that a paused node
+/// does not block the others.
 const CONNECTIONS_MAX: usize = 256;
-/// From the end of one direction to that of the other: an answer to the last question takes milliseconds.
+/// How long a half-closed connection stays open.
 const REST_TIME_MAX: Duration = Duration::from_secs(2);
-/// For a cluster that was told to stop to let go of its ports.
+/// How long a stopping cluster may take to release its ports.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The outer side: binds a loopback port for each node and forwards in the background. Where a node had an address before, it has that
-/// one again, unless somebody else has taken it.
+/// The outer side: binds a loopback port for each node and forwards in the background. Reuses the addresses
+/// in `before` if they are free.
 ///
 /// # Errors
-/// When a port cannot be bound.
+/// If a port cannot be bound.
 pub fn listen(
     dir: &Path,
     nodes: &[NodeId],
@@ -92,7 +91,7 @@ pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<(
     Ok(())
 }
 
-/// Runs `work` in a thread of its own, unless too many are under way: then the connection is dropped, and so closed.
+/// Runs `work` in a new thread, or drops the connection if there are too many.
 fn carry<T: Send + 'static>(
     open: &Arc<AtomicUsize>,
     work: impl FnOnce(T) -> io::Result<()> + Send + 'static,
@@ -104,7 +103,7 @@ fn carry<T: Send + 'static>(
     }
     let counted = Arc::clone(open);
     let spawned = thread::Builder::new().name("forward-one".to_owned()).spawn(move || {
-        // A connection that cannot be carried is closed: to the client that looks as it should, like a node that is down.
+        // On an error the connection closes, just as if the node were down.
         let _closed = work(with);
         counted.fetch_sub(1, Ordering::Relaxed);
     });
@@ -125,8 +124,8 @@ fn inward(outer: &UnixStream, target: &str) -> io::Result<()> {
     join(&node, outer)
 }
 
-/// Carries both directions until they are over. Who has said all and who has left for good look the same; a node that is paused would say
-/// nothing to either. So when one direction has ended, the other has [`REST_TIME_MAX`].
+/// Copies in both directions. A half-close looks like a disconnect, and a paused node would answer neither,
+/// so the second direction ends [`REST_TIME_MAX`] after the first.
 fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
     let (up_ends, ended) = mpsc::channel();
     let down_ends = up_ends.clone();
@@ -149,7 +148,7 @@ fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
             let _first = ended.recv();
             let _second = ended.recv_timeout(REST_TIME_MAX);
         }
-        // Wakes whoever still waits for a byte.
+        // Wakes the other direction.
         let _gone = (tcp.shutdown(Shutdown::Both), unix.shutdown(Shutdown::Both));
         started.map(drop)
     })

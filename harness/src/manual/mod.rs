@@ -1,5 +1,5 @@
-//! A cluster by hand: `ordeal cluster up` runs one in the foreground, and the other commands ask it to kill, pause, cut and
-//! heal, with the same proofs as in a run.
+//! A manual cluster: `ordeal cluster up` runs it in the foreground, and the other subcommands inject the same
+//! verified faults as a run.
 
 mod control;
 mod forward;
@@ -18,7 +18,7 @@ use crate::lab::Treatment;
 use control::{Ask, NodeLine, Told};
 pub use up::UpArgs;
 
-/// A cluster in the foreground, and commands for it from any other shell.
+/// Run a cluster in the foreground and inject faults from another shell.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -43,7 +43,7 @@ Examples:
   ordeal cluster down
   ordeal cluster down --dir /tmp/five")]
     Down(Where),
-    /// How the nodes are, and where to reach them.
+    /// Show the state and address of each node.
     #[command(after_help = "\
 Examples:
   ordeal cluster status
@@ -67,7 +67,7 @@ Examples:
   ordeal cluster pause n1
   ordeal cluster pause n2 --dir /tmp/five")]
     Pause(OneNode),
-    /// Let a paused node go on.
+    /// Resume a paused node.
     #[command(after_help = "\
 Examples:
   ordeal cluster resume n1
@@ -79,17 +79,17 @@ Examples:
   ordeal cluster partition \"n1 | n2 n3\"   # n1 alone
   ordeal cluster partition \"n1>n2\"        # lost is what n1 sends to n2")]
     Partition(PartitionArgs),
-    /// Have packets between nodes late, lost, doubled, overtaken, changed, slowed down or held; replaces an earlier treatment.
+    /// Delay, drop, duplicate, reorder, corrupt, throttle or hold packets; replaces an earlier impairment.
     ///
-    /// Words: delay=20ms jitter=5ms rate=2mbit hold, or none; in the kernel lab also loss=10% burst=8 duplicate=5% reorder=10%
-    /// corrupt=1%, in the proxy lab also reset or half-open.
+    /// Impairments: delay=20ms jitter=5ms rate=2mbit hold, or none. The kernel backend adds loss=10% burst=8
+    /// duplicate=5% reorder=10% corrupt=1%, and the proxy adds reset and half-open.
     #[command(after_help = "\
 Examples:
   ordeal cluster packets all \"delay=20ms jitter=5ms loss=1%\"
   ordeal cluster packets \"n1>n2\" hold     # waits until the next command
   ordeal cluster packets all none         # leaves them alone")]
     Packets(PacketsArgs),
-    /// Restore all links, and leave their packets alone.
+    /// Remove all partitions and impairments.
     #[command(after_help = "\
 Examples:
   ordeal cluster heal
@@ -115,7 +115,7 @@ struct OneNode {
 
 #[derive(Debug, Args)]
 struct StatusArgs {
-    /// Print one JSON object a node.
+    /// Print one JSON object per node.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -132,18 +132,18 @@ struct PartitionArgs {
 
 #[derive(Debug, Args)]
 struct PacketsArgs {
-    /// On which links: all, or those between parts, like "n1 | n2 n3", or directions, like "n1>n2, n3>n2".
+    /// The links: all, those between sides like "n1 | n2 n3", or directions like "n1>n2, n3>n2".
     links: String,
-    /// What becomes of them.
+    /// The impairment.
     treatment: Treatment,
     #[command(flatten)]
     place: Where,
 }
 
-/// Carries the command out; the exit code is 0, or that of the failure.
+/// Runs the subcommand and returns its exit code.
 ///
 /// # Errors
-/// When no cluster runs there, or it refuses.
+/// If no cluster runs in the directory, or it refuses the request.
 pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
     let (place, ask, json) = match args.command {
         ClusterCommand::Up(args) => return up::up(args),
@@ -192,7 +192,7 @@ fn as_table(nodes: &[NodeLine]) -> String {
             line.state
         );
     }
-    // All nodes have the same.
+    // Every node reports the same faults.
     text.extend(
         nodes.first().iter().flat_map(|line| &line.in_force).map(|what| format!("in force: {what}\n")),
     );

@@ -1,4 +1,4 @@
-//! Processes of the kernel's lab have other numbers inside than outside, where people read them.
+//! Translates pids from the sandbox's namespace to the caller's.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::Path;
 
 use nix::sys::socket::{getsockopt, sockopt};
 
-/// The processes in the namespace of whoever answers over `stream`: by their numbers there, as we know them. Empty where that cannot
-/// be told.
+/// Maps the pids in the namespace of the peer of `stream` to ours. Empty if that namespace cannot be
+/// identified.
 pub fn as_seen_from_here(stream: &UnixStream) -> BTreeMap<i32, i32> {
     let namespace = |pid: &str| fs::read_link(Path::new("/proc").join(pid).join("ns/pid")).ok();
     let theirs = getsockopt(stream, sockopt::PeerCredentials).ok();

@@ -1,4 +1,4 @@
-//! How a person writes a partition: `n1 | n2 n3` cuts every link between the parts, `n1>n2` cuts one direction.
+//! Parses partitions: `n1 | n2 n3` cuts all links between the sides, and `n1>n2` cuts one direction.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use ordeal_client::wire::NodeId;
 
 use crate::lab::Link;
 
-/// The links that `text` cuts. Nodes that are not named keep all their links.
+/// Returns the links that `text` cuts. Nodes that it does not name keep their links.
 ///
 /// # Errors
-/// When a name is no node of the cluster, a node stands on two sides, or nothing would be cut.
+/// If a node is unknown or on two sides, or nothing would be cut.
 pub fn links_of(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
     let links = if text.contains('>') { one_way(text, nodes)? } else { between(text, nodes)? };
     if links.is_empty() {
@@ -61,10 +61,10 @@ fn node(name: &str, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
     member(name.trim().parse()?, nodes)
 }
 
-/// The node, if the cluster has it.
+/// Checks that `node` is in the cluster.
 ///
 /// # Errors
-/// When it has not: says which it has.
+/// If it is not. The error lists the nodes.
 pub fn member(node: NodeId, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
     if !nodes.contains(&node) {
         let known = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");

@@ -1,5 +1,5 @@
-//! `ordeal cluster up`: the cluster's process. It stays in the foreground, answers the control socket, and stops with
-//! Ctrl-C, SIGTERM or `ordeal cluster down`. Data is kept, so that the next `up` in the same directory goes on.
+//! `ordeal cluster up`: runs a cluster in the foreground and serves its control socket until Ctrl-C, SIGTERM
+//! or `ordeal cluster down`. The next `up` in the same directory reuses the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,28 +24,27 @@ use crate::rng::{fresh_cluster_id, fresh_seed};
 use crate::system::external::FILE_NAME;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
-/// More nodes than this are no cluster for one machine.
+/// The largest cluster that is useful on one machine.
 const NODES_MAX: u32 = 15;
-/// A node replays its log before it says that it listens.
+/// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Loopback addresses of the forwarded ports by node: the outer process writes them, the inner reads them.
 const FORWARDED: &str = "forwarded.json";
-/// For whoever begins a cluster where that cannot be.
 const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 
-/// What to start.
+/// Arguments of `ordeal cluster up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// How many nodes; kept when the directory holds a cluster already.
+    /// Number of nodes; an existing cluster keeps its size.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u32>,
-    /// How many data groups, from the beginning; more can be made later: ordeal kv groups join g2=n4,n5,n6
+    /// Initial number of data groups; add more with: ordeal kv groups join g2=n4,n5,n6
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     groups: Option<u32>,
-    /// How many nodes belong to each data group; the groups follow one another around the nodes [default: all]
+    /// Nodes per data group, assigned round-robin [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     replicas: Option<u32>,
-    /// How many shards the keys are spread over.
+    /// Number of shards.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
     shards: Option<u32>,
     /// Directory of the cluster: data, logs, control socket.
@@ -57,7 +56,7 @@ pub struct UpArgs {
     /// Start nodes from another build.
     #[arg(long, value_name = "PATH")]
     node_bin: Option<PathBuf>,
-    /// Hand an argument through to every node; may be repeated.
+    /// Pass an argument to every node; may be repeated.
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     node_arg: Vec<String>,
     /// Start a preset or a system file instead of the built-in store; the directory remembers it.
@@ -68,7 +67,7 @@ pub struct UpArgs {
     set: Vec<String>,
 }
 
-/// What a cluster's directory remembers.
+/// The settings that are stored in a cluster's directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Charter {
     cluster: String,
@@ -82,7 +81,7 @@ struct Charter {
 impl Charter {
     const FILE: &str = "cluster.json";
 
-    /// The charter in `dir`, or a new one. Flags that contradict it are an error.
+    /// Reads or creates the manifest. Flags that contradict it are an error.
     fn open(args: &UpArgs) -> anyhow::Result<Charter> {
         let path = args.dir.join(Charter::FILE);
         match std::fs::read_to_string(&path) {
@@ -100,7 +99,7 @@ impl Charter {
                     replicas: args.replicas,
                     shards: args.shards.unwrap_or(64),
                 };
-                // What no node would begin with is not remembered.
+                // Do not store settings with which no node can start.
                 if let Some(replicas) = charter.replicas.filter(|&replicas| replicas > charter.nodes) {
                     let nodes = charter.nodes;
                     bail!(
@@ -138,7 +137,7 @@ impl Charter {
     }
 }
 
-/// Runs the cluster until it is told to stop.
+/// Runs the cluster until it is stopped.
 pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let external = external_system(&mut args)?;
     std::fs::create_dir_all(&args.dir)
@@ -149,7 +148,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     }
     let charter = Charter::open(&args)?;
     if choice.kind == LabKind::Kernel && !is_inside() {
-        // Where a cluster runs this ends here, and its addresses stay as they are.
+        // Fails if a cluster is running here, before its files are changed.
         drop(Control::listen(&args.dir)?);
         external.iter().try_for_each(|system| system.save(&args.dir))?;
         let path = args.dir.join(FORWARDED);
@@ -248,20 +247,20 @@ fn greet(dir: &Path, members: &BTreeMap<NodeId, String>, system: &dyn System) {
     eprintln!("hint: ordeal cluster status{elsewhere}; Ctrl-C stops the cluster and keeps its data");
 }
 
-/// A signal needs no socket: somebody may have removed the directory, and it with it.
+/// Signals work even if the directory and its socket were deleted.
 fn end_on_signals(over: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if signals.forever().next().is_some() {
-            // Who was asked to stop before does not listen any more.
+            // The cluster may already be stopping.
             let _stopping = over.send(Ok(()));
         }
     })?;
     Ok(())
 }
 
-/// Says at once when a node ends without being asked.
+/// Reports unexpected exits as they happen.
 fn watch_crashes(cluster: &Arc<Cluster>) {
     let cluster = Arc::downgrade(cluster);
     let watch = move || {
@@ -275,11 +274,11 @@ fn watch_crashes(cluster: &Arc<Cluster>) {
             thread::sleep(Duration::from_millis(200));
         }
     };
-    // Without it the cluster works as well; `status` tells the same.
+    // This is optional: `status` also shows crashes.
     let _unwatched = thread::Builder::new().name("watch".to_owned()).spawn(watch);
 }
 
-/// Of all crashes since the start those beyond the number that was told of their node: one that was started again may crash again.
+/// Returns the crashes that have not been reported yet. A restarted node may crash again.
 fn untold(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) -> Vec<(NodeId, String)> {
     let mut seen = BTreeMap::new();
     let mut is_new = |node: NodeId| {
@@ -292,7 +291,7 @@ fn untold(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) ->
     new
 }
 
-/// What was done to the links, as it was asked for, and lasts.
+/// The active network faults, as the user wrote them.
 #[derive(Debug, Default)]
 struct InForce {
     partition: Option<String>,
@@ -300,7 +299,7 @@ struct InForce {
 }
 
 impl InForce {
-    /// Notes what was asked for. A treatment that could not be proven is taken back, and so is the one before it.
+    /// Records a request. An impairment that fails verification also clears the previous one.
     fn note(&mut self, ask: &Ask, is_done: bool) {
         match ask {
             Ask::Packets(links, treatment) => {
@@ -336,9 +335,9 @@ fn answer(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: Ask) ->
     }
 }
 
-/// Does it, and notes what of it lasts.
+/// Performs a request and records its lasting effect.
 fn carry_out(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: &Ask) -> anyhow::Result<String> {
-    // What names no link or node of the cluster is refused before anything is done, and changes nothing.
+    // Unknown nodes and links are refused before anything changes.
     let action = action_of(ask.clone(), cluster.nodes())?;
     let act = |action: &Action| -> anyhow::Result<String> {
         let evidence = cluster.act(action)?;
@@ -348,7 +347,7 @@ fn carry_out(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: &Ask
         || Action::Treat { links: all_links(cluster.nodes()), treatment: Treatment::default(), seed: 0 };
     let is_treated = *ask == Ask::Heal && in_force.packets.is_some();
     if is_treated {
-        // What holds packets is in the way of the proof that links are whole, and links that are cut in that of this.
+        // Held packets would block the verification of the heal, and cut links may block this one.
         let _proved_below = act(&alone());
     }
     let done = act(&action).and_then(|done| match is_treated {
@@ -359,7 +358,7 @@ fn carry_out(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: &Ask
     done
 }
 
-/// What was proven, for whoever asked: in the lab processes have other numbers, and nodes other addresses.
+/// Rewrites evidence for the caller, to whom the sandbox's pids and addresses mean nothing.
 fn outside(lab: &dyn Lab, action: &Action, proof: &str) -> String {
     if let Action::Start { node } = action
         && let Some(address) = lab.members().get(node)
@@ -406,7 +405,7 @@ fn status(cluster: &Cluster, lab: &dyn Lab, in_force: &[String]) -> Vec<NodeLine
     lab.members().into_iter().map(line).collect()
 }
 
-/// The kernel lab seen from a shell outside: nodes advertise the forwarded loopback ports, and dial each other inside.
+/// The kernel backend with port forwarding: nodes advertise the loopback ports and dial each other directly.
 struct Forwarded {
     inner: Arc<dyn Lab>,
     members: BTreeMap<NodeId, String>,

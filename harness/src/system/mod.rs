@@ -1,5 +1,6 @@
-//! What is tested, behind one small trait: how to start a node, how to tell that it is ready, how to ask it something.
-//! Our own cluster is [`ordeal::OrdealSystem`]; other systems can follow.
+//! The [`System`] trait: how to start, probe and query a system under test.
+//!
+//! [`OrdealSystem`] is the built-in store, and [`ExternalSystem`] is any system that a TOML file describes.
 
 pub(crate) mod external;
 pub mod ordeal;
@@ -18,16 +19,17 @@ pub use ordeal::{OrdealOptions, OrdealSystem};
 
 /// A system under test.
 pub trait System: Send + Sync {
-    /// Its name and version, for reports.
+    /// Returns the name and version, for reports.
     fn name(&self) -> String;
 
-    /// The command that starts a node in the foreground. The lab adds where it runs; stdout and stderr are the cluster's.
+    /// Returns the command that runs a node in the foreground. The cluster sets its namespace and captures
+    /// its output.
     fn command(&self, place: &Place) -> Command;
 
-    /// The address that a node listens on, if this line of its stdout says that it does.
+    /// Returns the node's address if this line of its stdout announces that it is ready.
     fn ready(&self, line: &str) -> Option<SocketAddr>;
 
-    /// A client for one thread.
+    /// Creates a client for one thread.
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>>;
 
     /// A client that sends every operation to `setup.prefer` and follows no redirects.
@@ -56,37 +58,36 @@ pub trait System: Send + Sync {
         false
     }
 
-    /// What a node says of itself, for choosing victims by role and for reports. `None` when it does not answer in time.
+    /// Returns a node's status, or `None` if it does not answer in time. Used to aim faults and for reports.
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView>;
 
-    /// The command that tells the end of a node's log, also of one that runs; `None` where there is none of the kind.
+    /// Returns a command that prints the end of a node's write-ahead log, even while the node runs.
     fn inspect(&self, _data: &Path) -> Option<Command> {
         None
     }
 
-    /// How the names of those files end of which a part may be damaged while others are whole: it is started with what is left. Several
-    /// ways with spaces between; all of its files, where nothing is said.
+    /// Returns the space-separated suffixes of the files that may be corrupted. Empty means all files.
     fn damaged_endings(&self) -> &str {
         ""
     }
 
-    /// So many clients that together can have many writes under way; `None` where there are none of the kind.
+    /// Creates pipelined clients for bulk writes, or returns `None` if the system has none.
     ///
     /// # Errors
-    /// When they cannot be made.
+    /// If the clients cannot be created.
     fn flood(&self, _setup: &ClientSetup, _clients: usize) -> anyhow::Result<Option<Box<dyn Flood>>> {
         Ok(None)
     }
 
-    /// Somebody who may ask who owns which shard, and change it.
+    /// Creates a client of the shard controller.
     ///
     /// # Errors
-    /// When there is nobody of the kind.
+    /// If the system has no controller.
     fn administrator(&self, _setup: &ClientSetup) -> anyhow::Result<Box<dyn Administrator>> {
         anyhow::bail!("{} has no administrators", self.name())
     }
 
-    /// How who belongs to it and who leads is changed, where that can be done at all.
+    /// Returns the API for membership changes and leadership transfer, or `None` if the system has none.
     fn steward(&self) -> Option<&dyn Steward> {
         None
     }
@@ -104,96 +105,96 @@ pub trait System: Send + Sync {
     }
 }
 
-/// Many writes under way at once.
+/// Clients that keep many writes in flight.
 pub trait Flood: Send {
-    /// Each client asks for so many writes of its own key at once, in one session; nobody waits longer than this. How many
-    /// were acknowledged. The others go on being asked for while this lives.
+    /// Makes each client submit `writes` writes to its own key, and returns how many were acknowledged within
+    /// `time`. The rest are retried until this is dropped.
     ///
     /// # Errors
-    /// When that is more than a client takes, or the harness has no sockets left.
+    /// If `writes` exceeds a client's window, or sockets run out.
     fn pour(&mut self, writes: usize, time: Duration) -> anyhow::Result<usize>;
 }
 
-/// Asks the controller. Whoever gets no answer may ask again: for one id everything is done once.
+/// A client of the shard controller. Commands are idempotent per id, so they can be retried.
 pub trait Administrator: Send {
-    /// The configuration of this number, or the newest one.
+    /// Returns the configuration with this number, or the latest.
     ///
     /// # Errors
-    /// In words: there is none of this number, or no answer.
+    /// If it does not exist or the request times out.
     fn configuration(&mut self, number: Option<u64>) -> Result<Configuration, String>;
 
-    /// A configuration after this one, as soon as there is one; the newest after a second.
+    /// Waits up to a second for a configuration later than `after`, and otherwise returns the latest.
     ///
     /// # Errors
-    /// No answer, in words.
+    /// If the request times out.
     fn watch(&mut self, after: u64) -> Result<Configuration, String>;
 
-    /// Changes who is to own which shard, if nobody has since `base`.
+    /// Changes the shard assignment, provided that `base` is still the latest configuration.
     ///
     /// # Errors
-    /// No answer, in words: it may have been done.
+    /// If the request times out. The change may still take effect.
     fn reshape(&mut self, id: CommandId, base: u64, change: &AdminChange) -> Result<Decision, String>;
 }
 
-/// Changes that the system itself carries out, by a majority's agreement. Each may be asked for again: what is asked for is
-/// a state, not an event.
+/// The cluster's admin API. Each method requests a state and is idempotent. After an error, the change may
+/// still take effect.
 pub trait Steward: Send + Sync {
-    /// Makes a node a voter of a group, and waits until it is one.
+    /// Makes a node a voter of a group.
     ///
     /// # Errors
-    /// Why it is not; it may become one later.
+    /// If it is not a voter by the deadline.
     fn add(&self, contact: &Contact, group: u32, node: NodeId, address: &str) -> Result<(), String>;
 
-    /// Removes a node from a group, and waits until it is no member.
+    /// Removes a node from a group.
     ///
     /// # Errors
-    /// Why it still is one; it may be removed later.
+    /// If it is still a member at the deadline.
     fn remove(&self, contact: &Contact, group: u32, node: NodeId) -> Result<(), String>;
 
-    /// Hands the leadership of a group over, and waits until the heir says that it leads.
+    /// Transfers the leadership of a group.
     ///
     /// # Errors
-    /// Why it does not; it may later.
+    /// If `to` does not lead by the deadline.
     fn transfer(&self, contact: &Contact, group: u32, to: NodeId) -> Result<(), String>;
 
-    /// Has a shard owned by a group so many groups on from where it is, and waits until it is there. Gives the proof.
+    /// Migrates a shard to the group `steps` after its owner, and returns the evidence.
     ///
     /// # Errors
-    /// Why it is not; it may be later.
+    /// If the migration does not finish.
     fn move_shard(&self, contact: &Contact, shard: u32, steps: u32) -> Result<String, Unmoved>;
 
-    /// Has a shard go to a group so many groups on from where it is, and does not wait. One that is on its way already is no mistake.
+    /// Starts such a migration without waiting, or returns the one in progress.
     ///
     /// # Errors
-    /// Why it does not go; it may be asked for again.
+    /// If the migration does not start.
     fn open_move(&self, contact: &Contact, shard: u32, steps: u32) -> Result<Moving, Unmoved>;
 
-    /// Waits until a shard is on its way no more, wherever it ended. Gives the proof.
+    /// Waits until a shard's migration has ended, and returns the evidence.
     ///
     /// # Errors
-    /// Why it still is; it may not be later.
+    /// If it is still in progress.
     fn settle(&self, contact: &Contact, shard: u32) -> Result<String, String>;
 
-    /// Has a group own nothing, and waits until it does not. Gives the proof.
+    /// Migrates all shards away from a group, and returns the evidence.
     ///
     /// # Errors
-    /// Why it owns something; it may not later.
+    /// If the group still owns a shard.
     fn leave(&self, contact: &Contact, group: u32) -> Result<String, String>;
 
-    /// Has a group own its share, and waits until it does. Gives the proof.
+    /// Rebalances shards to a group, and returns the evidence.
     ///
     /// # Errors
-    /// Why it does not; it may later.
+    /// If the group does not get its share.
     fn join(&self, contact: &Contact, group: u32) -> Result<String, String>;
 }
 
-/// Why a shard is not where it was to go.
+/// The reason why a shard did not migrate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unmoved {
-    /// No group but its own stays. It can go when one comes back.
+    /// All other groups have left. The migration is possible once one rejoins.
     #[error("{0}")]
     NowhereToGo(String),
-    /// It could have gone.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
@@ -204,53 +205,53 @@ impl From<String> for Unmoved {
     }
 }
 
-/// A shard on its way.
+/// A migration in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moving {
     /// The shard.
     pub shard: u32,
-    /// The group that gives it away.
+    /// The donor group.
     pub from: u32,
-    /// The group that is to have it.
+    /// The recipient group.
     pub to: u32,
 }
 
-/// How a system is reached for a change.
+/// The connection settings of an admin request.
 #[derive(Debug, Clone)]
 pub struct Contact {
-    /// Addresses of its nodes, all that there may be.
+    /// The addresses of all nodes, including spares.
     pub members: BTreeMap<NodeId, String>,
     /// How long a change may take.
     pub deadline: Duration,
 }
 
-/// Where a node runs.
+/// The directory and addresses of a node.
 #[derive(Debug, Clone)]
 pub struct Place {
     /// The node.
     pub node: NodeId,
     /// Its data directory; exists.
     pub dir: PathBuf,
-    /// What it must listen on, as `ip:port`; port 0 where it may choose.
+    /// The `ip:port` to listen on. Port 0 lets the node choose.
     pub listen: String,
-    /// Addresses under which clients and other nodes know the nodes, this one among them.
+    /// The advertised addresses of the nodes, including this one.
     pub members: BTreeMap<NodeId, String>,
-    /// Whether it joins a cluster that there is already: it begins empty, and as a member of nothing.
+    /// Whether the node starts empty and joins an existing cluster.
     pub joins: bool,
     /// Addresses that this node must dial instead, to reach other nodes.
     pub dial: BTreeMap<NodeId, String>,
 }
 
-/// What a client is told.
+/// The settings of a client.
 #[derive(Debug, Clone)]
 pub struct ClientSetup {
-    /// Where it begins: addresses of some nodes, or of all.
+    /// The initial endpoints.
     pub members: BTreeMap<NodeId, String>,
-    /// Where it dials each node, in the place of any other address that it learns.
+    /// Addresses to dial instead of those that the nodes advertise.
     pub dial: BTreeMap<NodeId, String>,
-    /// How fresh its reads must be.
+    /// The consistency level of reads.
     pub read_level: ReadLevel,
-    /// Whom it asks first, and for stale reads always.
+    /// The node to try first. Stale reads always use it.
     pub prefer: NodeId,
     /// Seed of its jitter.
     pub seed: u64,
@@ -260,21 +261,21 @@ pub struct ClientSetup {
 
 /// A client of one thread.
 pub trait SystemClient: Send {
-    /// Performs one operation: its outcome, and the node that answered.
+    /// Performs one operation. Returns its outcome and the node that answered.
     fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>);
 }
 
-/// What a node says of itself.
+/// The status that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeView {
     /// The node.
     pub node: NodeId,
-    /// Its groups. Number 0 is one that holds no data: a controller.
+    /// Its groups. Group 0 is the controller and holds no data.
     pub groups: Vec<GroupView>,
 }
 
 impl GroupView {
-    /// Whether this node belongs to the group, as far as it knows: else its member waits, empty.
+    /// Returns whether `node` is a voter or a learner.
     #[must_use]
     pub fn is_of(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
@@ -288,7 +289,7 @@ impl NodeView {
     }
 }
 
-/// What a node says of one of its groups.
+/// The status of one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupView {
     /// Number of the group.
@@ -297,11 +298,11 @@ pub struct GroupView {
     pub term: u64,
     /// Whether this node leads.
     pub leads: bool,
-    /// Who votes, as this node knows it; those whose votes count no more as soon as a change is over are among them.
+    /// The voters, including outgoing ones during a joint configuration.
     pub voters: BTreeSet<NodeId>,
-    /// Whether who votes is being changed just now.
+    /// Whether a membership change is in progress.
     pub changing: bool,
-    /// Who belongs to it without a vote.
+    /// The non-voting members.
     pub learners: BTreeSet<NodeId>,
     /// Last index of its log.
     pub last: u64,
@@ -319,11 +320,11 @@ pub struct GroupView {
     pub shards: u64,
     /// Keys in its state.
     pub keys: u64,
-    /// Shards on their way, as its log says.
+    /// The migrations in progress, by shard.
     pub moves: BTreeMap<u32, MoveStage>,
 }
 
-/// Who leads each group, and in which term, as the nodes see it: of several the one with the highest term.
+/// Returns the term and leader of each group. Of several claimants, the one with the highest term wins.
 #[must_use]
 pub fn leaders(views: &BTreeMap<NodeId, NodeView>) -> BTreeMap<u32, (u64, NodeId)> {
     let mut leaders: BTreeMap<u32, (u64, NodeId)> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Clocks of nodes go wrong, and right again. The node is asked what it is told.
+//! Injects and clears clock faults, and verifies them with a reading taken inside the node.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{Proven, in_words};
 use crate::cluster::{Action, Cluster, NodeState, Unmet};
 use crate::lab::clocks::{Page, Wrong};
 
-/// How long a node may go without asking for the time: far longer than any that has timeouts to keep.
+/// How long to wait for a node to read its clock. Any node with timers does so far more often.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -19,7 +19,7 @@ impl Cluster {
         let NodeState::Up { pid } = state else { anyhow::bail!("it does not run: {}", in_words(&state)) };
         let pages = self.clocks(node)?;
         pages.iter().try_for_each(|page| page.set(Some(wrong)))?;
-        // Who waits for a sync that is held asks for no time.
+        // A thread that is blocked on a held sync does not read the clock.
         self.hold_sync(node, None);
         let applied = (self.clock)();
         let proof = match pages[0].prove(Some(wrong), ASK_TIME_MAX) {
@@ -57,7 +57,7 @@ impl Cluster {
         Ok((applied, proof))
     }
 
-    /// What undoes all that is still wrong with clocks and resources of nodes.
+    /// Returns the actions that clear all remaining clock and resource faults.
     #[must_use]
     pub fn remedies(&self) -> Vec<Action> {
         let mut remedies = Vec::new();

@@ -1,6 +1,8 @@
-//! Files of a node are damaged while it is dead. It is started with what is left; one that refuses was invited to, and gets back what it
-//! had: whose log may have forgotten a promise must not vote again, and so a cluster would lose a member with each fault. One that
-//! panics or hangs over what is left gets it back as well, and has crashed: the others may go on, but the run tells it.
+//! Corrupts a file of a killed node and restarts the node.
+//!
+//! Refusing to start on corrupted files is correct. A node of the built-in store then gets its files back, so
+//! that the cluster does not lose a member with each fault; a panic or a hang still counts as a crash. A node
+//! of an external system stays down, so only one is ever corrupted.
 
 use anyhow::Context;
 use ordeal_client::wire::NodeId;

@@ -1,5 +1,4 @@
-//! The disk of a node gets into trouble: its syncs fail, it has no room, it is slow. A node that ends itself because of it was
-//! invited to.
+//! Disk faults: failing syncs, a full disk and a slow disk. A node may exit because of the first two.
 
 use std::time::Duration;
 
@@ -12,10 +11,9 @@ use crate::cluster::{Cluster, NodeState, Unmet, proof};
 use crate::lab::disk::reference::{Answer, probe};
 use crate::lab::disk::{Disk, Trouble};
 
-/// How long a sync is waited for that could fail. A node that clients write to makes one each millisecond; one that is cut off
-/// from all others makes none.
+/// How long to wait for a sync to fail. A busy node syncs every millisecond, and an isolated one never does.
 const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
-/// From a sync that failed to the end of the process.
+/// How long to wait for a node to exit after a failed sync.
 const END_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -48,26 +46,26 @@ impl Cluster {
         Ok((applied, format!("{proof} ({answer})")))
     }
 
-    /// Syncs fail until one of the node has. A node that is not there any more then ended with it.
+    /// Fails syncs until the node has seen one fail.
     fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: Trouble) -> Proven {
         let process = &self.seat(node)?.process;
         process.excuse(Excuse::Disk);
         let before = disk.failed();
         disk.spoil(trouble);
-        // One that is held is the first that can fail.
+        // A held sync becomes the first to fail.
         self.hold_sync(node, None);
         let (_, met) = proof::until(SYNC_TIME_MAX, || disk.failed(), |&failed| failed > before);
         if !met {
             disk.mend();
         }
-        // Counted again: one may have failed just before that.
+        // A sync may have failed just before the fault was cleared.
         if disk.failed() == before {
             process.withdraw(Excuse::Disk);
             return Err(Unmet("the node synced nothing that could fail").into());
         }
         let applied = (self.clock)();
         process.excuse(Excuse::FailedSync);
-        // Meanwhile no sync succeeds: a node that goes on all the same loses whatever it says to be durable.
+        // Syncs keep failing, so a node that carries on loses the writes that it acknowledges.
         let ended = process.wait_for_end(END_TIME_MAX);
         disk.mend();
         if ended.is_none() {
@@ -80,7 +78,7 @@ impl Cluster {
         Ok((applied, format!("a sync of the node was answered with an I/O error, {then}")))
     }
 
-    /// The disk is as good as new; a node that ended because of it is started.
+    /// Clears a disk fault, and restarts the node if it exited because of it.
     pub(crate) fn mend(&self, node: NodeId) -> Proven {
         let seat = self.seat(node)?;
         seat.disk()?.mend();
@@ -94,14 +92,14 @@ impl Cluster {
         Ok((applied, format!("a probe of the disk was {answer}")))
     }
 
-    /// Starts nodes that found out about a failed sync only when nobody waited for that any more.
+    /// Restarts nodes that exited over a fault after the fault had been cleared.
     ///
     /// # Errors
-    /// When one does not start.
+    /// If a node does not start.
     pub fn start_late(&self) -> anyhow::Result<()> {
         for (&node, _) in self.seats.iter().filter(|(_, seat)| seat.process.has_failed_late()) {
             self.in_turn(node, |this, node| {
-                // Somebody else may have been faster.
+                // Another thread may have restarted it.
                 let left = this.seat(node)?.process.has_failed_late();
                 if left { this.start_again(node) } else { Ok((0, String::new())) }
             })
@@ -110,7 +108,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether all nodes run, but for spare ones.
+    /// Returns whether all nodes are running, apart from spares and nodes with corrupted files.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.states().iter().all(|(node, state)| {
@@ -118,7 +116,7 @@ impl Cluster {
         })
     }
 
-    /// Nothing is wrong with any disk any more.
+    /// Clears all disk faults.
     pub fn mend_disks(&self) {
         self.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::mend);
     }

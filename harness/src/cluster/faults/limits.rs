@@ -1,7 +1,7 @@
-//! Nodes run short of processor time, descriptors or memory, and have enough again. One that ends because it gets no memory was invited to.
+//! Limits a node's CPU time, file descriptors or memory. A node may exit when it runs out of memory.
 //!
-//! Processor time is taken by a thread of the harness that stops and continues the node. It holds the node's turn while the node is stopped,
-//! so that no other action, and no look at all nodes, ever meets it half way.
+//! A harness thread throttles the CPU with SIGSTOP and SIGCONT. It holds the node's lock while the node is
+//! stopped, so that no other action sees the node in that state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -20,19 +20,19 @@ use crate::cluster::running::Seat;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::limits::Strain;
 
-/// A node that gets a part of the time is stopped once in so long.
+/// The period of CPU throttling.
 const ROUND: Duration = Duration::from_millis(50);
 
-/// What was taken from a node.
+/// An active resource limit.
 #[derive(Debug)]
 pub(crate) enum Taken {
-    /// Processor time. It is given back when this is dropped.
+    /// CPU throttling, which ends when this is dropped.
     Time(Slowing),
-    /// Descriptors or memory; this is how much it could have before.
+    /// A lowered rlimit, with the main pid and each process's previous limit.
     Limited { what: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
 }
 
-/// What the kernel limits for a process.
+/// A resource that has an rlimit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Limited {
     Files,
@@ -56,10 +56,10 @@ impl Limited {
     }
 }
 
-/// A thread that lets a node run for a part of the time.
+/// A thread that throttles a node.
 #[derive(Debug)]
 pub(crate) struct Slowing {
-    /// Never sent to: it ends the thread by being dropped.
+    /// Dropping this stops the thread.
     end: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -120,7 +120,7 @@ impl Cluster {
         let seat = self.seat(node)?;
         let taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner).take();
         let limited = match taken.context("it is short of nothing")? {
-            // It waits for its turn, so it must end before we take ours.
+            // The thread takes the node's lock, so it must end before we do.
             Taken::Time(slowing) => {
                 drop(slowing);
                 None
@@ -176,7 +176,7 @@ fn lower_all(
 }
 
 impl Slowing {
-    /// The second one tells once whether the node was seen to stop.
+    /// The receiver gets the evidence of the first stop.
     fn start(seat: &Seat, percent: u32) -> anyhow::Result<(Slowing, Receiver<anyhow::Result<String>>)> {
         let ((end, ended), (tell, proven)) = (mpsc::channel(), mpsc::channel());
         let (process, turn) = (Arc::clone(&seat.process), Arc::clone(&seat.turn));
@@ -190,7 +190,6 @@ impl Drop for Slowing {
     fn drop(&mut self) {
         self.end.take();
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
             let _ = thread.join();
         }
     }
@@ -208,7 +207,7 @@ fn slow(
     for round in 0u64.. {
         {
             let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
-            // One that is paused, or down, is slow enough.
+            // A node that is paused or down needs no throttling.
             let pid = match process.state() {
                 NodeState::Up { .. } => process.signal(Signal::SIGSTOP),
                 state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
@@ -216,7 +215,7 @@ fn slow(
                 }
             };
             if round == 0 {
-                // Whoever asked may have gone.
+                // The receiver may be gone.
                 let _ = tell.send(
                     pid.as_ref()
                         .map_err(|error| anyhow::anyhow!("{error:#}"))
@@ -225,7 +224,7 @@ fn slow(
             }
             let over = is_over(ROUND - runs);
             if pid.is_ok() {
-                // One that has just ended says no, as it should.
+                // The node may have just exited.
                 let _ = process.signal(Signal::SIGCONT);
             }
             if over {
@@ -247,14 +246,14 @@ fn running(seat: &Seat) -> anyhow::Result<i32> {
     }
 }
 
-/// The numbers of its open files and connections.
+/// Returns a process's open file descriptors.
 fn descriptors(pid: i32) -> anyhow::Result<BTreeSet<u64>> {
     let entries =
         std::fs::read_dir(format!("/proc/{pid}/fd")).with_context(|| format!("open files of pid {pid}"))?;
     Ok(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
 }
 
-/// How much memory it has mapped, in bytes.
+/// Returns the size of a process's address space, in bytes.
 fn address_space(pid: i32) -> anyhow::Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
         .with_context(|| format!("memory of pid {pid}"))?;
@@ -263,7 +262,7 @@ fn address_space(pid: i32) -> anyhow::Result<u64> {
     Ok(kb.with_context(|| format!("no size of pid {pid}"))? << 10)
 }
 
-/// A limit, as the kernel tells it.
+/// Reads a limit from `/proc`.
 fn limit_of(pid: i32, what: Limited) -> anyhow::Result<Rlimit> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits"))
         .with_context(|| format!("limits of pid {pid}"))?;

@@ -1,6 +1,7 @@
-//! Actions that the cluster itself carries out, by a majority's agreement: who belongs to it, and who leads. Each is one
-//! attempt with a limit, which may fail where other faults are in force; asking again is harmless. What proves it is what
-//! nodes say of themselves, never the answer to the request.
+//! Membership changes, leadership transfers and shard migrations, which need a quorum.
+//!
+//! Each action is one idempotent attempt with a timeout, and may fail while other faults are active. The
+//! evidence is the status of the nodes, never the reply to the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,11 +13,11 @@ use super::Proven;
 use crate::cluster::Cluster;
 use crate::system::{Contact, GroupView, Moving, NodeView, Steward, leaders};
 
-/// For one change of one group: 20 × what it takes a healthy cluster, and short beside the time between faults.
+/// The timeout for one change of one group: 20 times what a healthy cluster needs.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
-/// After it, until everybody says so: followers hear of it with the next entry.
+/// How long followers may take to learn of a change.
 const SEEN_TIME_MAX: Duration = Duration::from_millis(500);
-/// Between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(10);
 
 impl Cluster {
@@ -70,10 +71,10 @@ impl Cluster {
         Ok(((self.clock)(), proof))
     }
 
-    /// Opens a move without waiting for its end.
+    /// Starts a shard migration without waiting for it.
     ///
     /// # Errors
-    /// When no majority of the controller agreed, or the shard has nowhere to go.
+    /// If the controller has no quorum, or no other group can take the shard.
     pub fn open_move(&self, shard: u32, steps: u32) -> anyhow::Result<Moving> {
         Ok(self.steward()?.open_move(&self.contact(), shard, steps)?)
     }
@@ -120,7 +121,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Looks until it is proven, or gives why it is not.
+    /// Polls the nodes until `prove` succeeds or the time is up.
     fn seen(&self, prove: impl Fn(&BTreeMap<NodeId, NodeView>) -> Proven) -> Proven {
         let since = Instant::now();
         loop {
@@ -132,7 +133,7 @@ impl Cluster {
     }
 }
 
-/// Whether the leader of every group says so, and who they are.
+/// Checks a condition on the leader of every group.
 fn by_leaders(
     views: &BTreeMap<NodeId, NodeView>,
     so: impl Fn(&GroupView) -> anyhow::Result<()>,

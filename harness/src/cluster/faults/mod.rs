@@ -1,4 +1,4 @@
-//! Carries out one action and proves it. What cannot be proven is an error, never a footnote.
+//! Performs an [`Action`] and verifies its effect. An effect that cannot be verified is an error.
 
 pub(super) mod clock;
 pub(super) mod corruption;
@@ -21,14 +21,14 @@ use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
 use crate::lab::{Link, PATIENCE, Treatment, all_links};
 
-/// When it had been carried out, and the proof.
+/// The time at which an action was applied, and the evidence.
 pub(super) type Proven = anyhow::Result<(u64, String)>;
 
 impl Cluster {
-    /// Carries out an action and proves that it took effect. Actions on different nodes may overlap.
+    /// Performs an action and verifies its effect. Actions on different nodes may overlap.
     ///
     /// # Errors
-    /// When it was refused, or had no effect that could be seen.
+    /// If the action was refused or had no observable effect.
     pub fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let asked_ns = (self.clock)();
         let proven = match action {
@@ -50,7 +50,7 @@ impl Cluster {
                 self.in_turn(*node, |this, node| this.set_clocks(node, *wrong))
             }
             Action::RightClocks { node } => self.in_turn(*node, Self::right_clocks),
-            // These take the node's turn themselves.
+            // These lock the node themselves.
             Action::Strain { node, strain } => self.strain(*node, *strain),
             Action::Relieve { node } => self.relieve(*node),
             Action::Cut { links } => self.cut(links),
@@ -135,7 +135,7 @@ impl Cluster {
         let state = process.state();
         ensure!(matches!(state, NodeState::Up { .. }), "it does not run: {}", in_words(&state));
         let pid = process.signal(Signal::SIGSTOP)?;
-        // A thread that waits for a sync that is held stops only after it.
+        // A thread that is blocked on a held sync cannot stop.
         self.hold_sync(node, None);
         let applied = (self.clock)();
         // Do not leave the node half stopped.
@@ -182,7 +182,7 @@ impl Cluster {
         let applied = (self.clock)();
         let proven = treated.and_then(|()| self.lab.prove_treated(links, treatment));
         if let Err(refused) = &proven {
-            // What is refused is not in force.
+            // Roll back an impairment that could not be verified.
             let undone = self.lab.treat(&BTreeSet::new(), &Treatment::default(), seed);
             undone.with_context(|| format!("{refused:#}; and it cannot be undone"))?;
         }

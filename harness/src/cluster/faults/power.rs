@@ -1,4 +1,4 @@
-//! The power fails: processes die at the same moment, and their disks lose what was not synced.
+//! Power loss: nodes are killed at the same moment, and their disks lose unsynced data.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -12,11 +12,11 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::disk::{Disk, Loss};
 
 impl Cluster {
-    /// Of nodes, also of those that are down already: their machines still had in memory what was not synced.
+    /// A node that is already down loses its page cache too.
     pub(crate) fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Proven {
         let seats: Vec<(NodeId, &Seat)> =
             nodes.iter().map(|&node| Ok((node, self.seat(node)?))).collect::<anyhow::Result<_>>()?;
-        // In the order of their numbers, and nobody else holds more than one but by trying.
+        // Locking in id order cannot deadlock: all other holders of several locks use `try_lock`.
         let _turns: Vec<_> =
             seats.iter().map(|(_, seat)| seat.turn.lock().unwrap_or_else(PoisonError::into_inner)).collect();
         let killed = self.at_once(&seats, |node, seat| match seat.process.state() {
@@ -28,7 +28,7 @@ impl Cluster {
         })?;
         let applied = (self.clock)();
         let lost = self.at_once(&seats, |node, seat| {
-            // Each disk loses something else.
+            // Each disk loses different data.
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
             Ok(seat.disk()?.lose_power(&loss)?.to_string())
         })?;
@@ -45,7 +45,7 @@ impl Cluster {
         Ok(((self.clock)(), started.join("; ")))
     }
 
-    /// Does it to all of them side by side; the first failure of any.
+    /// Runs `work` for all nodes in parallel, and returns the first error.
     fn at_once(
         &self,
         seats: &[(NodeId, &Seat)],
@@ -65,10 +65,10 @@ impl Cluster {
         })
     }
 
-    /// Writes what the nodes' disks hold to their data directories, where they were mounted. The nodes must have ended.
+    /// Unmounts the disks and writes their contents to the data directories. The nodes must have exited.
     ///
     /// # Errors
-    /// When somebody still uses a disk, or there is no room.
+    /// If a disk is still in use or its files cannot be written.
     pub fn close_disks(&self) -> anyhow::Result<()> {
         let seats: Vec<(NodeId, &Seat)> = self.seats.iter().map(|(&node, seat)| (node, seat)).collect();
         self.at_once(&seats, |_, seat| {
@@ -77,21 +77,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// Keeps this sync of a node waiting, counted from 1 and from now on, and all behind it; `None`: they go on. Of a node that is killed
-    /// meanwhile they never come to be.
+    /// Blocks a node's syncs from the `count`th next one on, or releases them with `None`. If the node is
+    /// killed meanwhile, those syncs never happen.
     pub fn hold_sync(&self, node: NodeId, count: Option<u64>) {
         if let Some(disk) = self.seats.get(&node).and_then(|seat| seat.disk.as_ref()) {
             disk.hold(count);
         }
     }
 
-    /// Whether a node waits for a sync that is held.
+    /// Returns whether a node is blocked on a held sync.
     #[must_use]
     pub fn holds_sync(&self, node: NodeId) -> bool {
         self.seats.get(&node).and_then(|seat| seat.disk.as_ref()).is_some_and(Disk::holds)
     }
 
-    /// How often a node has synced something so far, where its disk counts.
+    /// Returns how many syncs a node has made, if it is on a simulated disk.
     #[must_use]
     pub fn syncs(&self, node: NodeId) -> Option<u64> {
         self.seats.get(&node)?.disk.as_ref().map(Disk::syncs)

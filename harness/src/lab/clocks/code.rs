@@ -1,14 +1,14 @@
-//! The functions that tell a process the time: x86-64, assembled for the addresses of that very process.
+//! The x86-64 replacements for the vDSO's time functions, assembled for the addresses of one process.
 //!
 //! ```text
-//!   look(clock):  again: generation of the page; odd: the harness is writing, wait
-//!                        raw = the kernel's own clock_gettime(clock), in nanoseconds
-//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, every other beat), at least raw + least
-//!                        another generation now: again
+//!   look(clock):  retry: read the page's generation; wait while it is odd
+//!                        raw = the kernel's clock_gettime(clock), in nanoseconds
+//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, every other beat)
+//!                        seen = max(seen, raw + least); retry if the generation has changed
 //! ```
 //!
-//! So whoever is told a time by the old course has read the true clock before the harness did, with which the new one begins: a
-//! monotonic clock never goes backwards, between threads neither.
+//! With this seqlock, any reading under the old parameters precedes the start of the new ones. A monotonic
+//! clock therefore never goes backwards, even across threads.
 
 use anyhow::Context;
 use dynasmrt::x64::X64Relocation;
@@ -24,7 +24,7 @@ const SECOND: i32 = 1_000_000_000;
 /// Functions, ready to be written to their addresses.
 #[derive(Debug)]
 pub(super) struct Code {
-    /// What to write.
+    /// The machine code.
     pub(super) bytes: Vec<u8>,
     /// Address of `int clock_gettime(clockid_t, struct timespec *)`.
     pub(super) clock_gettime: u64,
@@ -36,7 +36,7 @@ pub(super) struct Code {
     pub(super) trap: u64,
 }
 
-/// What the code has to know of the process.
+/// The addresses that the code refers to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Places {
     /// Where the code will be.
@@ -51,7 +51,6 @@ pub(super) struct Places {
 
 type Assembler = VecAssembler<X64Relocation>;
 
-/// Assembles it.
 pub(super) fn assemble(places: Places) -> anyhow::Result<Code> {
     let base = usize::try_from(places.code).context("the address of the code")?;
     let mut ops = Assembler::new(base);
@@ -70,7 +69,8 @@ pub(super) fn assemble(places: Places) -> anyhow::Result<Code> {
     Ok(Code { bytes, clock_gettime, gettimeofday, time, trap })
 }
 
-/// Clock in ebx, page in rbp. Gives 0 in eax, the true time in r12 and what is to be told in r13; or the kernel's error in eax.
+/// Takes the clock in ebx and the page in rbp. Returns 0 or the kernel's error in eax, the true time in r12
+/// and the skewed time in r13.
 fn look(ops: &mut Assembler, clock_gettime: u64) {
     dynasm!(ops
         ; .arch x64
@@ -87,14 +87,14 @@ fn look(ops: &mut Assembler, clock_gettime: u64) {
         ; mov rsi, rsp
         ; mov rax, QWORD clock_gettime.cast_signed()
         ; call rax
-        // The second look at the generation must not come before the time was read.
+        // The generation must be re-read after the time.
         ; lfence
         ; test eax, eax
         ; jnz >over
         ; imul r12, [rsp], SECOND
         ; add r12, [rsp + 8]
         ; mov r13, r12
-        // Clocks beyond the table count the processor time of somebody. They go right.
+        // Clocks outside the table measure CPU time and are not skewed.
         ; cmp ebx, CLOCKS
         ; jae >over
         ; mov r8d, ebx
@@ -131,7 +131,7 @@ fn look(ops: &mut Assembler, clock_gettime: u64) {
     );
 }
 
-/// The harness has asked what a clock shows here: whoever comes first tells it.
+/// Answers the harness's request for a reading. The first thread to see the request takes it.
 fn answer(ops: &mut Assembler) {
     dynasm!(ops
         ; .arch x64
@@ -182,7 +182,7 @@ fn of_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
     dynasm!(ops
         ; .arch x64
         ; mov r14, rdi
-        // The time zone is the kernel's to tell.
+        // The kernel fills in the time zone.
         ; xor edi, edi
         ; mov rax, QWORD gettimeofday.cast_signed()
         ; call rax
@@ -222,7 +222,7 @@ fn of_time(ops: &mut Assembler, page: u64) {
     leave(ops);
 }
 
-/// Saves what belongs to the caller; the stack is aligned to 16 bytes then, as every call wants it.
+/// Saves the callee-saved registers and aligns the stack to 16 bytes.
 fn enter(ops: &mut Assembler, page: u64) {
     dynasm!(ops
         ; .arch x64

@@ -1,34 +1,34 @@
-//! How a clock goes, as a function of the true one. `code` computes the same within the process, to the last bit.
+//! A skewed clock as a function of the true one. `code` computes exactly the same inside the process.
 
 /// A slope of 1: one nanosecond a nanosecond.
 pub(super) const ONE: i64 = 1 << 32;
 
-/// How one clock of a process goes. All in nanoseconds but for the slope. The default is the true clock.
+/// The parameters of one clock, in nanoseconds except for the slope. The default is the true clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Course {
-    /// What the true clock showed when this course began.
+    /// The true time at which these parameters took effect.
     pub from: i64,
-    /// How far ahead it was then.
+    /// The offset at that time.
     pub ahead: i64,
-    /// How much faster than the true clock it goes, in units of 2⁻³² (`ONE`): 0 is as fast, -`ONE` stands still.
+    /// The drift, in units of 2⁻³²: 0 is none, and -2³² stops the clock.
     pub slope: i64,
-    /// A power of two, or 0: it swings to one side for so long, and back for as long.
+    /// The half-period of a strobe: a power of two, or 0.
     pub beat: i64,
-    /// How far it swings.
+    /// The amplitude of the strobe.
     pub swing: i64,
-    /// It is never less ahead than this.
+    /// The minimum offset.
     pub least: i64,
 }
 
 impl Course {
-    /// As fast as the true clock, and so far ahead of it, or behind.
+    /// Creates a clock with a constant offset.
     #[must_use]
     pub fn apart(from: i64, ahead: i64) -> Course {
-        // Far less than any clock is behind, and far from an overflow.
+        // Lower than any real offset, and far from overflowing.
         Course { from, ahead, least: i64::MIN / 2, ..Course::default() }
     }
 
-    /// What the process is told while the true clock shows `raw`.
+    /// Returns the time that the process sees when the true time is `raw`.
     #[must_use]
     pub fn seen(&self, raw: i64) -> i64 {
         let since = raw.wrapping_sub(self.from);
@@ -39,8 +39,8 @@ impl Course {
         seen.max(raw.wrapping_add(self.least))
     }
 
-    /// The way back to the truth for a clock that never goes backwards: one that is behind jumps, one that is ahead goes at half its pace
-    /// until it is right.
+    /// Returns parameters that correct a monotonic clock: it jumps forward if it is behind, and runs at half
+    /// speed while it is ahead.
     #[must_use]
     pub fn back(&self, now: i64) -> Course {
         let ahead = self.seen(now) - now;

@@ -1,7 +1,7 @@
-//! Puts clocks of our own into a program that is about to begin.
+//! Installs the replacement clocks in a program before its first instruction.
 //!
-//! The program was started with PTRACE_TRACEME, so it stops behind its `execve`, before its first instruction. What it has to do itself,
-//! three system calls and one question for the time, it does by having its registers set; then they are as they were, and it goes.
+//! The program stops after `execve` because of `PTRACE_TRACEME`. The harness makes it perform a few system
+//! calls and one clock reading by setting its registers, then restores them and detaches.
 
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
@@ -20,16 +20,16 @@ use super::code::{Places, assemble};
 use super::page::PAGE_BYTES;
 use super::{Page, Wrong};
 
-/// `jmp [rip]`, and behind it the address.
+/// `jmp [rip]`, followed by the target address.
 const JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
 /// `jmp rel32`.
 const NEAR_JUMP: u8 = 0xe9;
 
-/// Waits until a child of this thread, which has said PTRACE_TRACEME, becomes another program, gives that one the clocks of `page`, has it
-/// look at them once, and lets it go. One that ends before is left to whoever waits for it.
+/// Waits for a traced child of this thread to call `execve`, installs and tests the clocks of `page`, and
+/// detaches. A child that exits first is left for the caller to reap.
 ///
 /// # Errors
-/// When this cannot be done or has no effect. The child is stopped then, and must be killed.
+/// If the clocks cannot be installed or have no effect. The child is then stopped and must be killed.
 pub fn graft(child: Pid, page: &Page) -> anyhow::Result<()> {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
     let first = waitid(Id::Pid(child), flags).context("wait for the program")?;
@@ -39,7 +39,7 @@ pub fn graft(child: Pid, page: &Page) -> anyhow::Result<()> {
     stopped(child)?;
     let program = Program::new(child)?;
     let clocks = program.give(page)?;
-    // An hour that only our clocks can be ahead.
+    // Only the replacement clock can be an hour ahead.
     let wrong = Wrong::Jump { ms: 3_600_000 };
     page.set(Some(wrong))?;
     page.question(ClockId::CLOCK_REALTIME)?;
@@ -65,27 +65,27 @@ fn stopped(pid: Pid) -> anyhow::Result<()> {
     }
 }
 
-/// A program that has not begun.
+/// A program that is stopped at its entry point.
 struct Program {
     pid: Pid,
     memory: File,
     /// Its registers at its entry.
     entry: user_regs_struct,
-    /// Where its stack tells the address of the vDSO.
+    /// The location of the `AT_SYSINFO_EHDR` value on the stack.
     told_at: u64,
-    /// That address.
+    /// The address of the vDSO.
     vdso: u64,
     /// The vDSO's bytes, to the end of its last page.
     image: Vec<u8>,
-    /// Where the vDSO makes a system call.
+    /// The address of a `syscall` instruction in the vDSO.
     syscall: u64,
 }
 
-/// Our clocks within a program.
+/// Addresses in the installed code.
 struct Clocks {
-    /// The function that it will call.
+    /// The replacement `clock_gettime`.
     clock_gettime: u64,
-    /// Where it stops for who traces it.
+    /// A breakpoint instruction.
     trap: u64,
 }
 
@@ -102,13 +102,13 @@ impl Program {
         ensure!(from == Ok(vdso), "its stack tells another address of the vDSO than its map: {line}");
         let mut image = vec![0; usize::try_from(to? - vdso)?];
         memory.read_exact_at(&mut image, vdso).context("read its vDSO")?;
-        // 0f 05 is `syscall`: the vDSO makes one where it does not know the time itself.
+        // 0f 05 is `syscall`, which the vDSO uses as its fallback.
         let syscall = image.windows(2).position(|bytes| bytes == [0x0f, 0x05]);
         let syscall = vdso + syscall.context("its vDSO makes no system call")? as u64;
         Ok(Program { pid, memory, entry, told_at, vdso, image, syscall })
     }
 
-    /// Puts copy, code and page into it.
+    /// Maps the patched vDSO copy, the code and the page.
     fn give(&self, page: &Page) -> anyhow::Result<Clocks> {
         let size = self.image.len() as u64;
         let anonymous = [libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1];
@@ -173,9 +173,9 @@ impl Program {
         Ok(file.context("open the clock page")?.try_into()?)
     }
 
-    /// Has it ask for the time as any program does.
+    /// Makes the program call `clock_gettime`.
     fn look_once(&self, clocks: &Clocks) -> anyhow::Result<()> {
-        // Aligned, but for the address that a call leaves there.
+        // Aligned before the return address is pushed.
         let stack = (self.entry.rsp - 4096) & !15;
         self.write(stack - 8, &clocks.trap.to_le_bytes())?;
         let monotonic = ClockId::CLOCK_MONOTONIC.as_raw();
@@ -196,13 +196,13 @@ impl Program {
         Ok(())
     }
 
-    /// Maps memory into it. `of`: flags and file.
+    /// Calls `mmap` in the program. `of` holds the flags and the descriptor.
     fn map(&self, at: u64, size: u64, access: i32, of: [i32; 2]) -> anyhow::Result<u64> {
         let arguments = [at, size, word(access), word(of[0]), word(of[1]), 0];
         self.call(libc::SYS_mmap, arguments).context("map memory into it")
     }
 
-    /// Has it make a system call.
+    /// Performs a system call in the program.
     fn call(&self, number: libc::c_long, arguments: [u64; 6]) -> anyhow::Result<u64> {
         let [rdi, rsi, rdx, r10, r8, r9] = arguments;
         let rax = number.cast_unsigned();
@@ -237,13 +237,13 @@ fn redirect(image: &mut Vec<u8>, at: u64, size: u64, target: u64) -> anyhow::Res
     Ok(())
 }
 
-/// A number as a register holds it.
+/// Sign-extends a number to a register.
 fn word(number: i32) -> u64 {
     i64::from(number).cast_unsigned()
 }
 
-/// Where the stack of a new program tells the address of the vDSO, and the address: behind its arguments and variables, each list
-/// with a zero at its end.
+/// Returns the location and value of `AT_SYSINFO_EHDR`. The auxiliary vector follows the null-terminated
+/// lists of arguments and environment variables.
 fn find_vdso(memory: &File, stack: u64) -> anyhow::Result<(u64, u64)> {
     let mut at = stack;
     let mut next = || -> anyhow::Result<u64> {

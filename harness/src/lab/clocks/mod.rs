@@ -1,25 +1,19 @@
-//! Clocks of single processes that go wrong while the machine's own go right: no root, and no tracer but at the start.
+//! Per-process clock faults that need neither root nor a permanent tracer.
 //!
-//! A program asks for the time by calling `clock_gettime`, `gettimeofday` or `time` in the *vDSO*, a small library that the kernel
-//! maps into every process. Its address is told to the program on its stack (`AT_SYSINFO_EHDR`).
+//! Programs read the time through the vDSO, a library that the kernel maps into every process and whose
+//! address it passes in `AT_SYSINFO_EHDR`. [`spawn`] and [`graft`](fn@graft) point that entry at a patched
+//! copy:
 //!
 //! ```text
-//!   stack: AT_SYSINFO_EHDR ──▶ copy of the vDSO ──▶ our code ──▶ the vDSO, as the kernel mapped it
-//!                              (each function          │ ns + what the page says
-//!                               is a jump)             ▼
-//!                                           page of memory, shared with the harness
+//!   AT_SYSINFO_EHDR ──▶ vDSO copy ──▶ replacement code ──▶ real vDSO
+//!                                           └──▶ page shared with the harness
 //! ```
 //!
-//! * [`graft`](fn@graft): stops a program before its first instruction, puts copy and code into it, tells the program the copy's address,
-//!   has it ask for the time once to see that all this works, and lets it go. From then on nobody traces it.
-//! * `code`: the functions that the copy's jumps lead to. A call costs some nanoseconds more than the kernel's own.
-//! * [`spawn`] does this to a program that it starts; [`refused`] says whether it can be done here.
-//! * [`Page`]: how each clock of a process is to go ([`Course`]). The harness writes it while the process runs, and asks it what it is told.
+//! The harness writes each clock's parameters ([`Course`]) to the [`Page`] while the process runs.
 //!
-//! What it cannot do: a program that makes the system call itself, past the vDSO, sees the machine's clocks; and so do the kernel's
-//! timers. A sleep or a timeout of `epoll` lasts as long as ever. Who waits *until* a moment of the monotonic clock, as condition variables
-//! with a timeout do, waits longer by what the clock is ahead, or shorter: therefore it is never far ahead, nor for long, and ends up
-//! right. A program of another architecture than x86-64 is refused.
+//! Direct system calls and kernel timers are unaffected, so sleeps and `epoll` timeouts keep their length. A
+//! wait for an absolute monotonic deadline changes by the clock's offset; monotonic faults are therefore
+//! small and are corrected afterwards. The patch survives `fork` but not `exec`, and needs x86-64.
 
 mod course;
 mod page;
@@ -38,7 +32,7 @@ pub use page::{Page, Told};
 pub use start::{refused, spawn};
 pub use wrong::Wrong;
 
-/// Refuses.
+/// Clock faults are not supported on this architecture.
 ///
 /// # Errors
 /// Always.

@@ -1,13 +1,14 @@
-//! The page of memory by which the harness tells a process how its clocks go.
+//! The shared memory page through which the harness controls a process's clocks.
 //!
 //! ```text
 //!   byte 0   generation: odd while the harness writes
-//!        1   asked: 0, or 1 + the clock that the harness asks about      2   told: 1 as soon as there is an answer
-//!        8   the answer: the true time, and at 16 what the process was told
-//!       64   for each clock 64 bytes: from, ahead, slope, beat, swing, least
+//!        1   request: 0, or 1 + the id of the clock to report
+//!        2   1 once the reading is available
+//!        8   the reading: the true time, then the skewed time
+//!       64   64 bytes per clock: from, ahead, slope, beat, swing, least
 //! ```
 //!
-//! The harness writes it as a file. Only single bytes are waited for: they are whole, however the kernel copies them.
+//! The harness accesses the page as a file. Both sides synchronize on single bytes, which cannot be torn.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -22,34 +23,33 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::{Course, Wrong};
 
-/// Its size.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
-/// Where things are, for both sides.
+/// Offsets in the page.
 pub(super) const GENERATION: i32 = 0;
 pub(super) const ASKED: i32 = 1;
 pub(super) const TOLD: i32 = 2;
 pub(super) const RAW: i32 = 8;
 pub(super) const SEEN: i32 = 16;
 pub(super) const SLOTS: i32 = 64;
-/// Within the 64 bytes of a clock.
+/// Offsets in a clock's slot.
 pub(super) const FROM: i32 = 0;
 pub(super) const AHEAD: i32 = 8;
 pub(super) const SLOPE: i32 = 16;
 pub(super) const BEAT: i32 = 24;
 pub(super) const SWING: i32 = 32;
 pub(super) const LEAST: i32 = 40;
-/// Clocks in the table; their numbers are the kernel's.
+/// The number of slots, which are indexed by the kernel's clock ids.
 pub(super) const CLOCKS: i32 = 12;
 
-/// Clocks that tell the time of day: precise, coarse, with alarms, atomic.
+/// The wall clocks.
 const REAL: [ClockId; 4] = [
     ClockId::CLOCK_REALTIME,
     ClockId::CLOCK_REALTIME_COARSE,
     ClockId::CLOCK_REALTIME_ALARM,
     ClockId::CLOCK_TAI,
 ];
-/// Clocks that only go on.
+/// The monotonic clocks.
 const MONOTONIC: [ClockId; 5] = [
     ClockId::CLOCK_MONOTONIC,
     ClockId::CLOCK_MONOTONIC_RAW,
@@ -58,16 +58,15 @@ const MONOTONIC: [ClockId; 5] = [
     ClockId::CLOCK_BOOTTIME_ALARM,
 ];
 
-/// Between two looks for an answer.
+/// The polling interval.
 const LOOK: Duration = Duration::from_micros(200);
-/// A pace is measured over so long a time at least: 1 % of it is 500 µs, and nothing but the clock counts.
+/// The minimum interval over which drift is measured, in nanoseconds.
 const MEASURE: i64 = 50_000_000;
 
-/// How the clocks of a process go. Lives as long as the process does.
+/// The clock page of one process.
 #[derive(Debug)]
 pub struct Page {
     file: File,
-    /// The courses by the numbers of the clocks, and the generation.
     state: Mutex<State>,
 }
 
@@ -78,20 +77,20 @@ struct State {
     courses: [Course; CLOCKS as usize],
 }
 
-/// What a process was told.
+/// A clock reading taken inside a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
     /// The true time, in nanoseconds.
     pub raw: i64,
-    /// What it was told.
+    /// The time that the process saw.
     pub seen: i64,
 }
 
 impl Page {
-    /// Clocks that go right.
+    /// Creates a page with correct clocks.
     ///
     /// # Errors
-    /// When the kernel gives no memory.
+    /// If the memory cannot be allocated.
     pub fn new() -> anyhow::Result<Page> {
         let file = memfd_create("ordeal-clocks", MFdFlags::MFD_CLOEXEC).context("memory for clocks")?;
         let file = File::from(file);
@@ -99,21 +98,22 @@ impl Page {
         Ok(Page { file, state: Mutex::default() })
     }
 
-    /// Where another process finds it.
+    /// Returns a path by which another process can open the page.
     pub(crate) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()))
     }
 
-    /// From now on the clocks go like this; `None`: right, and those that must not go backwards and are ahead go slowly until they are.
+    /// Applies a fault, or clears it with `None`. A monotonic clock that is ahead then runs slowly until it
+    /// is correct.
     ///
     /// # Errors
-    /// When the memory cannot be written.
+    /// If the page cannot be written.
     pub fn set(&self, wrong: Option<Wrong>) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.is_wrong = wrong.is_some();
         state.generation = state.generation.wrapping_add(1);
         self.write(GENERATION, &[state.generation])?;
-        // Whoever asks for the time waits from here on; only then the true time is read.
+        // Readers wait from here on, so the true time is read after their last reading.
         for clock in REAL {
             let course = |now| wrong.map_or_else(Course::default, |wrong| wrong.real(now));
             self.begin(clock, &mut state, |_, now| course(now))?;
@@ -127,7 +127,7 @@ impl Page {
         self.write(GENERATION, &[state.generation])
     }
 
-    /// Whether anything is wrong with them.
+    /// Returns whether a fault is active.
     #[must_use]
     pub fn is_wrong(&self) -> bool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).is_wrong
@@ -139,7 +139,7 @@ impl Page {
         state: &mut State,
         course: impl FnOnce(&Course, i64) -> Course,
     ) -> anyhow::Result<()> {
-        // A machine without an alarm refuses those clocks, to everybody.
+        // Alarm clocks are unavailable on machines without an RTC.
         let Ok(now) = clock_gettime(clock) else { return Ok(()) };
         let slot = slot(clock);
         let course = course(&state.courses[slot], now.tv_sec() * 1_000_000_000 + now.tv_nsec());
@@ -159,10 +159,10 @@ impl Page {
         self.write(SLOTS + 64 * clock.as_raw(), &bytes)
     }
 
-    /// Waits until the process asks for the time, and has it tell what this clock shows there.
+    /// Returns a reading of `clock`, taken when the process next reads the time.
     ///
     /// # Errors
-    /// When it does not ask in time: it stands still, or makes the system call itself.
+    /// If the process does not read the time through the vDSO within `patience`.
     pub fn ask(&self, clock: ClockId, patience: Duration) -> anyhow::Result<Told> {
         self.question(clock)?;
         let deadline = Instant::now() + patience;
@@ -176,13 +176,13 @@ impl Page {
         anyhow::bail!("it has not asked for the time within {patience:?}")
     }
 
-    /// Whoever asks for the time next in that process is to tell what this clock shows.
+    /// Requests a reading of `clock`.
     pub(super) fn question(&self, clock: ClockId) -> anyhow::Result<()> {
         self.write(TOLD, &[0])?;
         self.write(ASKED, &[u8::try_from(clock.as_raw() + 1).context("a clock of the table")?])
     }
 
-    /// What it told, if it has.
+    /// Returns the requested reading, if it is available.
     pub(super) fn answer(&self, clock: ClockId) -> anyhow::Result<Option<Told>> {
         if self.read::<1>(TOLD)? == [0] {
             return Ok(None);
@@ -195,10 +195,10 @@ impl Page {
         Ok(Some(told))
     }
 
-    /// Has the process tell its time until that shows what is wrong with its clocks, or that nothing is; in words.
+    /// Takes readings until they confirm the fault, or its absence, and describes them.
     ///
     /// # Errors
-    /// When its clocks go otherwise.
+    /// If the readings show anything else.
     pub fn prove(&self, wrong: Option<Wrong>, patience: Duration) -> anyhow::Result<String> {
         let real = || self.ask(ClockId::CLOCK_REALTIME, patience);
         match wrong {
@@ -231,7 +231,7 @@ impl Page {
             None => {
                 let ahead = real()?.ahead_ms();
                 ensure!(ahead == 0, "its real time is still {ahead} ms ahead");
-                // Half the pace is all that may be wrong with it, and only as long as it is ahead; `ask` has looked.
+                // The clock may still be converging; `ask` has checked its parameters.
                 let ahead = self.ask(ClockId::CLOCK_MONOTONIC, patience)?.ahead_ms();
                 ensure!(ahead >= 0, "its monotonic clock is still {ahead} ms ahead");
                 Ok(match ahead {
@@ -244,7 +244,7 @@ impl Page {
         }
     }
 
-    /// The pace of its monotonic clock.
+    /// Verifies the speed of the monotonic clock.
     fn measure(&self, percent: u32, patience: Duration) -> anyhow::Result<String> {
         let first = self.ask(ClockId::CLOCK_MONOTONIC, patience)?;
         let deadline = Instant::now() + patience;
@@ -281,7 +281,7 @@ impl Page {
 }
 
 impl Told {
-    /// How far ahead of the true time, in whole milliseconds.
+    /// Returns the offset from the true time, in whole milliseconds.
     #[must_use]
     pub fn ahead_ms(&self) -> i64 {
         (self.seen - self.raw) / 1_000_000
@@ -298,7 +298,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers as a process does whose clocks are the machine's, whatever the page says.
+    /// Answers like a process that ignores the page's parameters.
     fn untouched(page: &Page, over: &AtomicBool) {
         while !over.load(Ordering::Relaxed) {
             let [asked] = page.read::<1>(ASKED).unwrap();

@@ -1,4 +1,4 @@
-//! Starts programs with clocks of their own, and finds out whether that works here.
+//! Spawns programs with replacement clocks, and probes whether this machine allows it.
 
 use std::process::{Child, Command, Stdio};
 
@@ -8,23 +8,22 @@ use nix::unistd::Pid;
 use super::{Page, graft};
 use crate::lab::sandbox::exec::this_program;
 
-/// Starts `lab-exec … --traced -- PROGRAM …`, and gives the program these clocks before it begins. The thread must stay: the program may die
-/// with it.
+/// Spawns a traced `lab-exec` command and installs `clocks` in its program. The program may die with the
+/// calling thread.
 ///
 /// # Errors
-/// When it cannot be started, or its clocks stay the machine's; it is ended then.
+/// If the program cannot start or the clocks cannot be installed. It is then killed.
 pub fn spawn(command: &mut Command, clocks: &Page) -> anyhow::Result<Child> {
     let mut child = command.spawn()?;
     let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
     if let Err(error) = graft(pid, clocks) {
-        // It is stopped, half done.
         let _ = child.kill().and_then(|()| child.wait());
         return Err(error.context("give a program clocks of its own"));
     }
     Ok(child)
 }
 
-/// Why programs cannot have clocks of their own here, if they cannot: found out by giving some to a program that does nothing.
+/// Returns why clock faults are unavailable, if they are. Tries them on a trivial program.
 #[must_use]
 pub fn refused() -> Option<String> {
     attempt().err().map(|error| format!("{error:#}"))

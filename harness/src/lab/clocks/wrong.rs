@@ -1,4 +1,4 @@
-//! What can be wrong with the clocks of a process.
+//! The kinds of clock faults.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,45 +7,42 @@ use serde::{Deserialize, Serialize};
 
 use super::course::{Course, ONE};
 
-/// For so long a strobing clock is on each side, in nanoseconds: 2²⁶, 67 ms.
+/// The half-period of a strobe, in nanoseconds: 67 ms.
 const BEAT: i64 = 1 << 26;
 
-/// The farthest that a clock jumps: ten years, so that no time comes before 1970.
+/// The largest jump: ten years, which keeps the time after 1970.
 const MS_MAX: i64 = 10 * 365 * 86_400_000;
 /// The fastest pace.
 const PERCENT_MAX: u32 = 100_000;
 
-/// What is wrong with the clocks of a process.
-///
-/// * Its monotonic clocks never go backwards, whatever follows what.
-/// * Real time may do anything.
+/// A clock fault. No sequence of faults makes a monotonic clock go backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "clocks")]
 pub enum Wrong {
-    /// Real time jumps, ahead or back.
+    /// The wall clock jumps forward or back.
     Jump {
-        /// How far.
+        /// The offset.
         ms: i64,
     },
-    /// Real time jumps to and fro, fifteen times a second.
+    /// The wall clock jumps back and forth 15 times per second.
     Strobe {
-        /// How far.
+        /// The offset.
         ms: i64,
     },
     /// The monotonic clock jumps ahead.
     Leap {
-        /// How far.
+        /// The offset.
         ms: u32,
     },
-    /// All clocks go so fast.
+    /// All clocks drift.
     Pace {
-        /// In percent of the true ones; 0: they stand still.
+        /// Their speed, in percent of the true speed.
         percent: u32,
     },
 }
 
 impl Wrong {
-    /// The course of real time that begins now.
+    /// Returns the parameters of a wall clock from `now` on.
     pub(super) fn real(self, now: i64) -> Course {
         match self {
             Wrong::Jump { ms } => Course::apart(now, ns(ms)),
@@ -55,7 +52,7 @@ impl Wrong {
         }
     }
 
-    /// The course of a monotonic clock that begins now and goes on from the last one.
+    /// Returns the parameters of a monotonic clock that continues from `last`.
     pub(super) fn monotonic(self, last: &Course, now: i64) -> Course {
         let ahead = last.seen(now) - now;
         match self {
@@ -75,7 +72,7 @@ fn slope(percent: u32) -> i64 {
 }
 
 impl Wrong {
-    /// What should stand where none can be read.
+    /// The expected syntax, for error messages.
     pub const EXPECTED: &str =
         "what is wrong with clocks, like jump=-3600000ms, strobe=250ms, leap=900ms or pace=150%";
 }
@@ -94,7 +91,6 @@ impl fmt::Display for Wrong {
 impl FromStr for Wrong {
     type Err = &'static str;
 
-    /// Reads what is printed.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let ms =
             |number: &str| number.strip_suffix("ms")?.parse::<i64>().ok().filter(|ms| ms.abs() <= MS_MAX);

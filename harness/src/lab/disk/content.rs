@@ -1,27 +1,21 @@
-//! The bytes of one file, as they are seen, and as a loss of power would find them.
-//!
-//! ```text
-//!              write          sync           loss of power
-//!   blocks     seen at once   durable        of what was not synced any pieces stay, and others are as they were
-//!   before     what was there when a block was first written to since the last sync
-//! ```
+//! The contents of one file: the current blocks, and an undo log back to the last sync.
 
 use std::collections::BTreeMap;
 
 use super::{Lost, Stays, Torn};
 
-/// What the page cache of the kernel writes at once.
+/// The size of a page in the page cache.
 pub(super) const BLOCK: usize = 4096;
 
-/// A block; `None`: nothing but zeros, as most of a prepared log is.
+/// A block, or `None` for all zeros.
 type Block = Option<Box<[u8; BLOCK]>>;
 
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
-/// The content of a file.
+/// The contents of a file.
 ///
-/// * `blocks` covers `size` exactly; behind `size` the last block is zero.
-/// * `before` has every block that may differ from what is durable.
+/// `blocks` covers exactly `size` bytes, padded with zeros. `before` holds the durable version of every block
+/// that was written since the last sync.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
     size: usize,
@@ -33,7 +27,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// All of it durable.
+    /// Creates durable contents.
     pub(super) fn of(bytes: &[u8]) -> Content {
         let mut content = Content::default();
         content.write(0, bytes);
@@ -45,7 +39,7 @@ impl Content {
         self.size
     }
 
-    /// What is seen there; less than asked for at the end of the file.
+    /// Reads up to `length` bytes.
     pub(super) fn read(&self, offset: usize, length: usize) -> Vec<u8> {
         let end = offset.saturating_add(length).min(self.size);
         let mut bytes = Vec::with_capacity(end.saturating_sub(offset));
@@ -85,7 +79,7 @@ impl Content {
         }
     }
 
-    /// Makes it longer, by zeros, or shorter.
+    /// Truncates the file or extends it with zeros.
     pub(super) fn resize(&mut self, size: usize) {
         let count = size.div_ceil(BLOCK);
         for index in count..self.blocks.len() {
@@ -101,14 +95,13 @@ impl Content {
         self.size_min = self.size_min.min(size);
     }
 
-    /// All of it is durable from now on.
     pub(super) fn sync(&mut self) {
         self.before.clear();
         (self.size_synced, self.size_min) = (self.size, self.size);
     }
 
-    /// A sync that fails as it does on ext4, XFS and btrfs: the page cache of the kernel goes on showing what it has and counts
-    /// it as clean, and the disk never gets it. So here, below that cache, it is not there.
+    /// Discards unsynced writes. As on Linux file systems after a failed sync, the kernel's page cache still
+    /// shows them and considers them clean.
     pub(super) fn fail_sync(&mut self) {
         for (index, old) in std::mem::take(&mut self.before) {
             if let Some(block) = self.blocks.get_mut(index) {
@@ -147,7 +140,7 @@ impl Content {
         }
     }
 
-    /// The power fails. All that is left is durable.
+    /// Keeps or reverts each unsynced piece independently. The result is durable.
     pub(super) fn lose_power(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
         let mut lost = Lost::default();
         let size = if self.size == self.size_synced || stays() { self.size } else { self.size_synced };
@@ -175,7 +168,7 @@ impl Content {
         lost
     }
 
-    /// Its blocks that are not all zeros, each with its place, the last one cut at the end of the file.
+    /// Returns the allocated blocks with their offsets.
     pub(super) fn blocks(&self) -> impl Iterator<Item = (usize, &[u8])> {
         let there =
             self.blocks.iter().enumerate().filter_map(|(index, block)| Some((index, block.as_ref()?)));

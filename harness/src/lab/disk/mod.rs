@@ -1,4 +1,4 @@
-//! Disks that forget: a file system of our own under the data directory of each node, which knows what was synced.
+//! Simulated disks: an in-memory FUSE file system under each data directory, which tracks what was synced.
 //!
 //! ```text
 //!   node ── write, mmap, msync, rename ──▶ kernel, page cache ──▶ /dev/fuse ──▶ serve ──▶ tree ─▶ content
@@ -6,15 +6,14 @@
 //!   cluster ── lose power, refuse syncs, be full, be slow ──▶ Disk ──────────────┘
 //! ```
 //!
-//! * [`Disk`]: the disk of one node: mounted over its data directory, and written there as plain files when it is closed.
-//! * `serve`: answers the kernel. `state`: what is wrong with a disk. `tree`, `content`: what it holds, without a world.
-//! * [`mod@reference`]: a program that writes, syncs, writes and reads, in a process of its own: the proof that all this forgets.
+//! [`Disk`] mounts one. `serve` answers the kernel, `state` holds the active faults, and `tree` and `content`
+//! hold the data. [`mod@reference`] is a self-test.
 //!
-//! The page cache is the kernel's own: a process that is killed takes nothing with it. When the power fails, the file system is unmounted,
-//! loses what it has to, and is mounted anew, so that no cache remembers what the disk does not.
+//! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
+//! discards unsynced data and mounts it again.
 //!
-//! No thread of the harness may touch such a directory itself: it would wait for other threads of the same process, and a process that
-//! is killed while it does can never end. Who has to look does so in a process of its own.
+//! No harness thread may access such a directory. It would wait for other threads of its own process, and a
+//! process that is killed in that state can never exit. Use a child process.
 
 mod content;
 mod mount;
@@ -30,13 +29,13 @@ use serde::{Deserialize, Serialize};
 
 pub use mount::{Disk, refused};
 
-/// What lies under the data directories of a cluster's nodes.
+/// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Disks {
     /// The machine's own file system.
     #[default]
     Plain,
-    /// A [`Disk`] for each.
+    /// A simulated [`Disk`] for each node.
     Forgetting,
 }
 
@@ -52,69 +51,68 @@ pub(crate) enum DiskModel {
     Ext4,
 }
 
-/// What a loss of power asks about each thing that was not synced: does it stay?
+/// Decides whether one piece of unsynced state survives a power loss.
 type Stays<'a> = dyn FnMut() -> bool + 'a;
 
-/// What a loss of power does to what was not synced.
+/// The effect of a power loss on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// So many of a hundred pieces, and of a hundred names, stay all the same.
+    /// The probability that an unsynced piece or name survives, in percent.
     pub keep_percent: u8,
-    /// What stays or goes as a whole.
+    /// The size of a piece.
     pub torn: Torn,
-    /// Decides which.
+    /// Seeds the choice of survivors.
     pub seed: u64,
 }
 
-/// How much of a file stays or goes as a whole.
+/// The unit at which writes are torn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Torn {
-    /// 512 bytes: what a disk writes at once.
+    /// 512 bytes.
     Sector,
-    /// 4096 bytes: what a page cache writes at once.
+    /// 4096 bytes.
     Block,
 }
 
-/// What a loss of power did.
+/// The outcome of a power loss.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Bytes that are as they were at the last sync.
+    /// Unsynced bytes that were lost.
     pub bytes: usize,
-    /// Bytes that stayed, though they were not synced.
+    /// Unsynced bytes that survived.
     pub bytes_kept: usize,
-    /// Names that mean what they meant at the last sync of their directory.
+    /// Unsynced directory changes that were lost.
     pub names: usize,
-    /// Names that stayed, though they were not synced.
+    /// Unsynced directory changes that survived.
     pub names_kept: usize,
 }
 
-/// What can be wrong with a disk.
+/// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trouble {
-    /// This sync from now on, counted from 1, is answered with an I/O error, and so are all behind it. What they were for never
-    /// reaches the disk.
+    /// Syncs fail with an I/O error.
     Errors {
-        /// Which.
+        /// The first sync to fail; 1 is the next one.
         from: u64,
     },
-    /// There is no room for a longer file.
+    /// Files cannot grow.
     Full,
     /// Syncs take longer.
     Slow {
-        /// By so many milliseconds.
+        /// The added latency.
         ms: u64,
     },
 }
 
 impl Loss {
-    /// Nothing stays.
+    /// Loses everything that was not synced.
     pub const ALL: Loss = Loss { keep_percent: 0, torn: Torn::Block, seed: 0 };
 }
 
 impl Torn {
-    /// So many bytes.
+    /// Returns the size of the unit.
     #[must_use]
     pub fn bytes(self) -> usize {
         match self {

@@ -1,4 +1,4 @@
-//! The disk of one node over its data directory: mounted, without power, mounted anew, and written there at the end.
+//! Mounts a node's simulated disk, remounts it after a power loss, and finally saves it as plain files.
 
 use std::fs;
 use std::io;
@@ -18,10 +18,10 @@ use crate::lab::sandbox::exec;
 use crate::lab::{Choice, LabKind, is_inside};
 
 const DEVICE: &str = "/dev/fuse";
-/// One answers while another waits for a slow sync, or copies a megabyte.
+/// One thread can answer while the other waits in a slow sync.
 const THREADS: usize = 2;
 
-/// Why there can be no such disks in this lab, if there cannot.
+/// Returns why simulated disks are unavailable, if they are. Tries to mount one.
 #[must_use]
 pub fn refused(lab: LabKind) -> Option<String> {
     if lab == LabKind::Proxy {
@@ -50,16 +50,15 @@ fn try_mount() -> anyhow::Result<()> {
 pub struct Disk {
     dir: PathBuf,
     state: Arc<Mutex<State>>,
-    /// Absent while there is no power, and after the end.
+    /// `None` while the disk is unmounted.
     session: Mutex<Option<BackgroundSession>>,
 }
 
 impl Disk {
-    /// Mounts it over a directory, with what is in there. Only in a mount namespace of the harness's own, as whatever becomes of the
-    /// harness nothing may be left mounted.
+    /// Mounts a disk with the contents of `dir` over `dir`.
     ///
     /// # Errors
-    /// When not in such a namespace, or the kernel refuses it.
+    /// If the mount fails, or outside the sandbox, where a mount could outlive the harness.
     pub fn open(dir: &Path) -> anyhow::Result<Disk> {
         Disk::with_model(dir, DiskModel::Strict)
     }
@@ -91,17 +90,17 @@ impl Disk {
         Ok(())
     }
 
-    /// Whatever the kernel still has to write comes before the end.
+    /// The kernel writes back its dirty pages first.
     pub(super) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session().take() else { return Ok(()) };
         let ended = session.umount_and_join();
         ended.with_context(|| format!("unmount {}: who has a file there open?", self.dir.display()))
     }
 
-    /// The power fails and comes back. The node's process must have ended before.
+    /// Simulates a power loss. The node must have exited.
     ///
     /// # Errors
-    /// When somebody still uses it, or it cannot be mounted anew.
+    /// If the disk is in use or cannot be remounted.
     pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<Lost> {
         self.unmount()?;
         let lost = self.state().lose_power(loss);
@@ -109,10 +108,10 @@ impl Disk {
         Ok(lost)
     }
 
-    /// Unmounts it, and writes what it holds as plain files to where it was mounted.
+    /// Unmounts the disk and writes its contents to the mount point.
     ///
     /// # Errors
-    /// When somebody still uses it, or the disk below refuses it.
+    /// If the disk is in use or the files cannot be written.
     pub fn close(&self) -> anyhow::Result<()> {
         if self.session().is_none() {
             return Ok(());
@@ -121,7 +120,7 @@ impl Disk {
         self.replace().with_context(|| format!("write {}", self.dir.display()))
     }
 
-    /// In a directory beside it, so that there is a whole one at any time.
+    /// Writes to a sibling directory first, so that a complete copy always exists.
     fn replace(&self) -> io::Result<()> {
         let new = self.dir.with_extension("new");
         if new.exists() {
@@ -138,34 +137,34 @@ impl Disk {
         self.state().tree.sync_all();
     }
 
-    /// Something is wrong with it, until it is mended.
+    /// Injects a fault, which lasts until [`mend`](Self::mend).
     pub fn spoil(&self, trouble: Trouble) {
         self.state().spoil(trouble);
     }
 
-    /// It is as good as new, and what it lost stays lost.
+    /// Clears all faults and releases held syncs.
     pub fn mend(&self) {
         self.state().mend();
     }
 
-    /// Keeps this sync waiting, counted from 1 and from now on, and all behind it; `None`: they go on.
+    /// Blocks syncs from the `count`th next one on, or releases them with `None`.
     pub fn hold(&self, count: Option<u64>) {
         self.state().hold(count);
     }
 
-    /// Whether somebody waits for a sync that is held.
+    /// Returns whether a caller is blocked on a held sync.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.state().holding
     }
 
-    /// Syncs that were answered with an error.
+    /// Returns the number of failed syncs.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.state().failed
     }
 
-    /// Syncs that were answered, of files and of directories.
+    /// Returns the number of completed syncs of files and directories.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.state().syncs

@@ -1,10 +1,10 @@
-//! The reference program: it writes, syncs, and writes again, and after a loss of power it reads. What it finds proves that a disk of
-//! ours keeps what was synced, and nothing else.
+//! Child processes that test a simulated disk from the outside.
 //!
 //! ```text
-//!   lab-exec disk write DIR     leaves there what is synced and what is not
-//!   lab-exec disk read DIR      after the loss: fails, with a reason, unless it finds just what was synced
-//!   lab-exec disk probe DIR     writes and syncs a block, removes it, and says how that went, as JSON
+//!   lab-exec disk mount DIR     mounts and unmounts a disk
+//!   lab-exec disk write DIR     writes synced and unsynced data
+//!   lab-exec disk read DIR      after a power loss, fails unless exactly the synced data is left
+//!   lab-exec disk probe DIR     writes and syncs a block, and prints the result as JSON
 //! ```
 
 use std::fmt;
@@ -23,17 +23,17 @@ use crate::lab::sandbox::exec;
 const SYNCED: [u8; 4096] = [b's'; 4096];
 const UNSYNCED: [u8; 4096] = [b'u'; 4096];
 
-/// How a disk answers who writes and syncs a block.
+/// The result of writing and syncing one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Well.
+    /// The sync succeeded.
     Synced {
-        /// After so many milliseconds.
+        /// The latency.
         ms: u64,
     },
-    /// Not at all.
+    /// The write or the sync failed.
     Refused {
-        /// The number of the error.
+        /// The error number.
         errno: i32,
     },
 }
@@ -47,18 +47,18 @@ impl fmt::Display for Answer {
     }
 }
 
-/// Asks the disk under a directory, from a process of its own.
+/// Writes and syncs a block in `dir`.
 ///
 /// # Errors
-/// When there is no answer at all.
+/// If the child process fails.
 pub fn probe(dir: &Path) -> anyhow::Result<Answer> {
     serde_json::from_slice(&run("probe", dir)?).context("a probe of the disk gave no answer")
 }
 
-/// Whether disks forget here, found out with one that nobody else uses.
+/// Runs the self-test on a scratch disk in `dir`.
 ///
 /// # Errors
-/// When it cannot be mounted, keeps what was not synced, or loses what was.
+/// If the disk cannot be mounted, keeps unsynced data or loses synced data.
 pub fn prove(dir: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
     let proven = Disk::open(dir).and_then(|disk| {
@@ -67,7 +67,7 @@ pub fn prove(dir: &Path) -> anyhow::Result<()> {
         run("read", dir)?;
         disk.close()
     });
-    // Should it still be mounted, it stays until the namespace ends.
+    // A leftover mount ends with the namespace.
     let _ = fs::remove_dir_all(dir);
     proven.context("the disk lab failed its self-test")
 }
@@ -76,10 +76,7 @@ fn run(what: &str, dir: &Path) -> anyhow::Result<Vec<u8>> {
     exec::answer(["disk".into(), what.into(), dir.into()])
 }
 
-/// What the program does, in a process of its own.
-///
-/// # Errors
-/// When a call is refused, or what is found is not what was synced.
+/// The entry point of the child process.
 pub(in crate::lab) fn main(what: &str, dir: &Path) -> anyhow::Result<()> {
     match what {
         "write" => write(dir).context("the reference program cannot write"),
@@ -96,7 +93,7 @@ fn write(dir: &Path) -> anyhow::Result<()> {
     synced.sync_all()?;
     fs::write(dir.join("old name"), SYNCED)?;
     File::open(dir)?.sync_all()?;
-    // Over what was synced, behind it, and a name: all of it is seen, and none of it is durable.
+    // An overwrite, an append and new names: all visible, none durable.
     synced.write_all_at(&UNSYNCED[..512], 1024)?;
     synced.write_all_at(&UNSYNCED, 4096)?;
     let unnamed = File::create(dir.join("unnamed"))?;
@@ -114,7 +111,7 @@ fn ask(dir: &Path) -> anyhow::Result<Answer> {
         file.sync_all()
     });
     let ms = u64::try_from(since.elapsed().as_millis())?;
-    // Where it could not even be made there is nothing to remove.
+    // The file may not have been created.
     let _ = fs::remove_file(&path);
     match synced {
         Ok(()) => Ok(Answer::Synced { ms }),

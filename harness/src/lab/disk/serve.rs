@@ -1,6 +1,4 @@
-//! Answers the kernel's questions about a disk.
-//!
-//! Nobody changes it but by way of this mount, so the kernel may believe what it was told for as long as it is mounted.
+//! The FUSE request handlers. All changes go through the mount, so the kernel may cache replies indefinitely.
 
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -22,19 +20,18 @@ use super::content::BLOCK;
 use super::state::{BYTES, State};
 use super::tree::Node;
 
-/// Between two looks whether a sync that is held may go on.
+/// The polling interval of a held or slow sync.
 const HELD_LOOK: Duration = Duration::from_millis(1);
-/// How long the kernel may believe names and attributes.
+/// The cache lifetime of names and attributes.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Writes of a mapping's pages that may be under way at once; 16 would be the default.
+/// The limit on concurrent write-back requests. The default is 16.
 const BACKGROUND_MAX: u16 = 64;
-/// What a name may have.
 const NAME_BYTES_MAX: u32 = 255;
 
-/// The disk of one node, as long as it is mounted.
+/// A mounted disk.
 pub(super) struct Served {
     pub(super) state: Arc<Mutex<State>>,
-    /// No times are kept: all files are as old as the mount.
+    /// The timestamp of every file. Times are not tracked.
     pub(super) since: SystemTime,
 }
 
@@ -74,8 +71,7 @@ impl Served {
         }
     }
 
-    /// A slow disk keeps its caller waiting, and nobody else. A sync that is held waits until it may go on; that of a caller who is being
-    /// killed never comes to be.
+    /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
     fn wait(&self, caller: u32) -> Result<(), Errno> {
         let due = Instant::now() + self.state().delay;
         while Instant::now() < due || self.state().is_held() {
@@ -88,7 +84,7 @@ impl Served {
     }
 }
 
-/// Whether SIGKILL waits for a thread, which cannot take it before it is answered.
+/// Returns whether a thread has a pending SIGKILL. It cannot die until its request is answered.
 fn is_being_killed(thread: u32) -> bool {
     let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return true };
     let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
@@ -129,7 +125,7 @@ fn place(offset: u64) -> usize {
 
 impl Filesystem for Served {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Only the number of zero is refused.
+        // This fails only for zero.
         let _ = config.set_max_background(BACKGROUND_MAX);
         Ok(())
     }
@@ -383,5 +379,5 @@ impl Filesystem for Served {
     }
 }
 
-/// What is in the page cache stays there when a file is closed, and to close it is no question.
+/// Keeps the page cache across opens, and sends no flush request on close.
 const HOW_OPEN: FopenFlags = FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH);

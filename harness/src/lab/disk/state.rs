@@ -1,4 +1,4 @@
-//! A disk as it is now: what it holds, and what is wrong with it.
+//! The state of a disk: its files and its active faults.
 
 use std::time::Duration;
 
@@ -10,28 +10,27 @@ use rand_pcg::Pcg64Mcg;
 use super::tree::Tree;
 use super::{DiskModel, Loss, Lost, Trouble};
 
-/// As large as it says it is: more than any run writes.
+/// The reported capacity.
 pub(super) const BYTES: usize = 1 << 40;
 /// The largest file. Even a sparse one costs 2 MiB of memory per GiB.
 const FILE_BYTES_MAX: usize = 64 << 30;
 
-/// A disk, and how it is.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) tree: Tree,
-    /// Syncs that were answered, well or not.
+    /// The number of completed syncs, including failed ones.
     pub(super) syncs: u64,
-    /// From this sync on all fail.
+    /// The number of the first sync that fails.
     pub(super) fails_from: Option<u64>,
-    /// Those that failed.
+    /// The number of failed syncs.
     pub(super) failed: u64,
-    /// Whether nothing can become longer.
+    /// Whether files cannot grow.
     pub(super) full: bool,
     /// Added to each sync.
     pub(super) delay: Duration,
-    /// From this sync on all wait.
+    /// The number of the first sync that is held.
     held_from: Option<u64>,
-    /// Whether one does.
+    /// Whether a sync is being held.
     pub(super) holding: bool,
 }
 
@@ -74,7 +73,7 @@ impl State {
         held
     }
 
-    /// Refuses what would make a full disk fuller.
+    /// Refuses growth on a full disk.
     pub(super) fn grow(&mut self, grows: bool) -> Result<(), Errno> {
         if self.full && grows {
             return Err(Errno::ENOSPC);
@@ -147,7 +146,7 @@ impl State {
         self.tree.sync_names(ino)
     }
 
-    /// Whether it fails.
+    /// Counts a sync and returns whether it fails.
     fn count_sync(&mut self) -> bool {
         self.syncs += 1;
         let fails = self.fails_from.is_some_and(|from| self.syncs >= from);

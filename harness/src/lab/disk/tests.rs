@@ -1,4 +1,4 @@
-//! What a loss of power leaves, without a kernel.
+//! Tests of the disk models, without FUSE.
 
 use std::ffi::OsStr;
 

@@ -1,5 +1,4 @@
-//! Files and directories in memory, which know what was synced: a file's bytes by a sync of the file, a name by a sync of the directory
-//! in which it stands, and nothing else.
+//! An in-memory directory tree that tracks which names and contents are durable under a [`DiskModel`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -15,7 +14,7 @@ use nix::libc::{S_IFLNK, S_IFMT, S_IFREG};
 use super::content::Content;
 use super::{DiskModel, Lost, Stays, Torn};
 
-/// The number of the root, by the protocol.
+/// The inode number that FUSE assigns to the root.
 pub(super) const ROOT: u64 = 1;
 
 type Names = BTreeMap<OsString, u64>;
@@ -35,7 +34,7 @@ pub(super) struct Tree {
 pub(super) enum Node {
     /// Anything but a directory; `mode` has the type. The content of a symbolic link is its target.
     File { content: Content, mode: u32, open: u64, links: u32 },
-    /// A directory: what its names mean now, and what they would mean after a loss of power.
+    /// A directory with its current and its durable entries.
     Directory { names: Names, synced: Names, mode: u32 },
 }
 
@@ -59,10 +58,7 @@ impl Tree {
         }
     }
 
-    /// What a directory holds, all of it durable.
-    ///
-    /// # Errors
-    /// When something in it cannot be read.
+    /// Loads a directory as durable contents.
     pub(super) fn read(dir: &Path, model: DiskModel) -> io::Result<Tree> {
         let mut tree = Tree::new(model);
         tree.read_into(ROOT, dir)?;
@@ -90,10 +86,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes all of it as plain files into an empty directory.
-    ///
-    /// # Errors
-    /// When the disk below refuses it.
+    /// Writes the tree as plain files into an empty directory.
     pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
         self.write_from(ROOT, dir)
     }
@@ -136,7 +129,7 @@ impl Tree {
         }
     }
 
-    /// What the names of a directory mean.
+    /// Returns the entries of a directory.
     pub(super) fn names(&self, ino: u64) -> Result<&Names, Errno> {
         match self.node(ino)? {
             Node::Directory { names, .. } => Ok(names),
@@ -315,7 +308,7 @@ impl Tree {
         self.forget();
     }
 
-    /// All bytes of all files, as their lengths say.
+    /// Returns the total size of all files.
     pub(super) fn bytes(&self) -> usize {
         let size = |node: &Node| match node {
             Node::File { content, .. } => content.size(),
@@ -324,7 +317,7 @@ impl Tree {
         self.nodes.values().map(size).sum()
     }
 
-    /// The power fails; all that is left is durable, and nobody has it open.
+    /// Simulates a power loss. Afterwards everything is durable and no file is open.
     pub(super) fn lose_power(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
         let (mut lost, mut left, mut waiting) = (Lost::default(), BTreeMap::new(), vec![ROOT]);
         // A journal commits all pending names, or none.
@@ -356,7 +349,7 @@ impl Tree {
         lost
     }
 
-    /// What nobody can ever see again is gone.
+    /// Frees inodes that are not open and have no current or durable name.
     fn forget(&mut self) {
         let mut named = BTreeSet::from([ROOT]);
         for node in self.nodes.values() {
@@ -369,7 +362,7 @@ impl Tree {
     }
 }
 
-/// Each name that changed since the last sync means what it means now, or what it did then.
+/// Keeps or reverts each entry that changed since the last sync.
 fn lose_names(names: &mut Names, synced: &mut Names, lost: &mut Lost, stays: &mut Stays<'_>) {
     let all: BTreeSet<OsString> = names.keys().chain(synced.keys()).cloned().collect();
     for name in all.into_iter().filter(|name| names.get(name) != synced.get(name)).collect::<Vec<_>>() {

@@ -1,4 +1,4 @@
-//! How the harness gets into namespaces of its own, without root and without unsafe.
+//! Chooses the network backend and re-executes the harness in its own namespaces, without root or `unsafe`.
 //!
 //! ```text
 //!   ordeal run …                     decides the lab, forwards signals, passes on the exit code
@@ -8,7 +8,7 @@
 //!                    └─ nodes        each through `ordeal lab-exec --netns … --die-with-parent …`
 //! ```
 //!
-//! Each dies with its parent (PDEATHSIG), and with pid 1 everything inside dies. See [`super::exec`] for the children.
+//! Each process dies with its parent, and everything inside dies with pid 1. See [`super::exec`].
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -23,10 +23,10 @@ use super::exec::{self, Escort, Reap, SELF};
 use super::probe::Trial;
 use crate::lab::LabKind;
 
-/// What the user asked for with `--net`.
+/// The value of `--net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum NetChoice {
-    /// The kernel lab where it works, else the proxy lab.
+    /// The kernel backend if it works, and otherwise the proxy.
     #[default]
     Auto,
     /// Network namespaces and iptables, or an error.
@@ -35,32 +35,33 @@ pub enum NetChoice {
     Proxy,
 }
 
-/// Which lab, and why.
+/// The chosen network backend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Choice {
-    /// The lab.
+    /// The backend.
     pub kind: LabKind,
-    /// The reason, a sentence without its full stop, for the first line of the run.
+    /// The reason for the choice, without a final full stop.
     pub why: String,
-    /// Whether a pid namespace goes with it. Without one only PDEATHSIG takes the nodes down with the harness.
+    /// Whether there is a pid namespace. Without one, only the parent-death signal stops nodes when the
+    /// harness dies.
     pub pids: bool,
-    /// Why packets cannot be treated in it, if they cannot.
+    /// Why packet faults are unavailable, if they are.
     pub untreated: Option<String>,
 }
 
-/// The network namespace that the outermost harness was in: who is in another one is inside.
+/// The network namespace of the outermost harness. A process in any other is inside the sandbox.
 const OUTSIDE: &str = "ORDEAL_LAB_OUTSIDE";
 /// The [`Choice`], as JSON, so that the inner harness knows the reason.
 const CHOICE: &str = "ORDEAL_LAB_CHOICE";
 
-/// Variables that the harness gives to itself, and that nodes must not inherit.
+/// Internal environment variables, which nodes must not inherit.
 pub(crate) const VARIABLES: [&str; 2] = [OUTSIDE, CHOICE];
 
-/// Decides the lab by trying: a throwaway child builds a small kernel lab, cuts a link and looks whether it is cut.
-/// Inside, it is what the outer harness decided.
+/// Chooses the backend by cutting a link in a throwaway network. Inside the sandbox, returns the outer
+/// harness's choice.
 ///
 /// # Errors
-/// When the kernel lab is asked for by name and does not work here.
+/// If the kernel backend was requested and does not work.
 pub fn choose(want: NetChoice) -> anyhow::Result<Choice> {
     if is_inside() {
         let choice = std::env::var(CHOICE).context("inside a lab, but the reason was not handed in")?;
@@ -85,7 +86,7 @@ fn proxy(why: String) -> Choice {
     Choice { kind: LabKind::Proxy, why, pids: false, untreated }
 }
 
-/// The kernel lab, or why it does not work. Tried once, whoever asks: a machine stays as it is.
+/// Probes the kernel backend once per process.
 fn tried() -> Result<Choice, String> {
     static TRIED: OnceLock<Result<Choice, String>> = OnceLock::new();
     let attempt = || {
@@ -107,7 +108,7 @@ fn kernel_works(trial: &Trial, refused: Option<&anyhow::Error>, took: Duration) 
     )
 }
 
-/// Tries the kernel lab with a pid namespace; where that one is refused, without, and says why it was refused.
+/// Probes with a pid namespace, then without. Also returns why the pid namespace was refused.
 fn try_kernel() -> anyhow::Result<(Trial, Option<anyhow::Error>)> {
     match Trial::in_child(true) {
         Ok(trial) => Ok((trial.passed()?, None)),
@@ -118,7 +119,7 @@ fn try_kernel() -> anyhow::Result<(Trial, Option<anyhow::Error>)> {
     }
 }
 
-/// Whether this process is the harness inside namespaces of its own, where it may set rules as it likes.
+/// Returns whether this process is inside the harness's sandbox.
 #[must_use]
 pub fn is_inside() -> bool {
     let here = std::fs::read_link("/proc/self/ns/net").ok();
@@ -129,22 +130,22 @@ pub fn is_inside() -> bool {
     }
 }
 
-/// Runs this program again with the same command line inside namespaces of its own, waits, and returns its exit code.
-/// SIGINT, SIGTERM, SIGHUP and SIGQUIT go on to it. Call it from a thread that stays: the child dies with the thread.
+/// Reruns this command line inside the sandbox, forwards termination signals, and returns the exit code. The
+/// child dies with the calling thread.
 ///
 /// # Errors
-/// When no child could be started.
+/// If the child cannot be started.
 pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let mut command = entering(choice, &arguments)?;
-    // A group of its own, so that Ctrl-C reaches the inner harness once: from us.
+    // In its own group, the inner harness receives Ctrl-C only once, from us.
     command.process_group(0);
     let escort = Escort::new()?;
     let child = command.spawn().with_context(|| format!("start {SELF} lab-exec enter"))?;
     escort.wait(&child, Reap::Child)
 }
 
-/// The command that runs this program with these arguments inside.
+/// Returns a command that runs this program with `arguments` inside the sandbox.
 pub(crate) fn entering(choice: &Choice, arguments: &[OsString]) -> anyhow::Result<Command> {
     let outside = std::fs::read_link("/proc/self/ns/net").context("read /proc/self/ns/net")?;
     let mut command = exec::this_program();

@@ -1,13 +1,12 @@
-//! The hidden subcommand `lab-exec`: everything that must happen in a process of its own, single-threaded, before
-//! another program runs in it. It takes the place of a fork with code in between, which would need unsafe.
+//! The hidden `lab-exec` subcommand, for work that needs a separate, single-threaded process. It replaces
+//! code between `fork` and `exec`, which would be `unsafe`.
 //!
 //! ```text
-//!   lab-exec enter [--no-pids] --parent PID -- ARGS…   new namespaces, then `init`; see enter.rs
-//!   lab-exec init --parent PID -- ARGS…                pid 1 of the new pid namespace
-//!   lab-exec trial                                     builds a small kernel lab and says what worked, as JSON
-//!   lab-exec disk write|read DIR                       what proves that disks forget; see disk/reference.rs
-//!   lab-exec damage harm|mend DIR …                    files are damaged; see damage.rs
-//!   lab-exec [--netns PATH] [--die-with-parent PID] [--traced] -- CMD ARGS…   becomes CMD; traced: and stops before its first instruction
+//!   lab-exec enter [--no-pids] --parent PID -- ARGS…   creates the namespaces, then runs `init`
+//!   lab-exec init --parent PID -- ARGS…                pid 1 of the sandbox
+//!   lab-exec trial                                     probes the kernel backend
+//!   lab-exec disk …, lab-exec damage …                 accesses a simulated disk
+//!   lab-exec [OPTIONS] -- CMD ARGS…                    executes CMD; see `Launch`
 //! ```
 
 use std::collections::VecDeque;
@@ -36,7 +35,7 @@ use super::probe::Trial;
 use crate::lab::corruption;
 use crate::lab::disk::reference;
 
-/// This very program, even when its file was moved, replaced or removed since it started.
+/// The path of this executable, even if its file has been moved or replaced.
 pub const SELF: &str = "/proc/self/exe";
 
 /// Exit code of a failed set-up.
@@ -44,11 +43,11 @@ const SETUP_FAILED: u8 = 13;
 /// The user and group id of `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// The words behind `lab-exec`, as they came.
+/// The raw arguments of `lab-exec`.
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 pub struct LabExecArgs {
-    /// See the source: only the harness itself calls this.
+    /// For internal use by the harness.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<OsString>,
 }
@@ -59,7 +58,7 @@ pub fn run(args: LabExecArgs) -> ExitCode {
     ExitCode::from(execute(args.words))
 }
 
-/// Runs `lab-exec` with the words that stand behind it; returns the exit code. Call it before any thread starts.
+/// Runs `lab-exec` with these arguments and returns the exit code. Call it before any thread starts.
 #[must_use]
 pub fn execute(words: impl IntoIterator<Item = OsString>) -> u8 {
     match Options::parse(words).and_then(Options::run) {
@@ -123,7 +122,7 @@ pub(crate) fn this_program() -> Command {
     command
 }
 
-/// Runs `lab-exec` with these words in a process of its own; what it printed.
+/// Runs `lab-exec` in a child process and returns its stdout.
 pub(in crate::lab) fn answer(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
     stdout_of(this_program().arg("lab-exec").args(words))
 }
@@ -192,7 +191,7 @@ impl Options {
                     options.parent = Some(pid.with_context(|| format!("`{}` is no pid", text.display()))?);
                 }
                 Some(word) if word.starts_with('-') => bail!("unknown argument `{word}`"),
-                // A `--` that stands first is swallowed by clap.
+                // clap removes a leading `--`.
                 _ => options.rest = std::iter::once(flag).chain(arguments.drain(..)).collect(),
             }
         }
@@ -218,7 +217,7 @@ impl Options {
         let parent = self.parent.context("--parent is missing")?;
         die_with(parent, parent_here)?;
         new_namespaces(!self.no_pids)?;
-        // Gaining capabilities cleared it.
+        // Gaining capabilities cleared the parent-death signal.
         die_with(parent, parent_here)?;
         let mut command = this_program();
         command.arg("lab-exec");
@@ -230,7 +229,7 @@ impl Options {
         }
         command.args(self.rest);
         let escort = Escort::new()?;
-        // Pid 1 never hears of a signal for which it has no handler yet, unless that is blocked: so it is born with them blocked.
+        // Pid 1 drops signals that have no handler yet, unless they are blocked.
         let blocked = if self.no_pids { SigSet::empty() } else { PASSED_ON.into_iter().collect() };
         blocked.thread_block().context("block signals")?;
         let child = command.spawn().with_context(|| format!("start {SELF} lab-exec init"))?;
@@ -242,7 +241,7 @@ impl Options {
         let parent = self.parent.context("--parent is missing")?;
         let escort = Escort::new()?;
         SigSet::from_iter(PASSED_ON).thread_unblock().context("unblock signals")?;
-        // Still the /proc of outside: the only place where pid 1 can see who its parent is.
+        // Only the outer /proc, which is still mounted, shows the parent of pid 1.
         die_with(parent, outer_parent)?;
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
         mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>)
@@ -288,8 +287,7 @@ impl Options {
     }
 }
 
-/// Makes the kernel kill this process when its parent ends. A parent that ended before that is noticed by looking
-/// afterwards who the parent is.
+/// Makes the kernel kill this process when its parent exits, and checks that this has not already happened.
 fn die_with(parent: i32, seen: impl FnOnce() -> anyhow::Result<i32>) -> anyhow::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL).context("set the parent death signal")?;
     let seen = seen()?;
@@ -338,20 +336,20 @@ fn refused(error: Errno, pids: bool) -> anyhow::Error {
     anyhow::anyhow!("the kernel refuses new {which} namespaces: {error}")
 }
 
-/// The signals that go on to a child.
+/// The signals that are forwarded to the child.
 const PASSED_ON: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// Waits for a child, and sends it the signals that this process gets. All in one thread: a process that unshared its pid
-/// namespace cannot start another one.
+/// Waits for a child and forwards signals to it. It uses one thread, because a process that has unshared its
+/// pid namespace cannot create more.
 pub(crate) struct Escort(Signals);
 
 impl Escort {
-    /// Catches signals from now on. To be made before the child is started, so that none is lost meanwhile.
+    /// Installs the handlers. Call it before spawning the child, so that no signal is lost.
     pub(crate) fn new() -> anyhow::Result<Escort> {
         let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
-        // Whoever was started by `nohup` outlives its terminal: with a handler it would hear of the end again.
+        // A SIGHUP handler would undo `nohup`.
         let is_heard = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
-        // The end of the child as well: one between a look at it and the wait wakes the wait.
+        // SIGCHLD ends the wait if the child exits just after it was polled.
         let caught = PASSED_ON.into_iter().filter(is_heard).map(|signal| signal as i32).chain([SIGCHLD]);
         Ok(Escort(Signals::new(caught).context("install signal handlers")?))
     }
@@ -365,7 +363,7 @@ impl Escort {
             }
             for number in self.0.wait().filter(|&number| number != SIGCHLD) {
                 if let Ok(signal) = Signal::try_from(number) {
-                    // It is not reaped yet, so this is no stranger's pid; it may have ended a moment ago.
+                    // The child is not reaped yet, so its pid cannot have been reused.
                     let _ = kill(pid, signal);
                 }
             }
@@ -373,14 +371,14 @@ impl Escort {
     }
 }
 
-/// Whether a process ignores a signal, by what /proc says of it.
+/// Returns whether the `/proc` status of a process shows `signal` as ignored.
 fn is_ignored(signal: Signal, status: &str) -> bool {
     let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
     set.is_some_and(|set| set & 1 << (signal as i32 - 1) != 0)
 }
 
-/// Reaps whoever has ended; the exit code of `child` if it is among them.
+/// Reaps exited processes. Returns the exit code of `child` if it is among them.
 fn reap_ended(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
     let whom = match reap {
         Reap::Child => child,
@@ -396,12 +394,12 @@ fn reap_ended(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
     }
 }
 
-/// Whose end is waited for.
+/// The processes to reap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reap {
-    /// Only the child's.
+    /// Only the child.
     Child,
-    /// Everybody's, as pid 1 must.
+    /// Orphans too, as pid 1 must.
     All,
 }
 

@@ -1,4 +1,4 @@
-//! Whether the kernel lab works on this machine, found out by building a small one in a child and cutting a link in it.
+//! Probes the kernel backend by building a two-node network in a child process and cutting a link.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -13,24 +13,24 @@ use super::enter::{self, Choice};
 use crate::lab::net::kernel::{KernelLab, tool};
 use crate::lab::{Lab, LabKind, Link, PATIENCE, Treatment};
 
-/// How long a trial may take: 20 × its usual time, for a machine under load.
+/// The timeout of the probe: 20 times its usual duration.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What a trial found.
+/// The result of the probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
-    /// Each step, in order; those behind a failed one were not tried.
+    /// The steps in order, up to the first failure.
     pub steps: Vec<Step>,
     /// The program that cuts links, by name.
     pub firewall: String,
-    /// Why packets cannot be treated, if they cannot: a lab is of use without.
+    /// Why packet faults are unavailable, if they are.
     pub untreated: Option<String>,
 }
 
-/// One thing that was tried.
+/// One step of the probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// What.
+    /// Its name.
     pub what: String,
     /// Why it failed, if it did.
     pub failed: Option<String>,
@@ -52,10 +52,10 @@ impl StepKind {
 }
 
 impl Trial {
-    /// Tries it in a child that enters namespaces of its own.
+    /// Runs the probe in a child process with new namespaces.
     ///
     /// # Errors
-    /// When the child could not enter them, with the reason that it gave.
+    /// If the child cannot create them.
     pub fn in_child(pids: bool) -> anyhow::Result<Trial> {
         let choice = Choice { kind: LabKind::Kernel, why: "a trial".to_owned(), pids, untreated: None };
         let mut command = enter::entering(&choice, &["lab-exec".into(), "trial".into()])?;
@@ -85,10 +85,10 @@ impl Trial {
         }
     }
 
-    /// The trial itself, or the reason of the first step that failed.
+    /// Returns the result if every step passed.
     ///
     /// # Errors
-    /// When a step failed.
+    /// With the first failed step.
     pub fn passed(self) -> anyhow::Result<Trial> {
         match self.steps.iter().find_map(|step| step.failed.as_ref().map(|why| (&step.what, why))) {
             None => Ok(self),
@@ -96,10 +96,7 @@ impl Trial {
         }
     }
 
-    /// Does it here, inside, and prints the result as one line of JSON.
-    ///
-    /// # Errors
-    /// When not inside namespaces of our own, or stdout is closed.
+    /// Runs the probe in this process, which must be inside the sandbox, and prints the result as JSON.
     pub(crate) fn print() -> anyhow::Result<u8> {
         anyhow::ensure!(
             enter::is_inside(),
@@ -142,7 +139,7 @@ impl Trial {
     }
 }
 
-/// A lab of two nodes, as a run builds it.
+/// Builds a two-node network, cuts a link and heals it.
 fn cut_and_heal() -> anyhow::Result<KernelLab> {
     let (one, two) = (NodeId(1), NodeId(2));
     let lab = KernelLab::new(&[one, two])?;
@@ -155,7 +152,7 @@ fn cut_and_heal() -> anyhow::Result<KernelLab> {
     Ok(lab)
 }
 
-/// Has packets go through the kernel's queue, and looks whether they are late.
+/// Checks that packets can be delayed through NFQUEUE.
 fn treat(lab: &KernelLab) -> anyhow::Result<()> {
     let links = [Link { from: NodeId(1), to: NodeId(2) }].into();
     let treatment = Treatment { delay_us: 5_000, ..Treatment::default() };

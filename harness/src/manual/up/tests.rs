@@ -1,4 +1,4 @@
-//! What the process of a cluster by hand tells: crashes once, what is in force as long as it is, and nothing that only holds inside the lab.
+//! Tests of a manual cluster's crash reports and active faults.
 
 use super::*;
 
