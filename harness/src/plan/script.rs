@@ -108,7 +108,11 @@ impl Script {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (at, line) in text.lines().enumerate() {
             let mut words = Words::of(line);
-            let wrong = |what: String, hint| ScriptError { line: at + 1, what, hint };
+            let wrong = |what: String, hint| {
+                // The message quotes the file, which must not control the terminal.
+                let what = what.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
+                ScriptError { line: at + 1, what, hint }
+            };
             if words.peek().is_none() {
                 continue;
             }
