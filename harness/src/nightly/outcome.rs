@@ -117,7 +117,7 @@ pub(super) fn error_line(stderr: &str) -> String {
 
 /// Makes text safe for one line of a terminal.
 pub(super) fn printable(text: &str) -> String {
-    text.replace(['\n', '\t'], " ").replace(char::is_control, "\u{25a1}")
+    ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
 }
 
 fn signature(code: u8, symptom: &str) -> String {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use ordeal_history::display::shell_word;
 use serde::Serialize;
 
 use super::record::{self, Counts, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
@@ -411,16 +412,12 @@ fn total(records: &[Record]) -> ProfileStats {
 }
 
 fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String {
-    let quote = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
     let path = store.dir.join(SCHEDULES).join(id);
     let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
     let mut words =
-        Vec::from_iter(record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", quote(name))));
+        Vec::from_iter(record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))));
     words.push("ordeal run".to_owned());
-    for arg in record.settings.target.iter().chain(&recipe.args).chain(&schedule) {
-        // `=` needs no quotes in an argument.
-        words.push(Vec::from_iter(arg.split('=').map(quote)).join("="));
-    }
+    words.extend(record.settings.target.iter().chain(&recipe.args).chain(&schedule).map(|arg| shell_word(arg)));
     words.join(" ")
 }
 
