@@ -30,6 +30,7 @@ const NOT_OF_SCENARIOS: &[&str] = &[
     "set",
     "strategy",
     "failover",
+    "upgrade_from",
     "nodes",
     "clients",
     "time",
@@ -232,6 +233,8 @@ impl RunArgs {
             say_when_longer(written.as_deref().unwrap_or_default(), &asked);
         }
 
+        setup::resolve_upgrade(&mut options, written.as_deref().unwrap_or_default())
+            .map_err(Failure::of(Cause::Usage))?;
         if options.is_aimed() {
             asked = setup::aimed_defaults(asked, &options, seed);
         }

@@ -2,6 +2,7 @@
 //! which is how it reaches `replay` and `shrink`.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
@@ -45,6 +46,9 @@ pub struct Options {
     /// serializable [default: strict-serializable]
     #[arg(long, value_name = "MODELS", value_delimiter = ',')]
     pub consistency_models: Vec<ConsistencyModel>,
+    /// Start the nodes from this older executable, and replace them one at a time during the run
+    #[arg(long, value_name = "PATH")]
+    pub upgrade_from: Option<PathBuf>,
 }
 
 #[derive(Parser)]
@@ -68,6 +72,7 @@ impl Options {
                 true => other.consistency_models,
                 false => self.consistency_models,
             },
+            upgrade_from: self.upgrade_from.or(other.upgrade_from),
         }
     }
 
@@ -100,6 +105,9 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.system.iter().try_for_each(|system| writeln!(f, "set system {}", quoted(system)))?;
         self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
+        if let Some(path) = &self.upgrade_from {
+            writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
+        }
         if self.is_aimed() {
             writeln!(f, "set strategy aimed")?;
         }

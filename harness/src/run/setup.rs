@@ -8,8 +8,8 @@ use anyhow::{anyhow, bail, ensure};
 use super::{Order, means};
 use crate::lab::NetChoice;
 use crate::plan::{
-    Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, Means, Options, ReadLevel, Settings,
-    WorkloadKind,
+    Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, Means, Options, PlannedFault, ReadLevel,
+    Settings, WorkloadKind, has_episodes,
 };
 use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
@@ -38,14 +38,31 @@ pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn
         return Ok(Arc::new(system));
     }
     let settings = &order.settings;
-    Ok(Arc::new(OrdealSystem::new(OrdealOptions {
+    let system = OrdealSystem::new(OrdealOptions {
         exe: order.node_bin.clone(),
         cluster: ordeal_client::wire::ClusterId(derive(settings.seed, Stream::Cluster)),
         node_args: order.node_args.clone(),
         groups: settings.groups,
         replicas: settings.replicas,
         shards: settings.shards,
-    })))
+    });
+    Ok(Arc::new(system.upgrading(options.upgrade_from.clone(), settings.node_ids())))
+}
+
+/// Checks `--upgrade-from`, and makes its path absolute for the stored schedule.
+pub(crate) fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) -> anyhow::Result<()> {
+    let Some(old) = &options.upgrade_from else { return Ok(()) };
+    ensure!(
+        options.system.is_none(),
+        "--upgrade-from applies only to the built-in store\nhint: leave out --system"
+    );
+    ensure!(
+        options.is_aimed() && (faults.is_empty() || has_episodes(faults)),
+        "--upgrade-from replaces nodes between episodes\nhint: use --strategy aimed, and no timed faults"
+    );
+    ensure!(old.is_file(), "--upgrade-from {}: not a file\nhint: name an older `ordeal`", old.display());
+    options.upgrade_from = Some(old.canonicalize()?);
+    Ok(())
 }
 
 /// Returns the faults that this machine and the system allow.
@@ -154,7 +171,8 @@ pub(crate) fn aimed_defaults(mut asked: Asked, options: &Options, seed: u64) -> 
     // On a small machine more load would blur the timing of episodes.
     asked.rate.get_or_insert(600);
     let mut rng = crate::rng::generator(seed, Stream::Settings);
-    let varied = crate::system::ordeal::tuning::draw(&mut rng, asked.node_bin.as_deref(), &asked.node_args);
+    let oldest = options.upgrade_from.as_deref().or(asked.node_bin.as_deref());
+    let varied = crate::system::ordeal::tuning::draw(&mut rng, oldest, &asked.node_args);
     asked.node_args.splice(..0, varied);
     asked
 }

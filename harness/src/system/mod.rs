@@ -52,6 +52,14 @@ pub trait System: Send + Sync {
         false
     }
 
+    /// The nodes that a rolling upgrade has not replaced yet.
+    fn outdated(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Makes a stopped node use the new version from its next start.
+    fn upgrade(&self, _node: NodeId) {}
+
     /// Whether the system's guarantees assume that monotonic clocks run at about the same rate, as leases do.
     /// Episodes then change only the wall clock.
     fn assumes_bounded_drift(&self) -> bool {

@@ -47,7 +47,8 @@ impl Run<'_> {
         let stage = Observed { cluster, tally: lanes.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
-                let ended = if has_episodes(&self.session.plan.faults) {
+                let ended = if has_episodes(&self.session.plan.faults) || self.options.upgrade_from.is_some()
+                {
                     vec![Some(episodes::run(self, cluster, lanes.observers(), start).map(|()| None))]
                 } else {
                     self.all_faults(&stage, start)
@@ -71,6 +72,11 @@ impl Run<'_> {
                         self.session.report(Cause::Cluster, format!("a node did not restart: {error}"));
                     }
                 }
+            }
+            let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
+            if !outdated.is_empty() {
+                let what = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
+                self.session.report(Cause::SetUp, what);
             }
             Ok(pending)
         })

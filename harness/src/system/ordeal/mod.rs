@@ -5,9 +5,11 @@ pub(super) mod load;
 pub(crate) mod tuning;
 pub(super) mod txn;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ordeal_client::wire::{
@@ -45,13 +47,25 @@ pub struct OrdealOptions {
 #[derive(Debug, Clone)]
 pub struct OrdealSystem {
     options: OrdealOptions,
+    /// The executables of the nodes that have not been upgraded yet.
+    old: Arc<Mutex<BTreeMap<NodeId, PathBuf>>>,
 }
 
 impl OrdealSystem {
     /// A cluster of our nodes.
     #[must_use]
     pub fn new(options: OrdealOptions) -> Self {
-        OrdealSystem { options }
+        OrdealSystem { options, old: Arc::default() }
+    }
+
+    /// Starts `nodes` from an older executable, if there is one, until each is upgraded.
+    pub(crate) fn upgrading(self, from: Option<PathBuf>, nodes: Vec<NodeId>) -> Self {
+        self.old().extend(nodes.into_iter().filter_map(|node| Some((node, from.clone()?))));
+        self
+    }
+
+    fn old(&self) -> MutexGuard<'_, BTreeMap<NodeId, PathBuf>> {
+        self.old.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn cluster(&self) -> ClusterId {
@@ -67,7 +81,7 @@ impl System for OrdealSystem {
 
     fn command(&self, place: &Place) -> Command {
         let options = &self.options;
-        let mut command = Command::new(&options.exe);
+        let mut command = Command::new(self.old().get(&place.node).unwrap_or(&options.exe));
         command.args(["node", "start", "--id", &place.node.to_string()]);
         command.args(["--cluster", &options.cluster.to_string(), "--listen", &place.listen]);
         command.arg("--dir").arg(&place.dir);
@@ -121,6 +135,14 @@ impl System for OrdealSystem {
 
     fn snapshot_marker(&self) -> Option<&str> {
         Some("installed a snapshot from the leader")
+    }
+
+    fn outdated(&self) -> Vec<NodeId> {
+        self.old().keys().copied().collect()
+    }
+
+    fn upgrade(&self, node: NodeId) {
+        self.old().remove(&node);
     }
 
     fn retries_writes(&self) -> bool {

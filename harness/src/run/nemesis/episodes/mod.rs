@@ -10,6 +10,7 @@ mod elections;
 mod reads;
 mod replication;
 mod storage;
+mod upgrade;
 
 use std::time::{Duration, Instant};
 
@@ -140,6 +141,7 @@ pub(super) fn run(
     });
     episodes.clone().for_each(|(_, episode, _)| run.coverage().count(episode.name, 0));
     for (planned, episode, seed) in episodes {
+        upgrade::advance(&mut cx, start)?;
         let is_late = planned.is_untimed_episode() && Instant::now() >= end;
         if is_late || session.stop.wait_until(start + Duration::from_millis(planned.at_ms)) {
             break;
@@ -153,6 +155,7 @@ pub(super) fn run(
         }
         coverage.count(episode.name, reached?.into());
     }
+    upgrade::finish(&mut cx, start)?;
     if session.system.retries_writes() {
         run.coverage().count("lost reply", clients.replies_lost());
     }

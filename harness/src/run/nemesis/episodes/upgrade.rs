@@ -1,0 +1,63 @@
+//! A rolling upgrade. Nodes are replaced one at a time between episodes, at even intervals, so that episodes
+//! attack the old cluster, every mix of versions, and the new cluster.
+
+use std::time::{Duration, Instant};
+
+use rand::seq::IndexedRandom;
+
+use super::context::{Context, Halt, Step};
+use crate::plan::{Fault, FaultKind, Victims};
+use crate::run::nemesis::injector::ScheduleError;
+
+/// Replaces the nodes whose turn has come.
+pub(super) fn advance(cx: &mut Context<'_>, start: Instant) -> Result<(), ScheduleError> {
+    while next_turn(cx).is_some_and(|turn| start.elapsed() >= turn) && attempt(cx)? {}
+    Ok(())
+}
+
+/// Replaces the remaining nodes after the last episode. The run fails later if any is left.
+pub(super) fn finish(cx: &mut Context<'_>, start: Instant) -> Result<(), ScheduleError> {
+    // An attempt does nothing while the cluster has no leader.
+    for _ in 0..3 * cx.cluster.nodes().len() {
+        if next_turn(cx).is_none_or(|turn| cx.run.session.stop.wait_until(start + turn)) {
+            break;
+        }
+        attempt(cx)?;
+    }
+    Ok(())
+}
+
+fn next_turn(cx: &Context<'_>) -> Option<Duration> {
+    let (nodes, left) = (cx.cluster.nodes().len() as u64, cx.cluster.system().outdated().len() as u64);
+    (left > 0)
+        .then(|| Duration::from_millis(cx.run.order.settings.time_ms * (nodes - left + 1) / (nodes + 1)))
+}
+
+fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
+    let run = cx.run;
+    if run.session.stop.is_set() {
+        return Ok(false);
+    }
+    let seed = run.order.settings.seed ^ cx.cluster.system().outdated().len() as u64;
+    let replaced = cx.perform(replace, seed).inspect_err(|_| run.session.stop.set())?;
+    run.coverage().count("node upgraded", replaced.into());
+    Ok(replaced)
+}
+
+/// Crashes a node, so that the new version must recover the old one's files and catch up with its peers.
+fn replace(cx: &mut Context<'_>) -> Step {
+    let system = cx.cluster.system();
+    let node = *system.outdated().choose(&mut cx.rng).ok_or(Halt::NotReached)?;
+    if cx.nodes.len() > 1 && cx.coin() {
+        cx.slow_links()?;
+    }
+    let down = if cx.allows(FaultKind::Power) {
+        cx.crash(&[node])?
+    } else {
+        cx.inject(&Fault::Kill { victims: Victims::Nodes(vec![node]) })?
+    };
+    cx.serve(50)?;
+    system.upgrade(node);
+    cx.run.session.screen.say(&format!("upgrading {node}"));
+    cx.undo(down)
+}
