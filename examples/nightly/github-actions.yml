@@ -1,0 +1,88 @@
+# Copy to .github/workflows/nightly.yml. Four machines test for five hours, and one job merges their results.
+# The merged store is cached, so the next night replays its failures and knows which ones are new.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 0 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency: nightly
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    steps:
+      # In another repository, check out Ordeal here, and install your system in the test job.
+      - uses: actions/checkout@v5
+      - run: rustup update stable && cargo +stable build --release --locked
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ordeal
+          path: target/release/ordeal
+
+  test:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4]
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: ordeal
+      - uses: actions/cache/restore@v4
+        with:
+          path: ordeal-nightly
+          key: nightly-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: nightly-
+      # Ubuntu 24.04 restricts user namespaces. Without them, there are no packet, power or disk faults.
+      - name: Allow user namespaces, and check that they work
+        run: |
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+          chmod +x ordeal
+          ./ordeal run --net kernel --faults none --time 1s
+      - name: Test
+        env:
+          SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
+        run: exec ./ordeal nightly --budget 5h --max-disk 2GiB --shard "$SHARD"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: shard-${{ matrix.shard }}
+          path: ordeal-nightly
+          retention-days: 1
+          overwrite: true
+
+  report:
+    needs: test
+    if: ${{ !cancelled() && needs.test.result != 'skipped' }}
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          path: downloads
+      - name: Merge
+        run: |
+          chmod +x downloads/ordeal/ordeal
+          downloads/ordeal/ordeal nightly merge downloads/shard-* --max-disk 1GiB --junit ordeal-nightly/junit.xml
+      - name: Publish the summary
+        id: summary
+        if: ${{ !cancelled() }}
+        run: cat ordeal-nightly/summary.md >> "$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
+        with:
+          name: ordeal-nightly
+          path: ordeal-nightly
+          overwrite: true
+      - uses: actions/cache/save@v4
+        if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
+        with:
+          path: ordeal-nightly
+          key: nightly-${{ github.run_id }}-${{ github.run_attempt }}
