@@ -55,7 +55,7 @@ impl Browser {
     }
 
     /// Returns the DOM after the page's script has run.
-    fn dom(&self, page: &Path, hash: &str) -> String {
+    pub(super) fn dom(&self, page: &Path, hash: &str) -> String {
         self.run(&["--dump-dom"], page, hash)
     }
 
