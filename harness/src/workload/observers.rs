@@ -57,6 +57,15 @@ impl Observers {
             .for_each(Pacer::burst);
     }
 
+    /// Keeps the clients that are pinned to `node` idle for `time` from now.
+    pub(crate) fn defer(&self, node: NodeId, time: Duration) {
+        for role in [Role::Pinned(node), Role::Reader(node)] {
+            if let Some(pacer) = self.pacers.get(&role) {
+                pacer.defer(time);
+            }
+        }
+    }
+
     /// Reads that pinned clients have sent to `node`.
     pub(crate) fn reads_sent(&self, node: NodeId) -> u64 {
         self.nodes.get(&node).map_or(0, |counts| counts.reads_sent.load(Ordering::Relaxed))

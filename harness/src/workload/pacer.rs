@@ -77,6 +77,12 @@ impl Pacer {
         }
     }
 
+    /// Schedules the next request for `time` from now.
+    pub(super) fn defer(&self, time: Duration) {
+        self.state().due = Instant::now() + time;
+        self.changed.notify_one();
+    }
+
     /// Lets idle workers send at once.
     pub(super) fn burst(&self) {
         self.state().burst = BURST;

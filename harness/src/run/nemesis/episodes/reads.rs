@@ -1,6 +1,6 @@
 //! Episodes that send reads to a leader that does not know it has been replaced (Raft §8).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::context::{Context, Step};
 use crate::lab::clocks::Wrong;
@@ -58,6 +58,8 @@ pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
 pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     let late = &followers[..cx.nodes.len() / 2];
+    // A late reply confirms only the first batch of reads, so that batch must follow the new leader's writes.
+    cx.clients.defer(old, cx.failover() * 4);
     cx.block(|from, to| from == old && late.contains(&to))?;
     late.iter().for_each(|&node| cx.clients.burst(node));
     cx.wait(0.15)?;
@@ -66,7 +68,11 @@ pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     // Long enough for the followers to retry their requests, and too short for an election.
     cx.wait(0.45)?;
     cx.block(|_, to| to == old)?;
+    cx.elected(&followers)?;
+    cx.serve(20)?;
+    cx.clients.defer(old, Duration::ZERO);
     cx.replaced(old, &followers)?;
+    cx.wait(0.05)?;
     cx.undo(pause)?;
     cx.clients.burst(old);
     cx.wait(0.07)?;
