@@ -15,6 +15,10 @@ const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub(crate) fn set_clocks(&self, node: NodeId, wrong: Wrong) -> Proven {
+        let drifts = matches!(wrong, Wrong::Leap { .. } | Wrong::Pace { .. });
+        if drifts && self.system.external().is_some() && self.system.assumes_bounded_drift() {
+            return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
+        }
         let state = self.seat(node)?.process.state();
         let NodeState::Up { pid } = state else { anyhow::bail!("it does not run: {}", in_words(&state)) };
         let pages = self.clocks(node)?;

@@ -68,7 +68,7 @@ impl Cluster {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
-            Err(error) if self.has_lost_victim(action) => Err(NotVerified::because(
+            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => Err(NotVerified::because(
                 action,
                 &error.context(Unmet("the node has exited over an earlier fault")),
             )),

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::PoisonError;
 
 use super::Proven;
-use crate::cluster::{Action, Cluster, Evidence, NotVerified};
+use crate::cluster::{Action, Cluster, Evidence, NotVerified, Unmet};
 use crate::lab::{Impairments, Link, Treatment};
 
 impl Cluster {
@@ -22,6 +22,11 @@ impl Cluster {
     }
 
     fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Proven {
+        // The corruption passes TCP's checksum, which most systems rely on.
+        let corrupts = after.values().any(|(treatment, _)| treatment.corrupt_per_mille > 0);
+        if corrupts && self.system.external().is_some_and(|system| !system.tolerates_corrupt_packets()) {
+            return Err(Unmet("the system file does not set `tolerates_corrupt_packets`").into());
+        }
         let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();

@@ -47,6 +47,8 @@ pub(super) struct SystemFile {
     pub(super) one_leader_per_term: bool,
     #[serde(default)]
     pub(super) tolerates_clock_drift: bool,
+    #[serde(default)]
+    pub(super) tolerates_corrupt_packets: bool,
     pub(super) start_timeout: Option<Timeout>,
     #[serde(default)]
     pub(super) parameters: BTreeMap<String, Parameter>,

@@ -213,6 +213,10 @@ impl ExternalSystem {
         self.file.non_root
     }
 
+    pub(crate) fn tolerates_corrupt_packets(&self) -> bool {
+        self.file.tolerates_corrupt_packets
+    }
+
     pub(crate) fn has_leader_probe(&self) -> bool {
         self.file.leader.is_some()
     }
