@@ -143,6 +143,9 @@ pub(crate) fn apply_file(
         summary.workloads.join(", ")
     );
     system.check_size(settings.nodes)?;
+    if settings.workload != WorkloadKind::ListAppend {
+        options.consistency_models.clear();
+    }
     // The stored schedule must work from any directory.
     if let Some(name) = &mut options.system
         && PRESETS.iter().all(|(preset, _)| preset != name)
