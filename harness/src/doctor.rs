@@ -149,7 +149,7 @@ impl Report {
             }
         }
         let _ = if self.can_run {
-            writeln!(text, "`ordeal run` works here, in the {} lab: {}.", self.net, one_line(&self.why))
+            writeln!(text, "`ordeal run` works here, with the {} backend: {}.", self.net, one_line(&self.why))
         } else {
             writeln!(text, "`ordeal run` does not work here: see what is broken above.")
         };
@@ -208,7 +208,7 @@ fn disk(dir: &Path) -> anyhow::Result<String> {
     let free = room.blocks_available() * room.fragment_size();
     ensure!(
         free >= DISK_BYTES_MIN,
-        "{} MiB are free in {}, a run wants {}\nhint: choose another place with `ordeal run --store DIR`",
+        "{} MiB are free in {}, a run needs {}\nhint: choose another place with `ordeal run --store DIR`",
         free >> 20,
         place.display(),
         DISK_BYTES_MIN >> 20
@@ -220,7 +220,7 @@ fn open_files() -> anyhow::Result<String> {
     let (now, _) = getrlimit(Resource::RLIMIT_NOFILE).context("limit of open files")?;
     ensure!(
         now >= OPEN_FILES_MIN,
-        "a process may open {now} files, a run wants {OPEN_FILES_MIN}\nhint: ulimit -n 4096"
+        "a process may open {now} files, a run needs {OPEN_FILES_MIN}\nhint: ulimit -n 4096"
     );
     Ok(format!("a process may open {now}"))
 }
@@ -283,8 +283,8 @@ fn explained(refused: anyhow::Error) -> anyhow::Error {
 /// Checks that clock faults work.
 fn clocks() -> anyhow::Result<String> {
     match clocks::refused() {
-        None => Ok("a program was told a time an hour ahead".to_owned()),
-        Some(why) => anyhow::bail!("no faults of clocks: {why}{}", tracing_hint()),
+        None => Ok("a test program saw its clock jump by an hour".to_owned()),
+        Some(why) => anyhow::bail!("runs leave out `clocks`: {why}{}", tracing_hint()),
     }
 }
 
@@ -331,7 +331,7 @@ mod tests {
             can_run: true,
         };
         let expected = "ok       loopback    works\nmissing  program ip  not there\n                     \
-                        hint: apt-get install iproute2\n`ordeal run` works here, in the proxy lab: no ip.\n";
+                        hint: apt-get install iproute2\n`ordeal run` works here, with the proxy backend: no ip.\n";
         assert_eq!(report.text(), expected);
         report.can_run = false;
         assert!(report.text().ends_with("does not work here: see what is broken above.\n"));

@@ -96,7 +96,7 @@ fn lives_and_remembers(net: &str) {
     let keys =
         ["--then", "get a", "--then", "get b", "--then", "get c", "--then", "get d", "--then", "get e"];
     cluster.kv(&[&["txn", "--timeout", "60s"], &keys[..]].concat()).exits(5).explains("{tag}");
-    assert!(cluster.cluster(&["heal"]).exits(0).stdout.contains("leave packets alone"));
+    assert!(cluster.cluster(&["heal"]).exits(0).stdout.contains("clear packet faults"));
     assert!(!cluster.cluster(&["status"]).exits(0).stdout.contains("in force"));
     cluster.cluster(&["kill", "n7"]).exits(13).explains("n7");
     cluster.cluster(&["partition", "n1"]).exits(13).explains("cuts nothing");

@@ -132,7 +132,7 @@ fn init(dir: &Path, preset: Option<&str>) -> anyhow::Result<String> {
         writeln!(report, "wrote {}", path.display())?;
     }
     let file = dir.join(FILE_NAME).display().to_string();
-    let file = shlex::try_quote(&file)?;
+    let file = ordeal_history::display::shell_word(&file);
     Ok(format!("{report}next: ordeal system check {file} && ordeal run --system {file}\n"))
 }
 

@@ -10,7 +10,7 @@ use anyhow::Context;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::NodeId;
 
-use super::faults::limits::Taken;
+use super::faults::limits::ActiveLimit;
 use super::process::{Crash, Process};
 use super::spawner::Spawner;
 use super::tree::ProcessTree;
@@ -50,7 +50,7 @@ pub(super) struct Seat {
     /// Serializes actions on the node.
     pub(super) turn: Arc<Mutex<()>>,
     /// The active resource limit.
-    pub(super) taken: Mutex<Option<Taken>>,
+    pub(super) taken: Mutex<Option<ActiveLimit>>,
     /// The clock page of each process, the main one first. Empty without clock faults.
     pub(super) clocks: Mutex<Vec<Arc<Page>>>,
     /// The simulated disk, if any.
@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     pub(super) fn seat(&self, node: NodeId) -> anyhow::Result<&Seat> {
-        self.seats.get(&node).with_context(|| format!("{node} is no node of this cluster"))
+        self.seats.get(&node).with_context(|| format!("{node} is not in this cluster"))
     }
 
     /// Returns the client address of each node, without spares.

@@ -226,7 +226,7 @@ fn spoil(files: &mut [Named], harm: Harm, rng: &mut Pcg64Mcg) -> anyhow::Result<
                     (0..block.len().min(BLOCK)).filter(|&byte| block[byte] != 0).collect();
                 block[*bytes.choose(rng).expect("it was written to")] ^= 1 << rng.random_range(0..8);
             }
-            format!("a bit in each of {} blocks of {} files is another", ROTTEN.min(old.len()), files.len())
+            format!("a bit in each of {} blocks of {} files is flipped", ROTTEN.min(old.len()), files.len())
         }
         Harm::Sector => {
             let sector = byte / SECTOR * SECTOR;
@@ -272,7 +272,7 @@ impl FromStr for Harm {
 
     fn from_str(text: &str) -> Result<Harm, String> {
         let found = Harm::ALL.into_iter().find(|harm| harm.to_string() == text);
-        found.ok_or_else(|| format!("`{text}` is no harm to files"))
+        found.ok_or_else(|| format!("`{text}` is not a kind of corruption"))
     }
 }
 

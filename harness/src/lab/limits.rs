@@ -28,7 +28,7 @@ pub enum Strain {
 
 impl Strain {
     /// The expected syntax, for error messages.
-    pub const EXPECTED: &str = "what a node is short of, like cpu=20%, files=6 or memory=64mb";
+    pub const EXPECTED: &str = "a resource limit, like cpu=20%, files=6 or memory=64mb";
 }
 
 impl fmt::Display for Strain {

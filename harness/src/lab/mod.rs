@@ -105,7 +105,7 @@ pub trait Lab: Send + Sync {
     /// # Errors
     /// If the backend does not support the impairment, or the kernel refuses it.
     fn treat(&self, _links: &BTreeSet<Link>, treatment: &Treatment, _seed: u64) -> anyhow::Result<()> {
-        anyhow::ensure!(treatment.is_none(), "the {} lab treats no packets", self.kind());
+        anyhow::ensure!(treatment.is_none(), "the {} backend cannot impair packets", self.kind());
         Ok(())
     }
 
@@ -114,7 +114,7 @@ pub trait Lab: Send + Sync {
     /// # Errors
     /// If the probes show anything else.
     fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Treatment) -> anyhow::Result<String> {
-        Ok("this lab treats no packets".to_owned())
+        Ok("this backend cannot impair packets".to_owned())
     }
 
     /// Impairs exactly these links, each in its own way. Packets on a link whose impairment is unchanged keep
@@ -146,7 +146,7 @@ pub trait Lab: Send + Sync {
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
         anyhow::ensure!(
             !keep.pcap,
-            "the {} lab sees no packets\nhint: leave out --pcap, and faults that wait for messages",
+            "the {} backend cannot capture packets\nhint: leave out --pcap, and faults that wait for messages",
             self.kind()
         );
         Ok(())
@@ -213,7 +213,7 @@ fn check_links(links: &BTreeSet<Link>, known: impl Fn(NodeId) -> bool) -> anyhow
     for link in links {
         anyhow::ensure!(link.from != link.to, "link {link}: a node cannot be cut from itself");
         for node in [link.from, link.to] {
-            anyhow::ensure!(known(node), "link {link}: no node {node} in this lab");
+            anyhow::ensure!(known(node), "link {link}: no node {node} in this network");
         }
     }
     Ok(())

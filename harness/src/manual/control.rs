@@ -27,7 +27,7 @@ const SOCKET: &str = "control.sock";
 /// A request to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ask {
+pub enum Request {
     /// Report the state of the nodes.
     Status,
     /// SIGKILL.
@@ -51,7 +51,7 @@ pub enum Ask {
 /// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Told {
+pub enum Response {
     /// Success, with a description.
     Done(String),
     /// Failure, with the reason.
@@ -81,7 +81,7 @@ pub struct NodeLine {
 ///
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
-pub fn ask(dir: &Path, ask: &Ask) -> anyhow::Result<Told> {
+pub fn ask(dir: &Path, ask: &Request) -> anyhow::Result<Response> {
     let no_cluster = || {
         format!(
             "no cluster runs in {}\nhint: start one with `ordeal cluster up --dir {}`",
@@ -94,7 +94,7 @@ pub fn ask(dir: &Path, ask: &Ask) -> anyhow::Result<Told> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     write_line(&stream, ask)?;
     let mut told = read_line(&stream).context("the cluster did not answer")?;
-    if let Told::Status(nodes) = &mut told {
+    if let Response::Status(nodes) = &mut told {
         let pids = pids::as_seen_from_here(&stream);
         nodes.iter_mut().for_each(|line| line.pid = line.pid.and_then(|pid| pids.get(&pid).copied()));
     }
@@ -106,12 +106,12 @@ pub fn ask(dir: &Path, ask: &Ask) -> anyhow::Result<Told> {
 /// # Errors
 /// If no cluster runs there, or it does not stop in time.
 pub fn down(dir: &Path) -> anyhow::Result<()> {
-    ask(dir, &Ask::Down)?;
+    ask(dir, &Request::Down)?;
     let until = Instant::now() + ANSWER_TIMEOUT;
     // The cluster removes its socket last.
     while dir.join(SOCKET).exists() {
         if Instant::now() >= until {
-            bail!("the cluster in {} was told to stop, and still runs", dir.display());
+            bail!("the cluster in {} did not stop in time", dir.display());
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -159,7 +159,7 @@ impl Control {
     /// If the thread cannot be started.
     pub fn serve(
         &self,
-        answer: impl FnMut(Ask) -> (Told, Next) + Send + 'static,
+        answer: impl FnMut(Request) -> (Response, Next) + Send + 'static,
         over: mpsc::Sender<anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         let listener = self.listener.try_clone()?;
@@ -172,13 +172,16 @@ impl Control {
 }
 
 /// A request that cannot be read only ends its own connection.
-fn answer_all(listener: &UnixListener, mut answer: impl FnMut(Ask) -> (Told, Next)) -> anyhow::Result<()> {
+fn answer_all(
+    listener: &UnixListener,
+    mut answer: impl FnMut(Request) -> (Response, Next),
+) -> anyhow::Result<()> {
     for stream in listener.incoming() {
         let stream = stream.context("accept on the control socket")?;
         stream.set_read_timeout(Some(Duration::from_secs(1)))?;
         let (told, next) = match read_line(&stream) {
             Ok(ask) => answer(ask),
-            Err(error) => (Told::Refused(format!("{error:#}")), Next::GoOn),
+            Err(error) => (Response::Refused(format!("{error:#}")), Next::GoOn),
         };
         // The caller may have disconnected.
         let _gone = write_line(&stream, &told);
@@ -229,17 +232,20 @@ mod tests {
         let top = tempfile::tempdir().expect("a directory");
         let dir = top.path().join("x".repeat(120)).join("y".repeat(120));
         std::fs::create_dir_all(&dir).expect("a deep directory");
-        assert!(ask(&dir, &Ask::Heal).is_err(), "nobody listens yet");
+        assert!(ask(&dir, &Request::Heal).is_err(), "nobody listens yet");
         let control = Control::listen(&dir).expect("listen");
         let answer = |ask| match ask {
-            Ask::Down => (Told::Done("down".to_owned()), Next::Stop),
-            other => (Told::Refused(format!("{other:?}")), Next::GoOn),
+            Request::Down => (Response::Done("down".to_owned()), Next::Stop),
+            other => (Response::Refused(format!("{other:?}")), Next::GoOn),
         };
         let (over, ended) = mpsc::channel();
         control.serve(answer, over).expect("serve");
-        assert_eq!(ask(&dir, &Ask::Kill(NodeId(2))).expect("answer"), Told::Refused("Kill(n2)".to_owned()));
+        assert_eq!(
+            ask(&dir, &Request::Kill(NodeId(2))).expect("answer"),
+            Response::Refused("Kill(n2)".to_owned())
+        );
         assert!(Control::listen(&dir).is_err(), "one cluster a directory");
-        assert_eq!(ask(&dir, &Ask::Down).expect("answer"), Told::Done("down".to_owned()));
+        assert_eq!(ask(&dir, &Request::Down).expect("answer"), Response::Done("down".to_owned()));
         ended.recv().expect("it says when it is over").expect("in order");
         drop(control);
         assert!(!dir.join(SOCKET).exists());

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use ordeal_client::wire::NodeId;
 
 use crate::lab::Treatment;
-use control::{Ask, NodeLine, Told};
+use control::{NodeLine, Request, Response};
 pub use up::UpArgs;
 
 /// Run a cluster in the foreground and inject faults from another shell.
@@ -152,20 +152,20 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
             print("down; the data is kept\n")?;
             return Ok(0);
         }
-        ClusterCommand::Status(args) => (args.place, Ask::Status, args.json),
-        ClusterCommand::Kill(args) => (args.place, Ask::Kill(args.node), false),
-        ClusterCommand::Start(args) => (args.place, Ask::Start(args.node), false),
-        ClusterCommand::Pause(args) => (args.place, Ask::Pause(args.node), false),
-        ClusterCommand::Resume(args) => (args.place, Ask::Resume(args.node), false),
-        ClusterCommand::Partition(args) => (args.place, Ask::Partition(args.split), false),
-        ClusterCommand::Packets(args) => (args.place, Ask::Packets(args.links, args.treatment), false),
-        ClusterCommand::Heal(place) => (place, Ask::Heal, false),
+        ClusterCommand::Status(args) => (args.place, Request::Status, args.json),
+        ClusterCommand::Kill(args) => (args.place, Request::Kill(args.node), false),
+        ClusterCommand::Start(args) => (args.place, Request::Start(args.node), false),
+        ClusterCommand::Pause(args) => (args.place, Request::Pause(args.node), false),
+        ClusterCommand::Resume(args) => (args.place, Request::Resume(args.node), false),
+        ClusterCommand::Partition(args) => (args.place, Request::Partition(args.split), false),
+        ClusterCommand::Packets(args) => (args.place, Request::Packets(args.links, args.treatment), false),
+        ClusterCommand::Heal(place) => (place, Request::Heal, false),
     };
     match control::ask(&place.dir, &ask)? {
-        Told::Done(what) => print(&format!("{what}\n"))?,
-        Told::Status(nodes) if json => print(&as_json(&nodes)?)?,
-        Told::Status(nodes) => print(&as_table(&nodes))?,
-        Told::Refused(why) => bail!("{why}"),
+        Response::Done(what) => print(&format!("{what}\n"))?,
+        Response::Status(nodes) if json => print(&as_json(&nodes)?)?,
+        Response::Status(nodes) => print(&as_table(&nodes))?,
+        Response::Refused(why) => bail!("{why}"),
     }
     Ok(0)
 }

@@ -25,7 +25,7 @@ fn one_way(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
     let mut links = BTreeSet::new();
     for part in text.split([',', ' ']).filter(|part| !part.is_empty()) {
         let (from, to) =
-            part.split_once('>').with_context(|| format!("`{part}` is no direction like n1>n2"))?;
+            part.split_once('>').with_context(|| format!("`{part}` is not a direction like n1>n2"))?;
         let link = Link { from: node(from, nodes)?, to: node(to, nodes)? };
         if link.from == link.to {
             bail!("`{part}`: a node has no link to itself");
@@ -68,7 +68,7 @@ fn node(name: &str, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
 pub fn member(node: NodeId, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
     if !nodes.contains(&node) {
         let known = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        bail!("{node} is no node of this cluster\nhint: its nodes are {known}");
+        bail!("{node} is not in this cluster\nhint: its nodes are {known}");
     }
     Ok(node)
 }
@@ -96,7 +96,7 @@ mod tests {
         check("n1>n2, n3>n2", Ok("n1→n2 n3→n2"));
         check("n1", Err("cuts nothing"));
         check("", Err("cuts nothing"));
-        check("n1 | n4", Err("n4 is no node"));
+        check("n1 | n4", Err("n4 is not in"));
         check("n1 | n1 n2", Err("two sides"));
         check("n1>n1", Err("no link to itself"));
         check("1 | 2", Err("`1` is no id"));

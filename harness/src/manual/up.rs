@@ -13,7 +13,7 @@ use clap::Args;
 use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::control::{Ask, Control, Next, NodeLine, Told};
+use super::control::{Control, Next, NodeLine, Request, Response};
 use super::{forward, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
@@ -69,7 +69,7 @@ pub struct UpArgs {
 
 /// The settings that are stored in a cluster's directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Charter {
+struct ClusterManifest {
     cluster: String,
     nodes: u32,
     groups: u32,
@@ -78,21 +78,21 @@ struct Charter {
     shards: u32,
 }
 
-impl Charter {
+impl ClusterManifest {
     const FILE: &str = "cluster.json";
 
     /// Reads or creates the manifest. Flags that contradict it are an error.
-    fn open(args: &UpArgs) -> anyhow::Result<Charter> {
-        let path = args.dir.join(Charter::FILE);
+    fn open(args: &UpArgs) -> anyhow::Result<ClusterManifest> {
+        let path = args.dir.join(ClusterManifest::FILE);
         match std::fs::read_to_string(&path) {
             Ok(text) => {
-                let charter: Charter =
+                let manifest: ClusterManifest =
                     serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
-                charter.agrees(args)?;
-                Ok(charter)
+                manifest.agrees(args)?;
+                Ok(manifest)
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let charter = Charter {
+                let manifest = ClusterManifest {
                     cluster: ClusterId(fresh_cluster_id()).to_string(),
                     nodes: args.nodes.unwrap_or(3),
                     groups: args.groups.unwrap_or(1),
@@ -100,15 +100,15 @@ impl Charter {
                     shards: args.shards.unwrap_or(64),
                 };
                 // Do not store settings with which no node can start.
-                if let Some(replicas) = charter.replicas.filter(|&replicas| replicas > charter.nodes) {
-                    let nodes = charter.nodes;
+                if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
+                    let nodes = manifest.nodes;
                     bail!(
                         "--replicas is {replicas}, of {nodes} nodes\nhint: leave it out, or start more --nodes"
                     );
                 }
-                std::fs::write(&path, serde_json::to_string_pretty(&charter)? + "\n")
+                std::fs::write(&path, serde_json::to_string_pretty(&manifest)? + "\n")
                     .with_context(|| format!("write {}\n{WRITABLE}", path.display()))?;
-                Ok(charter)
+                Ok(manifest)
             }
             Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
         }
@@ -146,7 +146,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     if let Some(path) = args.node_bin.as_ref().filter(|path| !path.is_file()) {
         bail!("--node-bin {}: no such file\nhint: name an executable file", path.display());
     }
-    let charter = Charter::open(&args)?;
+    let manifest = ClusterManifest::open(&args)?;
     if choice.kind == LabKind::Kernel && !is_inside() {
         // Fails if a cluster is running here, before its files are changed.
         drop(Control::listen(&args.dir)?);
@@ -154,24 +154,24 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         let path = args.dir.join(FORWARDED);
         let before: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
-        let forwarded = forward::listen(&args.dir, &charter.node_ids(), &before.unwrap_or_default())?;
+        let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &before.unwrap_or_default())?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
         return reexec_inside(&choice);
     }
     let control = Control::listen(&args.dir)?;
-    eprintln!("network lab: {}: {}", choice.kind, choice.why);
-    let inner = crate::lab::open(choice.kind, &charter.node_ids())?;
+    eprintln!("network backend: {}: {}", choice.kind, choice.why);
+    let inner = crate::lab::open(choice.kind, &manifest.node_ids())?;
     let lab: Arc<dyn Lab> = match choice.kind {
         LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
         LabKind::Proxy => inner,
     };
     let system: Arc<dyn System> = match external {
         Some(system) => Arc::new(system),
-        None => Arc::new(OrdealSystem::new(options(args.node_bin, args.node_arg, &charter)?)),
+        None => Arc::new(OrdealSystem::new(options(args.node_bin, args.node_arg, &manifest)?)),
     };
     let config = ClusterConfig {
-        nodes: charter.node_ids(),
+        nodes: manifest.node_ids(),
         spares: vec![],
         dir: args.dir.clone(),
         ready_timeout: READY_TIMEOUT,
@@ -186,9 +186,9 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     end_on_signals(over.clone())?;
     watch_crashes(&cluster);
     let answering = Arc::clone(&cluster);
-    let mut in_force = InForce::default();
+    let mut in_force = ActiveFaults::default();
     control.serve(move |ask| answer(&answering, lab.as_ref(), &mut in_force, ask), over)?;
-    let ended = ended.recv().context("nobody can end the cluster any more")?;
+    let ended = ended.recv().context("the control and signal threads have exited")?;
     cluster.stop();
     ended?;
     eprintln!("down; the data is kept in {}", args.dir.display());
@@ -197,7 +197,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
 
 /// Loads the system that the flags name or the directory remembers, and applies its default size to `args`.
 fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> {
-    let (path, is_new) = (args.dir.join(FILE_NAME), !args.dir.join(Charter::FILE).exists());
+    let (path, is_new) = (args.dir.join(FILE_NAME), !args.dir.join(ClusterManifest::FILE).exists());
     let elsewhere = "hint: name another --dir";
     ensure!(!(is_new && path.exists()), "{} does not belong to a cluster\n{elsewhere}", path.display());
     let stored = path.exists().then(|| ExternalSystem::load(&path.to_string_lossy(), &[])).transpose()?;
@@ -222,14 +222,14 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
 fn options(
     node_bin: Option<PathBuf>,
     node_args: Vec<String>,
-    charter: &Charter,
+    manifest: &ClusterManifest,
 ) -> anyhow::Result<OrdealOptions> {
     let exe = match node_bin {
         Some(path) => path,
         None => std::env::current_exe().context("find this program's own file")?,
     };
-    let cluster = charter.cluster.parse().context("the cluster id in cluster.json")?;
-    let Charter { groups, replicas, shards, .. } = *charter;
+    let cluster = manifest.cluster.parse().context("the cluster id in cluster.json")?;
+    let ClusterManifest { groups, replicas, shards, .. } = *manifest;
     Ok(OrdealOptions { exe, cluster, node_args, groups, replicas, shards })
 }
 
@@ -266,7 +266,7 @@ fn watch_crashes(cluster: &Arc<Cluster>) {
     let watch = move || {
         let mut told = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
-            for (node, how) in untold(cluster.crashed(), &mut told) {
+            for (node, how) in unreported(cluster.crashed(), &mut told) {
                 eprintln!("{node} stopped by itself: {how}");
                 eprintln!("hint: ordeal cluster start {node}");
             }
@@ -279,7 +279,7 @@ fn watch_crashes(cluster: &Arc<Cluster>) {
 }
 
 /// Returns the crashes that have not been reported yet. A restarted node may crash again.
-fn untold(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) -> Vec<(NodeId, String)> {
+fn unreported(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) -> Vec<(NodeId, String)> {
     let mut seen = BTreeMap::new();
     let mut is_new = |node: NodeId| {
         let count = seen.entry(node).or_insert(0);
@@ -293,29 +293,29 @@ fn untold(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) ->
 
 /// The active network faults, as the user wrote them.
 #[derive(Debug, Default)]
-struct InForce {
+struct ActiveFaults {
     partition: Option<String>,
     packets: Option<String>,
 }
 
-impl InForce {
+impl ActiveFaults {
     /// Records a request. An impairment that fails verification also clears the previous one.
-    fn note(&mut self, ask: &Ask, is_done: bool) {
+    fn note(&mut self, ask: &Request, is_done: bool) {
         match ask {
-            Ask::Packets(links, treatment) => {
+            Request::Packets(links, treatment) => {
                 let lasts = is_done && !treatment.is_none();
                 self.packets = lasts.then(|| format!("packets {links}: {treatment}"));
             }
-            Ask::Partition(text) if is_done => self.partition = Some(format!("partition {text}")),
-            Ask::Heal if is_done => *self = InForce::default(),
-            Ask::Partition(_)
-            | Ask::Heal
-            | Ask::Status
-            | Ask::Kill(_)
-            | Ask::Start(_)
-            | Ask::Pause(_)
-            | Ask::Resume(_)
-            | Ask::Down => {}
+            Request::Partition(text) if is_done => self.partition = Some(format!("partition {text}")),
+            Request::Heal if is_done => *self = ActiveFaults::default(),
+            Request::Partition(_)
+            | Request::Heal
+            | Request::Status
+            | Request::Kill(_)
+            | Request::Start(_)
+            | Request::Pause(_)
+            | Request::Resume(_)
+            | Request::Down => {}
         }
     }
 
@@ -324,19 +324,24 @@ impl InForce {
     }
 }
 
-fn answer(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: Ask) -> (Told, Next) {
+fn answer(cluster: &Cluster, lab: &dyn Lab, in_force: &mut ActiveFaults, ask: Request) -> (Response, Next) {
     match ask {
-        Ask::Status => (Told::Status(status(cluster, lab, &in_force.words())), Next::GoOn),
-        Ask::Down => (Told::Done("stopping".to_owned()), Next::Stop),
+        Request::Status => (Response::Status(status(cluster, lab, &in_force.words())), Next::GoOn),
+        Request::Down => (Response::Done("stopping".to_owned()), Next::Stop),
         ask => {
             let done = carry_out(cluster, lab, in_force, &ask);
-            (done.map_or_else(|error| Told::Refused(format!("{error:#}")), Told::Done), Next::GoOn)
+            (done.map_or_else(|error| Response::Refused(format!("{error:#}")), Response::Done), Next::GoOn)
         }
     }
 }
 
 /// Performs a request and records its lasting effect.
-fn carry_out(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: &Ask) -> anyhow::Result<String> {
+fn carry_out(
+    cluster: &Cluster,
+    lab: &dyn Lab,
+    in_force: &mut ActiveFaults,
+    ask: &Request,
+) -> anyhow::Result<String> {
     // Unknown nodes and links are refused before anything changes.
     let action = action_of(ask.clone(), cluster.nodes())?;
     let act = |action: &Action| -> anyhow::Result<String> {
@@ -345,7 +350,7 @@ fn carry_out(cluster: &Cluster, lab: &dyn Lab, in_force: &mut InForce, ask: &Ask
     };
     let alone =
         || Action::Treat { links: all_links(cluster.nodes()), treatment: Treatment::default(), seed: 0 };
-    let is_treated = *ask == Ask::Heal && in_force.packets.is_some();
+    let is_treated = *ask == Request::Heal && in_force.packets.is_some();
     if is_treated {
         // Held packets would block the verification of the heal, and cut links may block this one.
         let _proved_below = act(&alone());
@@ -370,20 +375,20 @@ fn outside(lab: &dyn Lab, action: &Action, proof: &str) -> String {
     rest.strip_prefix(": ").map_or_else(|| format!("it{rest}"), str::to_owned)
 }
 
-fn action_of(ask: Ask, nodes: &[NodeId]) -> anyhow::Result<Action> {
+fn action_of(ask: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
     let member = |node| split::member(node, nodes);
     Ok(match ask {
-        Ask::Kill(node) => Action::Kill { node: member(node)? },
-        Ask::Start(node) => Action::Start { node: member(node)? },
-        Ask::Pause(node) => Action::Pause { node: member(node)? },
-        Ask::Resume(node) => Action::Resume { node: member(node)? },
-        Ask::Heal => Action::Heal,
-        Ask::Partition(text) => Action::Cut { links: split::links_of(&text, nodes)? },
-        Ask::Packets(links, treatment) => {
+        Request::Kill(node) => Action::Kill { node: member(node)? },
+        Request::Start(node) => Action::Start { node: member(node)? },
+        Request::Pause(node) => Action::Pause { node: member(node)? },
+        Request::Resume(node) => Action::Resume { node: member(node)? },
+        Request::Heal => Action::Heal,
+        Request::Partition(text) => Action::Cut { links: split::links_of(&text, nodes)? },
+        Request::Packets(links, treatment) => {
             let links = if links == "all" { all_links(nodes) } else { split::links_of(&links, nodes)? };
             Action::Treat { links, treatment, seed: fresh_seed() }
         }
-        Ask::Status | Ask::Down => bail!("{ask:?} does nothing to a node"),
+        Request::Status | Request::Down => bail!("{ask:?} does nothing to a node"),
     })
 }
 

@@ -347,9 +347,7 @@ pub fn leaders(views: &BTreeMap<NodeId, NodeView>) -> BTreeMap<u32, (u64, NodeId
 
 /// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
 pub(crate) fn printable(line: &str) -> String {
-    let escape =
-        |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.into() };
-    line.chars().take(400).map(escape).collect()
+    ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
 }
 
 /// Formats the last lines of a program's output for the end of an error message.

@@ -94,5 +94,5 @@ pub fn refused() {
     let cluster = Cluster::start(config, lab, Arc::new(Askable), clock()).unwrap();
     let action = Action::SetClocks { node: NodeId(1), wrong: Wrong::Jump { ms: 1 } };
     let error = cluster.act(&action).expect_err("its clocks are the machine's");
-    assert_eq!(error.reason, "the nodes of this cluster have no clocks of their own");
+    assert_eq!(error.reason, "this cluster was started without clock faults");
 }

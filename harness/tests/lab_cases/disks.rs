@@ -69,7 +69,7 @@ pub fn troubles() {
     assert!(proof.contains("no space left"), "{proof}");
     act(Action::MendDisk { node });
     let proof = spoil(Trouble::Slow { ms: 50 });
-    assert!(proof.contains("a probe's sync took so long"), "{proof}");
+    assert!(proof.contains("a probe's sync was delayed"), "{proof}");
     act(Action::MendDisk { node });
     let trouble = Trouble::Errors { from: 2 };
     let missed = cluster.act(&Action::SpoilDisk { node, trouble }).expect_err("the node syncs nothing");
@@ -84,7 +84,7 @@ pub fn troubles() {
     let proof =
         cluster.act(&Action::SpoilDisk { node, trouble: Trouble::Errors { from: 3 } }).expect("felt").proof;
     busy.join().expect("it ends with the node");
-    assert!(proof.ends_with("the node ended with it (exit code 5)"), "{proof}");
+    assert!(proof.ends_with("the node exited (exit code 5)"), "{proof}");
     assert_eq!((cluster.state(node), cluster.crashed()), (NodeState::Down, vec![]));
     cluster.act(&Action::MendDisk { node }).expect("it is started again");
     assert_eq!(asked(&cluster, node, "sync well").as_deref(), Some("kept"));
@@ -103,7 +103,10 @@ pub fn late() {
         });
         let trouble = Trouble::Errors { from: 1 };
         let proof = cluster.act(&Action::SpoilDisk { node, trouble }).expect("felt").proof;
-        assert!(proof.starts_with("a sync of the node") && proof.ends_with("the node goes on"), "{proof}");
+        assert!(
+            proof.starts_with("a sync of the node") && proof.ends_with("the node keeps running"),
+            "{proof}"
+        );
         over.set();
         busy.join().expect("it ends");
         cluster.act(&Action::MendDisk { node }).expect("it is mended");

@@ -49,7 +49,7 @@ pub fn processes(kind: LabKind) {
     assert_eq!(cluster.state(node), NodeState::Down);
     assert_eq!(ask(&address, "who"), None);
     refuses(&cluster, &Action::Kill { node }, "it is down");
-    refuses(&cluster, &Action::Kill { node: NodeId(9) }, "n9 is no node of this cluster");
+    refuses(&cluster, &Action::Kill { node: NodeId(9) }, "n9 is not in this cluster");
     does(&cluster, &Action::Start { node });
     assert_eq!(ask(&address, "who").as_deref(), Some("n2"), "the address stays the same");
     assert_eq!(cluster.crashed(), [], "what was asked for is no crash");
@@ -82,7 +82,7 @@ pub fn crash(kind: LabKind) {
     cluster.shutdown();
 }
 
-/// What nodes do that find their log damaged. Each goes on with what it had before.
+/// What nodes do that find their log damaged. Each goes on with its files restored.
 pub fn damaged() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 1);
     let node = NodeId(1);
@@ -91,7 +91,7 @@ pub fn damaged() {
         std::fs::write(cluster.data_dir(node).join("if-damaged"), what).unwrap();
         does(&cluster, &Action::Damage { node, harm: Harm::Torn, seed: 1 });
         let proof = does(&cluster, &Action::StartDamaged { node }).proof;
-        assert!(proof.ends_with("with what it had before"), "{proof}");
+        assert!(proof.ends_with("with its files restored"), "{proof}");
         cluster.crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()
     };
     assert_eq!(crashes_when_told_to("refuse"), Vec::<String>::new());

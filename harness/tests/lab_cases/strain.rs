@@ -29,7 +29,7 @@ pub fn of_time(kind: LabKind) {
         soon("it goes on", || !is_stopped());
     }
     assert_eq!(ask(&address, "who").as_deref(), Some("n1"), "slow is not dead");
-    assert!(cluster.act(&strain).expect_err("once is enough").reason.contains("short of something already"));
+    assert!(cluster.act(&strain).expect_err("once is enough").reason.contains("already limited"));
 
     does(&Action::Pause { node });
     does(&Action::Resume { node });
@@ -38,7 +38,7 @@ pub fn of_time(kind: LabKind) {
     soon("the next process is as slow", is_stopped);
     let proof = does(&Action::Relieve { node });
     assert!(proof.contains("is in state T"), "{proof}");
-    assert!(cluster.act(&Action::Relieve { node }).expect_err("enough").reason.contains("short of nothing"));
+    assert!(cluster.act(&Action::Relieve { node }).expect_err("enough").reason.contains("not limited"));
     does(&strain);
     cluster.stop();
     assert_eq!(cluster.crashed(), []);

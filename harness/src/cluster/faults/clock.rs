@@ -52,10 +52,10 @@ impl Cluster {
                 format!("pid {pid}: {proof}")
             }
             NodeState::Paused { pid } => {
-                format!("pid {pid} is paused, and goes on with clocks that go right")
+                format!("pid {pid} is paused, and will resume with correct clocks")
             }
             NodeState::Down | NodeState::Crashed { .. } => {
-                "it is down, and begins with clocks that go right".to_owned()
+                "it is down, and will start with correct clocks".to_owned()
             }
         };
         Ok((applied, proof))
@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     fn clocks(&self, node: NodeId) -> anyhow::Result<Vec<Arc<Page>>> {
-        ensure!(self.config.clocks, "the nodes of this cluster have no clocks of their own");
+        ensure!(self.config.clocks, "this cluster was started without clock faults");
         let clocks = self.seat(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
         ensure!(!clocks.is_empty(), "it has not been started yet");
         Ok(clocks)

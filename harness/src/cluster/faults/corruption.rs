@@ -45,12 +45,12 @@ impl Cluster {
         }
         let dir = self.data_dir(node);
         let proof = match self.start_node(node, true) {
-            Ok((pid, address)) => format!("pid {pid} listens on {address} with what is left"),
+            Ok((pid, address)) => format!("pid {pid} listens on {address} with corrupted files"),
             Err(refusal) => {
                 corruption::mend(&dir)?;
                 let (pid, address) = self.start_node(node, false).context("with its files as they were")?;
                 format!(
-                    "with what is left {refusal:#}; pid {pid} listens on {address} with what it had before"
+                    "with corrupted files {refusal:#}; pid {pid} listens on {address} with its files restored"
                 )
             }
         };

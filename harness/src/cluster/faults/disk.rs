@@ -34,9 +34,7 @@ impl Cluster {
         let answer = probe(&self.data_dir(node))?;
         let proof = match (trouble, answer) {
             (Trouble::Full, Answer::Refused { .. }) => "there is no space left for a probe",
-            (Trouble::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => {
-                "a probe's sync took so long"
-            }
+            (Trouble::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => "a probe's sync was delayed",
             (Trouble::Errors { .. } | Trouble::Full | Trouble::Slow { .. }, answer) => {
                 disk.mend();
                 seat.process.withdraw(Excuse::Disk);
@@ -72,8 +70,8 @@ impl Cluster {
             process.withdraw(Excuse::Disk);
         }
         let then = ended.map_or_else(
-            || "the node goes on".to_owned(),
-            |status| format!("the node ended with it ({})", describe(status)),
+            || "the node keeps running".to_owned(),
+            |status| format!("the node exited ({})", describe(status)),
         );
         Ok((applied, format!("a sync of the node was answered with an I/O error, {then}")))
     }

@@ -25,9 +25,9 @@ const ROUND: Duration = Duration::from_millis(50);
 
 /// An active resource limit.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum ActiveLimit {
     /// CPU throttling, which ends when this is dropped.
-    Time(Slowing),
+    Time(Throttle),
     /// A lowered rlimit, with the main pid and each process's previous limit.
     Limited { what: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
 }
@@ -58,7 +58,7 @@ impl Limited {
 
 /// A thread that throttles a node.
 #[derive(Debug)]
-pub(crate) struct Slowing {
+pub(crate) struct Throttle {
     /// Dropping this stops the thread.
     end: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -68,18 +68,18 @@ impl Cluster {
     pub(crate) fn strain(&self, node: NodeId, strain: Strain) -> Proven {
         let seat = self.seat(node)?;
         let mut taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        ensure!(taken.is_none(), "it is short of something already");
+        ensure!(taken.is_none(), "it is already limited");
         // A thread that waits for its disk does not stop.
         self.hold_sync(node, None);
         match strain {
             Strain::Cpu { percent } => {
-                ensure!((1..100).contains(&percent), "{percent} % is no part of the time");
+                ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
                 let pid = running(seat)?;
-                let (slowing, proven) = Slowing::start(seat, percent)?;
+                let (throttle, proven) = Throttle::start(seat, percent)?;
 
                 let applied = (self.clock)();
                 let proof = proven.recv().context("the thread that stops it has ended")??;
-                *taken = Some(Taken::Time(slowing));
+                *taken = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
             Strain::Files { more } => {
@@ -119,13 +119,13 @@ impl Cluster {
     pub(crate) fn relieve(&self, node: NodeId) -> Proven {
         let seat = self.seat(node)?;
         let taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let limited = match taken.context("it is short of nothing")? {
+        let limited = match taken.context("it is not limited")? {
             // The thread takes the node's lock, so it must end before we do.
-            Taken::Time(slowing) => {
-                drop(slowing);
+            ActiveLimit::Time(throttle) => {
+                drop(throttle);
                 None
             }
-            Taken::Limited { what, main, before } => Some((what, main, before)),
+            ActiveLimit::Limited { what, main, before } => Some((what, main, before)),
         };
         let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let applied = (self.clock)();
@@ -162,7 +162,7 @@ fn lower_all(
     main: i32,
     what: Limited,
     limit_for: impl Fn(i32) -> anyhow::Result<u64>,
-) -> anyhow::Result<(Taken, u64)> {
+) -> anyhow::Result<(ActiveLimit, u64)> {
     let lower = |pid| -> anyhow::Result<_> {
         let (before, limit) = (limit_of(pid, what)?, limit_for(pid)?);
         set_limit(pid, what, Rlimit { current: Some(limit), ..before })?;
@@ -172,21 +172,21 @@ fn lower_all(
     // The other processes may exit at any time.
     let others = process.pids().into_iter().filter(|&pid| pid != main);
     let before = others.filter_map(|pid| Some((pid, lower(pid).ok()?.0))).chain([(main, original)]).collect();
-    Ok((Taken::Limited { what, main, before }, limit))
+    Ok((ActiveLimit::Limited { what, main, before }, limit))
 }
 
-impl Slowing {
+impl Throttle {
     /// The receiver gets the evidence of the first stop.
-    fn start(seat: &Seat, percent: u32) -> anyhow::Result<(Slowing, Receiver<anyhow::Result<String>>)> {
+    fn start(seat: &Seat, percent: u32) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
         let ((end, ended), (tell, proven)) = (mpsc::channel(), mpsc::channel());
         let (process, turn) = (Arc::clone(&seat.process), Arc::clone(&seat.turn));
         let thread = std::thread::Builder::new().name("slow a node".to_owned());
         let thread = thread.spawn(move || slow(&process, &turn, percent, &ended, &tell))?;
-        Ok((Slowing { end: Some(end), thread: Some(thread) }, proven))
+        Ok((Throttle { end: Some(end), thread: Some(thread) }, proven))
     }
 }
 
-impl Drop for Slowing {
+impl Drop for Throttle {
     fn drop(&mut self) {
         self.end.take();
         if let Some(thread) = self.thread.take() {

@@ -23,7 +23,7 @@ const LOOK: Duration = Duration::from_millis(10);
 impl Cluster {
     pub(crate) fn add(&self, node: NodeId) -> Proven {
         let address = self.lab.members().get(&node).cloned();
-        let address = address.with_context(|| format!("{node} is no node of this cluster"))?;
+        let address = address.with_context(|| format!("{node} is not in this cluster"))?;
         self.in_all_groups(|steward, contact, group| steward.add(contact, group, node, &address))?;
         let votes = |group: &GroupView| group.voters.contains(&node) && !group.changing;
         let applied = (self.clock)();
@@ -53,7 +53,7 @@ impl Cluster {
 
     pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Proven {
         let leader = |views: &BTreeMap<NodeId, NodeView>| {
-            leaders(views).get(&group).copied().with_context(|| format!("nobody says that it leads g{group}"))
+            leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead g{group}"))
         };
         let (term, from) = leader(&self.views())?;
         ensure!(from != to, "{to} leads g{group} already");
@@ -143,7 +143,7 @@ fn by_leaders(
     let leaders = leaders(views);
     let mut proofs = Vec::new();
     for group in groups {
-        let Some((term, leader)) = leaders.get(&group) else { bail!("nobody says that it leads g{group}") };
+        let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead g{group}") };
         let known = views.get(leader).and_then(|view| view.groups.iter().find(|known| known.group == group));
         let known = known.with_context(|| format!("{leader} does not know g{group}"))?;
         so(known).with_context(|| format!("says {leader}, who leads g{group} in term {term}"))?;

@@ -44,14 +44,8 @@ pub fn graft(child: Pid, page: &Page) -> anyhow::Result<()> {
     page.set(Some(wrong))?;
     page.question(ClockId::CLOCK_REALTIME)?;
     program.look_once(&clocks)?;
-    let told = page
-        .answer(ClockId::CLOCK_REALTIME)?
-        .context("it asked for the time and was told by somebody else")?;
-    ensure!(
-        told.ahead_ms() == 3_600_000,
-        "it was told a time {} ms ahead instead of an hour",
-        told.ahead_ms()
-    );
+    let told = page.answer(ClockId::CLOCK_REALTIME)?.context("it bypassed the replacement clock")?;
+    ensure!(told.ahead_ms() == 3_600_000, "it read a time {} ms ahead instead of an hour", told.ahead_ms());
     page.set(None)?;
     ptrace::setregs(child, program.entry).context("set its registers back")?;
     ptrace::detach(child, None).context("let it go")
@@ -99,7 +93,7 @@ impl Program {
         let line = maps.lines().find(|line| line.ends_with("[vdso]")).context("it has no vDSO")?;
         let range = line.split(' ').next().and_then(|range| range.split_once('-')).context("a range")?;
         let [from, to] = [range.0, range.1].map(|text| u64::from_str_radix(text, 16));
-        ensure!(from == Ok(vdso), "its stack tells another address of the vDSO than its map: {line}");
+        ensure!(from == Ok(vdso), "its stack and its memory map disagree on the vDSO: {line}");
         let mut image = vec![0; usize::try_from(to? - vdso)?];
         memory.read_exact_at(&mut image, vdso).context("read its vDSO")?;
         // 0f 05 is `syscall`, which the vDSO uses as its fallback.
@@ -258,7 +252,7 @@ fn find_vdso(memory: &File, stack: u64) -> anyhow::Result<(u64, u64)> {
     }
     loop {
         match (next()?, next()?) {
-            (libc::AT_NULL, _) => bail!("it is told of no vDSO"),
+            (libc::AT_NULL, _) => bail!("its auxiliary vector has no vDSO"),
             (libc::AT_SYSINFO_EHDR, vdso) => return Ok((at - 8, vdso)),
             _ => {}
         }

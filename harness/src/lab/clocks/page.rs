@@ -173,7 +173,7 @@ impl Page {
             std::thread::sleep(LOOK);
         }
         self.write(ASKED, &[0])?;
-        anyhow::bail!("it has not asked for the time within {patience:?}")
+        anyhow::bail!("it did not read its clock within {patience:?}")
     }
 
     /// Requests a reading of `clock`.
@@ -191,7 +191,7 @@ impl Page {
         let told =
             Told { raw: i64::from_le_bytes(self.read(RAW)?), seen: i64::from_le_bytes(self.read(SEEN)?) };
         let expected = state.courses[slot(clock)].seen(told.raw);
-        ensure!(told.seen == expected, "it was told {} instead of {expected} at {}", told.seen, told.raw);
+        ensure!(told.seen == expected, "it read {} instead of {expected} at {}", told.seen, told.raw);
         Ok(Some(told))
     }
 
@@ -331,7 +331,7 @@ mod tests {
             assert_eq!(right.unwrap(), "its real time and its monotonic clock are right");
             for (text, proof) in wrongs.iter().zip(proofs) {
                 let error = proof.expect_err(text).to_string();
-                assert!(error.contains("it was told"), "{text}: {error}");
+                assert!(error.contains("it read"), "{text}: {error}");
             }
         });
     }

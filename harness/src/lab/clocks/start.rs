@@ -18,7 +18,7 @@ pub fn spawn(command: &mut Command, clocks: &Page) -> anyhow::Result<Child> {
     let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
     if let Err(error) = graft(pid, clocks) {
         let _ = child.kill().and_then(|()| child.wait());
-        return Err(error.context("give a program clocks of its own"));
+        return Err(error.context("install the replacement clocks"));
     }
     Ok(child)
 }
@@ -35,6 +35,6 @@ fn attempt() -> anyhow::Result<()> {
     command.args(["--traced", "--", "true"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let status = spawn(&mut command, &Page::new()?)?.wait().context("wait for a program")?;
-    ensure!(status.success(), "a program that is to have clocks of its own ended with {status}");
+    ensure!(status.success(), "a program with replacement clocks exited with {status}");
     Ok(())
 }

@@ -134,9 +134,9 @@ impl AddAssign for Lost {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.keep_percent {
-            0 => f.write_str("nothing stays that was not synced"),
+            0 => f.write_str("all unsynced data is lost"),
             percent => {
-                write!(f, "of what was not synced {percent} % of each {} bytes stay", self.torn.bytes())
+                write!(f, "{percent} % of unsynced {}-byte pieces survive", self.torn.bytes())
             }
         }
     }

@@ -25,7 +25,7 @@ const THREADS: usize = 2;
 #[must_use]
 pub fn refused(lab: LabKind) -> Option<String> {
     if lab == LabKind::Proxy {
-        return Some("the proxy lab has no mount namespace of its own".to_owned());
+        return Some("the proxy backend has no mount namespace".to_owned());
     }
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(DEVICE) {
         return Some(format!("{DEVICE} cannot be opened: {error}"));
@@ -94,7 +94,7 @@ impl Disk {
     pub(super) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session().take() else { return Ok(()) };
         let ended = session.umount_and_join();
-        ended.with_context(|| format!("unmount {}: who has a file there open?", self.dir.display()))
+        ended.with_context(|| format!("unmount {}: a file may still be open", self.dir.display()))
     }
 
     /// Simulates a power loss. The node must have exited.

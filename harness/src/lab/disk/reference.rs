@@ -69,7 +69,7 @@ pub fn prove(dir: &Path) -> anyhow::Result<()> {
     });
     // A leftover mount ends with the namespace.
     let _ = fs::remove_dir_all(dir);
-    proven.context("the disk lab failed its self-test")
+    proven.context("the simulated disk failed its self-test")
 }
 
 fn run(what: &str, dir: &Path) -> anyhow::Result<Vec<u8>> {

@@ -64,25 +64,27 @@ pub(crate) const VARIABLES: [&str; 2] = [OUTSIDE, CHOICE];
 /// If the kernel backend was requested and does not work.
 pub fn choose(want: NetChoice) -> anyhow::Result<Choice> {
     if is_inside() {
-        let choice = std::env::var(CHOICE).context("inside a lab, but the reason was not handed in")?;
-        return serde_json::from_str(&choice).context("inside a lab, but the reason is unreadable");
+        let choice = std::env::var(CHOICE).context("the sandbox did not receive the choice of backend")?;
+        return serde_json::from_str(&choice).context("the sandbox received an invalid choice of backend");
     }
     if want == NetChoice::Proxy {
         return Ok(proxy("asked for by name".to_owned()));
     }
     match tried() {
         Ok(choice) => Ok(choice),
-        Err(why) if want == NetChoice::Auto => Ok(proxy(format!("the kernel lab does not work here: {why}"))),
+        Err(why) if want == NetChoice::Auto => {
+            Ok(proxy(format!("the kernel backend does not work here: {why}")))
+        }
         Err(why) => {
             bail!(
-                "network lab kernel does not work here: {why}\nhint: `ordeal doctor` says what is missing, `--net proxy` needs nothing"
+                "the kernel backend does not work here: {why}\nhint: `ordeal doctor` says what is missing, `--net proxy` needs nothing"
             )
         }
     }
 }
 
 fn proxy(why: String) -> Choice {
-    let untreated = Some("the proxy lab carries streams, and no packets".to_owned());
+    let untreated = Some("the proxy backend forwards streams, not packets".to_owned());
     Choice { kind: LabKind::Proxy, why, pids: false, untreated }
 }
 

@@ -188,7 +188,7 @@ impl Options {
                 Some("--parent" | "--die-with-parent") => {
                     let text = value()?;
                     let pid = text.to_str().and_then(|text| text.parse().ok());
-                    options.parent = Some(pid.with_context(|| format!("`{}` is no pid", text.display()))?);
+                    options.parent = Some(pid.with_context(|| format!("`{}` is not a pid", text.display()))?);
                 }
                 Some(word) if word.starts_with('-') => bail!("unknown argument `{word}`"),
                 // clap removes a leading `--`.
@@ -459,7 +459,7 @@ mod tests {
         };
         check("", "nothing to run");
         check("--netns", "--netns needs a value");
-        check("--parent seven -- true", "`seven` is no pid");
+        check("--parent seven -- true", "`seven` is not a pid");
         check("--wings -- true", "unknown argument `--wings`");
         check("enter --parent 1", "nothing to run");
     }

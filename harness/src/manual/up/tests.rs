@@ -7,19 +7,19 @@ fn every_crash_of_a_node_is_told_once() {
     let crash = |node: u32, how: &str| (NodeId(node), how.to_owned());
     let mut told = BTreeMap::new();
     let first = vec![crash(1, "exit code 101")];
-    assert_eq!(untold(first.clone(), &mut told), first);
-    assert_eq!(untold(first, &mut told), []);
+    assert_eq!(unreported(first.clone(), &mut told), first);
+    assert_eq!(unreported(first, &mut told), []);
     let all = vec![crash(1, "exit code 101"), crash(1, "exit code 101"), crash(2, "signal 6")];
-    assert_eq!(untold(all.clone(), &mut told), all[1..]);
-    assert_eq!(untold(all, &mut told), []);
+    assert_eq!(unreported(all.clone(), &mut told), all[1..]);
+    assert_eq!(unreported(all, &mut told), []);
 }
 
 /// A lab with places for two nodes, and a cluster that has started none.
 fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
     let lab = crate::lab::open(LabKind::Proxy, &[1, 2].map(NodeId)).expect("a lab");
-    let charter =
-        Charter { cluster: ClusterId(7).to_string(), nodes: 2, groups: 1, replicas: None, shards: 1 };
-    let system = OrdealSystem::new(options(None, Vec::new(), &charter).expect("options"));
+    let manifest =
+        ClusterManifest { cluster: ClusterId(7).to_string(), nodes: 2, groups: 1, replicas: None, shards: 1 };
+    let system = OrdealSystem::new(options(None, Vec::new(), &manifest).expect("options"));
     let config = ClusterConfig {
         nodes: vec![],
         spares: vec![],
@@ -37,11 +37,11 @@ fn what_is_refused_ends_nothing_that_is_in_force() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let packets = "packets all: delay=20ms".to_owned();
-    let mut in_force = InForce { packets: Some(packets.clone()), ..InForce::default() };
-    let hold = Ask::Packets("n1>n9".to_owned(), "hold".parse().expect("a treatment"));
+    let mut in_force = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
+    let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("a treatment"));
     let (told, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
-    assert!(matches!(&told, Told::Refused(why) if why.contains("no node")), "{told:?}");
-    let (Told::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Ask::Status) else {
+    assert!(matches!(&told, Response::Refused(why) if why.contains("no node")), "{told:?}");
+    let (Response::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Request::Status) else {
         panic!("a status was asked for")
     };
     assert_eq!(lines.len(), 2);

@@ -61,14 +61,8 @@ impl FromStr for Treatment {
 }
 
 fn micros(text: &str) -> Option<u32> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let micros = match unit {
-        "us" => 1,
-        "ms" => 1_000,
-        "s" => 1_000_000,
-        _ => return None,
-    };
-    number.parse::<u32>().ok()?.checked_mul(micros).filter(|time| (1..=DELAY_US_MAX).contains(time))
+    let time = ordeal_client::duration::parse(text).ok()?;
+    u32::try_from(time.as_micros()).ok().filter(|time| (1..=DELAY_US_MAX).contains(time))
 }
 
 fn per_mille(text: &str) -> Option<u16> {
