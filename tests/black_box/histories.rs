@@ -98,7 +98,7 @@ fn a_model_is_what_the_operations_must_fit() {
     files.ordeal("check good.jsonl --model register").exits(0);
     files.ordeal("check good.jsonl --model append").exits(3).explains("operation #1");
     files.ordeal("check good.jsonl --model queue").exits(3).explains("good.jsonl");
-    files.ordeal("check good.jsonl --model queue --key k1").exits(2).explains("queue");
+    files.ordeal("check good.jsonl --model queue -c serializable").exits(2).explains("queue");
     let unknown = files.ordeal("check good.jsonl --model stack").exits(2);
     assert!(unknown.stderr.contains("cas-register"), "{}", unknown.stderr);
 }

@@ -3,31 +3,36 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ordeal_history::formats::{Converted, FaultNote, Format, FormatError, Reader, Writer, convert, edn_text};
+use ordeal_history::formats::{Conversion, Converted, FaultNote, Format, FormatError, edn_text};
 use serde::Serialize;
 
-use super::check::input;
+use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
 use super::place::{fill, is_stdout};
-use super::{Done, Failure, StoreArgs};
+use super::{Done, Failure};
 use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
 use crate::run::progress::say;
 
 /// Flags of `ordeal convert`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    ordeal convert latest history.edn\n      \
-        the history of the newest run, with its faults, as Jepsen writes it: for Knossos and Jepsen's checkers\n  \
-    ordeal convert etcd_000.log history.jsonl\n      \
-        an old log of Jepsen as our JSON lines; the format of the input is known by its content\n  \
-    ordeal convert history.edn history.bin --to binary --force\n      \
-        the compact form, over an older one\n  \
-    ordeal convert latest - --to jepsen\n      \
-        to standard output, for `| gzip > history.edn.gz`; what is said of it goes to standard error\n\n\
-    Formats: ordeal (.jsonl), binary (.ohb), jepsen (.edn, also of Knossos and Maelstrom), jepsen-text (.txt), elle (.json);\n\
-    read only: jepsen-log, porcupine-kv, etcd (operations.json). docs/formats.md says what each holds.\n\n\
-    Exit codes: 0 converted, 3 the input is missing or damaged, 2 the output's format is not clear, 13 it cannot be written.")]
+#[command(after_help = "Examples:
+  ordeal convert latest history.edn
+      write the newest run's history and faults for Jepsen, Knossos or Elle
+  ordeal convert latest history.json --key k1
+      write one register for elle-cli
+  ordeal convert jepsen.log history.jsonl
+      turn a Jepsen log into Ordeal's JSON lines
+  ordeal convert history.edn history.bin --to binary --force
+      write the compact format, replacing an older file
+  ordeal convert latest - --to jepsen
+      write to standard output
+
+Formats (docs/formats.md): ordeal (.jsonl), binary (.ohb), jepsen (.edn), jepsen-text (.txt), elle (.json). \
+Read only: jepsen-log, jepsen-versions, porcupine-kv, etcd.
+
+Exit codes: 0 converted, 3 the input is missing or damaged, 2 a flag is wrong or a key does not occur, 13 the \
+output cannot be written.")]
 pub struct ConvertArgs {
     /// A history file, or a run by its name or path
     #[arg(value_name = "IN")]
@@ -35,20 +40,17 @@ pub struct ConvertArgs {
     /// The file to write, or `-` for standard output
     #[arg(value_name = "OUT")]
     output: PathBuf,
-    /// Format of the input, where its content misleads
-    #[arg(long, visible_alias = "format", value_name = "FORMAT")]
-    from: Option<Format>,
-    /// Format of the output, where its name does not say it
+    /// The format of the output [default: from its extension]
     #[arg(long, value_name = "FORMAT")]
     to: Option<Format>,
-    /// Replace the output if it is there
+    /// Replace the output if it exists
     #[arg(long)]
     force: bool,
-    /// What was moved as one line of JSON; not with `-`
+    /// Print the totals as one line of JSON; not with `-`
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    store: StoreArgs,
+    history: HistoryArgs,
 }
 
 #[derive(Serialize)]
@@ -65,10 +67,10 @@ struct Moved<'a> {
 
 pub(super) fn execute(args: &ConvertArgs) -> Done {
     let to = target(args)?;
-    let (path, spans) = input(&args.input, &args.store)?;
-    let mut reader = Reader::open(&path, args.from).map_err(Failure::of(Cause::BadInput))?;
-    let moved = fill(&args.output, |part| write(&mut reader, (&args.output, part), to, &spans))?;
-    answer(args, &reader, to, &moved)
+    let subject = args.history.open(&args.input)?;
+    let from = subject.pipeline.input.detected_format().map_err(Failure::of(Cause::BadInput))?;
+    let moved = fill(&args.output, |part| write(args, &subject, part, to))?;
+    answer(args, from, to, &moved)
 }
 
 /// The format to write.
@@ -103,26 +105,34 @@ fn writable() -> String {
 }
 
 /// Writes it to `part`, from where it goes to `output`.
-fn write(
-    reader: &mut Reader,
-    (output, part): (&Path, &Path),
-    to: Format,
-    spans: &[FaultSpan],
-) -> Result<Converted, Failure> {
+fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Result<Converted, Failure> {
+    let (output, keys) = (&args.output, &args.history.key);
     let failed = |error: FormatError| match error {
         // Of the file that is to be there nobody has heard yet.
         FormatError::Io { path, source, .. } if path == part => Failure {
             cause: Cause::SetUp,
             error: anyhow::anyhow!(
-                "{}: cannot be written: {source}\nhint: name a place with room, where you may write",
+                "{}: cannot be written: {source}\nhint: choose a writable directory with free space",
                 output.display()
             ),
         },
-        error if error.path() == part => Failure { cause: Cause::SetUp, error: error.into() },
+        FormatError::Unwritable { detail, .. } => {
+            Failure::of(Cause::SetUp)(FormatError::Unwritable { path: output.clone(), detail })
+        }
         error => Failure { cause: Cause::BadInput, error: error.into() },
     };
-    let writer = Writer::create(part, to, &reader.header()).map_err(failed)?;
-    let mut converted = convert(reader, spans.iter().flat_map(notes).collect(), writer).map_err(failed)?;
+    let faults: Vec<FaultNote> = subject.spans.iter().flat_map(notes).collect();
+    let conversion =
+        Conversion { model: args.history.model.as_ref(), keys, faults: &faults, to, output: part };
+    let mut converted = conversion.run(&subject.pipeline.input).map_err(failed)?;
+    if converted.operations == 0 && !keys.is_empty() {
+        let error = anyhow::anyhow!(
+            "{}: no operation on {}\nhint: `ordeal show` lists the keys",
+            subject.name,
+            keys.join(", ")
+        );
+        return Err(Failure { cause: Cause::Usage, error });
+    }
     if to == Format::Ordeal {
         // Our JSON lines have no place for them, which a warning says.
         converted.faults = 0;
@@ -148,9 +158,9 @@ fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     began.into_iter().chain(ended.into_iter().flatten()).collect()
 }
 
-fn answer(args: &ConvertArgs, reader: &Reader, to: Format, moved: &Converted) -> Done {
+fn answer(args: &ConvertArgs, from: Format, to: Format, moved: &Converted) -> Done {
     let Converted { operations, returns, faults, warnings } = moved;
-    let (file, from) = (args.output.display().to_string(), reader.format());
+    let file = args.output.display().to_string();
     if args.json {
         let (from, to) = (from.name(), to.name());
         let moved = Moved {
@@ -165,7 +175,7 @@ fn answer(args: &ConvertArgs, reader: &Reader, to: Format, moved: &Converted) ->
         };
         return print_json(&moved, 0);
     }
-    warnings.iter().for_each(|warning| say(&format!("warning: {warning}")));
+    warn(warnings);
     let open = operations - returns.min(operations);
     let text = format!(
         "{file}: {operations} operations ({open} without a return) and {faults} lines of faults, {from} to {to}"

@@ -6,8 +6,7 @@
 
 mod catalog;
 mod check;
-mod check_parts;
-mod choice;
+mod input;
 mod convert;
 mod list;
 mod nightly;
@@ -18,11 +17,9 @@ mod report;
 mod run;
 mod scenarios;
 mod show;
-mod show_operations;
 mod shrink;
 mod system;
 mod time;
-mod total;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -50,9 +47,9 @@ pub enum HarnessCommand {
     Catalog(catalog::CatalogArgs),
     /// List the stored runs
     List(list::ListArgs),
-    /// Show what came of a run, or the operations of a history
+    /// Show the result of a run, or the operations of a history
     Show(show::ShowArgs),
-    /// Judge recorded histories
+    /// Check recorded histories for linearizability or transactional isolation
     Check(check::CheckArgs),
     /// Write a history in another format
     Convert(convert::ConvertArgs),
@@ -116,7 +113,5 @@ pub(crate) struct StoreArgs {
     store: PathBuf,
 }
 
-#[cfg(test)]
-mod check_parts_tests;
 #[cfg(test)]
 mod tests;

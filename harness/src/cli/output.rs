@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use ordeal_history::display::printable;
 use serde::Serialize;
 
 use super::{Done, Failure};
@@ -10,6 +11,8 @@ use crate::exit::Cause;
 
 /// Prints a result, then ends with this code.
 pub(super) fn print(text: &str, code: u8) -> Done {
+    // Keys, values and node names come from files and servers.
+    let text = text.split('\n').map(printable).collect::<Vec<_>>().join("\n");
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -4,22 +4,20 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
 use ordeal_history::Budget;
-use ordeal_history::formats::{Format, load};
+use ordeal_history::check::Checked;
 
-use super::check::is_history;
+use super::input::{HistoryArgs, is_history, stream};
 use super::output::print;
 use super::place::{fill, is_stdout};
-use super::{Done, Failure, StoreArgs, time};
+use super::{Done, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
-use crate::report::{GENERATOR, Paper, html, html_of_file};
-use crate::run::progress::Screen;
-use crate::verdict::{Concluded, Known, conclude, judge, packets_around, recall};
+use crate::report::{GENERATOR, Paper, analysis_page, html, html_of_file};
+use crate::verdict::{Concluded, Known, conclude, packets_around, recall};
 
 /// In so many bytes at its beginning a report says that it is one.
 const HEAD_BYTES: u64 = 512;
@@ -32,7 +30,7 @@ const HEAD_BYTES: u64 = 512;
     ordeal report latest --open\n      \
         open it in a browser\n  \
     ordeal report history.edn -o picture.html\n      \
-        judge a history file of any format and draw it; without -o as report.html beside it\n\n\
+        check and draw a history file; without -o, as report.html next to it\n\n\
     Exit codes: 0 the report is there (whatever its verdict), 3 the run or file is missing or damaged, 2 a report is in the way.")]
 pub struct ReportArgs {
     /// Name of a run, or a path to it, or a history file of any format
@@ -41,30 +39,24 @@ pub struct ReportArgs {
     /// Where to write it, for a history file; an older report is replaced, no other file is. `-` is standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Format of the file, where its content misleads
-    #[arg(long, value_name = "FORMAT")]
-    format: Option<Format>,
-    /// How long judging the file may take
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
-    timeout: Duration,
-    /// Open it
+    /// Open the report in a browser
     #[arg(long)]
     open: bool,
-    /// Make it again from what was recorded, although it is there
+    /// Regenerate the report even if it exists
     #[arg(long)]
     again: bool,
     /// Show the packets around this moment of the run, e.g. 12.55s, where they were recorded
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "again")]
     around: Option<u64>,
     #[command(flatten)]
-    store: StoreArgs,
+    history: HistoryArgs,
 }
 
 pub(super) fn execute(args: &ReportArgs) -> Done {
-    if is_history(&args.run) {
-        return execute_file(args, Path::new(&args.run));
+    if is_history(&args.run) || args.history.is_custom() {
+        return execute_file(args);
     }
-    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
+    let run = Store::at(&args.history.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
     if let Some(output) = &args.output {
         let error = anyhow::anyhow!(
             "-o {}: {} is no history file, and a run has its report in its own directory\nhint: leave -o out",
@@ -82,8 +74,9 @@ pub(super) fn execute(args: &ReportArgs) -> Done {
     print(&format!("{}\n", run.report().display()), 0)
 }
 
-/// Judges a file and draws it.
-fn execute_file(args: &ReportArgs, file: &Path) -> Done {
+/// Checks a file and draws it.
+fn execute_file(args: &ReportArgs) -> Done {
+    let file = Path::new(if stream(&args.run).is_some() { "" } else { &args.run });
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
     if output.exists() && !args.again && args.output.is_none() {
         let error = anyhow::anyhow!(
@@ -99,20 +92,17 @@ fn execute_file(args: &ReportArgs, file: &Path) -> Done {
         );
         return Err(Failure { cause: Cause::Usage, error });
     }
-    let imported = load(file, args.format).map_err(Failure::of(Cause::BadInput))?;
-    let budget = Budget { time: args.timeout, ..Budget::default() };
-    let screen = Screen::new();
-    let judged = judge(imported.loaded.history, imported.loaded.warnings, &budget, &|progress| {
-        screen.progress(|| format!("judging: {} of {} keys", progress.keys_done, progress.keys));
-    });
-    screen.clear();
-    let page = html_of_file(&Paper {
-        name: &file.display().to_string(),
-        history: &judged.history,
-        report: &judged.report,
-        warnings: &judged.warnings,
-        notes: &imported.faults,
-    });
+    let subject = args.history.open(&args.run)?;
+    let page = match subject.check()? {
+        Checked::Keys(imported, _, report) => html_of_file(&Paper {
+            name: &subject.name,
+            history: &imported.loaded.history,
+            report: &report,
+            warnings: &imported.loaded.warnings,
+            notes: &imported.faults,
+        }),
+        Checked::Other(analysis) => analysis_page(&subject.name, &analysis, &subject.timeline()?),
+    };
     if is_stdout(&output) {
         return print(&page, 0);
     }

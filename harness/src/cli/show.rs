@@ -1,67 +1,72 @@
-//! `ordeal show`.
+//! `ordeal show`: the result of a run, or the operations of a history of any model as a table.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use ordeal_history::formats::Format;
-use ordeal_history::read_file;
+use ordeal_history::check::Checked;
+use ordeal_history::display::{self, Status, moment, printable, shortened};
+use ordeal_history::formats::Caveats;
+use ordeal_history::{ClientId, OpId, Operation, Verdict, read_file};
 use serde::Serialize;
 
-use super::check::is_history;
+use super::input::{HistoryArgs, Subject, is_history, warn};
 use super::output::{print, print_json};
-use super::{Done, Failure, StoreArgs, show_operations, time};
+use super::{Done, Failure, time};
 use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::plan::Plan;
-use crate::report::text;
-use crate::verdict::{figures, window};
+use crate::report::{asked, came, text};
+use crate::run::progress::say;
+use crate::verdict::{anomalies, failing, figures, full_stop, window};
+
+/// The most counterexamples that `--failing` shows.
+const FAILING_MAX: usize = 3;
+
+/// The default number of rows in a table.
+const ROWS_MAX: usize = 200;
 
 /// Flags of `ordeal show`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-    ordeal show\n      \
-        what came of the newest run\n  \
-    ordeal show latest --json\n      \
-        the same as one line of JSON\n  \
-    ordeal show latest --failing\n      \
-        the few operations that no order explains, the sentence about them, and why none of them can come next\n  \
-    ordeal show history.edn --key 7 --limit 1000\n      \
-        what was asked of a key and what came back, in a file of any format\n  \
-    ordeal show latest --around 12.55s --window 200ms\n      \
-        everything from 12.45 s to 12.65 s\n\n\
-    In a table ▶ marks what the sentence is about, and * what counts as open for ever in the proof.\n\n\
-    Exit codes: 0 shown, 3 the file or run is missing or damaged, 2 a flag is wrong or a key is not there, 11 it could not be\n\
-    decided whether anything fails.")]
+#[command(after_help = "Examples:
+  ordeal show
+      show the result of the newest run
+  ordeal show latest --json
+      the same as one line of JSON
+  ordeal show latest --failing
+      show the counterexample, and why no order explains it
+  ordeal show history.edn --model queue --failing
+      the same for a file
+  ordeal show history.edn --key 7 --limit 1000
+      list the operations on one key
+  ordeal show latest --around 12.55s --window 200ms
+      list all operations between 12.45 s and 12.65 s
+
+In a table, ▶ marks the operations that the headline names, and * those that the proof treats as never completed.
+
+Exit codes: 0 shown, 3 the file or run is missing or damaged, 2 a flag is wrong or a key does not occur, 11 the \
+verdict of --failing is unknown.")]
 pub struct ShowArgs {
-    /// Name of a run, or a path to it, or a history file of any format
+    /// The name or path of a run, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
-    pub(super) what: String,
-    /// The operations that cannot be explained
+    what: String,
+    /// Check the history and show its counterexample
     #[arg(long, conflicts_with_all = ["key", "around"])]
-    pub(super) failing: bool,
-    /// The operations on this key; may be repeated
-    #[arg(long, value_name = "KEY")]
-    pub(super) key: Vec<String>,
-    /// The operations under way around this moment, e.g. 12.55s
+    failing: bool,
+    /// List the operations in progress around this time, e.g. 12.55s
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
-    pub(super) around: Option<u64>,
-    /// How much time around it
+    around: Option<u64>,
+    /// The length of the interval for --around
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse, requires = "around")]
-    pub(super) window: Duration,
-    /// At most so many operations [default: 200; with --json all]
+    window: Duration,
+    /// List at most N operations [default: 200; all with --json]
     #[arg(long, value_name = "N")]
-    pub(super) limit: Option<usize>,
-    /// Format of the file, where its content misleads
-    #[arg(long, value_name = "FORMAT")]
-    pub(super) format: Option<Format>,
-    /// How long judging may take, with --failing
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
-    pub(super) timeout: Duration,
-    /// JSON: one line, or a line for each operation
+    limit: Option<usize>,
+    /// Print JSON: one line, or one for each operation
     #[arg(long)]
-    pub(super) json: bool,
+    json: bool,
     #[command(flatten)]
-    pub(super) store: StoreArgs,
+    history: HistoryArgs,
 }
 
 /// A run without a verdict, as JSON.
@@ -76,17 +81,18 @@ struct Prefix<'a> {
 }
 
 pub(super) fn execute(args: &ShowArgs) -> Done {
-    if args.failing || !args.key.is_empty() || args.around.is_some() || is_history(&args.what) {
-        return show_operations::execute(args);
+    if args.failing || args.history.is_custom() || args.around.is_some() || is_history(&args.what) {
+        let view = View { args, subject: args.history.open(&args.what)? };
+        return if args.failing { view.counterexamples() } else { view.operations() };
     }
     let bad_input = || Failure::of(Cause::BadInput);
-    let run = Store::at(&args.store.store).find(&args.what).map_err(Failure::of(Cause::BadInput))?;
+    let run = Store::at(&args.history.store.store).find(&args.what).map_err(Failure::of(Cause::BadInput))?;
     let plan = run.read_plan().map_err(Failure::of(Cause::BadInput))?;
     let state = run.state().map_err(Failure::of(Cause::BadInput))?;
     // A harness that was killed very early has not begun the file.
     let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
     match state {
-        RunState::Judged(summary) if args.json => print_json(&summary, 0),
+        RunState::Judged(summary) if args.json => print_json(&run.covered(&summary), 0),
         RunState::Judged(summary) => {
             let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
             print(&text, 0)
@@ -120,7 +126,7 @@ fn show_prefix(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], sta
     }
     let warnings: String = warnings.iter().map(|warning| format!("  warning      {warning}\n")).collect();
     let text = format!(
-        "{}\n  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` judges what there is\n",
+        "{}\n  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
         head(run, plan, events),
         operations.completed,
         operations.failed,
@@ -128,4 +134,308 @@ fn show_prefix(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], sta
         run.path().display(),
     );
     print(&text, 0)
+}
+
+/// An operation as a row of the table, or as a line of JSON.
+#[derive(Serialize)]
+struct Row {
+    version: u32,
+    operation: u64,
+    at: String,
+    invoked_ns: u64,
+    returned_ns: Option<u64>,
+    client: u32,
+    key: String,
+    asked: String,
+    answered: String,
+    node: Option<String>,
+    faults: Vec<String>,
+    /// Whether the headline names it.
+    named: bool,
+    /// Whether the proof treats it as never completed.
+    open: bool,
+}
+
+struct View<'a> {
+    args: &'a ShowArgs,
+    subject: Subject,
+}
+
+impl View<'_> {
+    fn operations(&self) -> Done {
+        let pipeline = &self.subject.pipeline;
+        if pipeline.model.is_key_value()
+            && pipeline.input.is_key_value().map_err(Failure::of(Cause::BadInput))?
+        {
+            let (imported, caveats) = pipeline.load().map_err(|error| self.subject.failure(error))?;
+            warn(&imported.loaded.warnings);
+            return self
+                .list(imported.loaded.history.operations.iter().map(|op| self.of_key_value(op, &caveats)));
+        }
+        let timeline = self.subject.timeline()?;
+        warn(&timeline.warnings);
+        pipeline
+            .require_keys(timeline.rows.iter().flat_map(|row| row.keys.clone()))
+            .map_err(|error| self.subject.failure(error))?;
+        let is_selected =
+            |row: &display::Row| pipeline.keys.is_empty() || row.keys.iter().any(|key| pipeline.selects(key));
+        self.list(timeline.rows.into_iter().filter(is_selected).map(|row| self.of_other(row)))
+    }
+
+    fn list(&self, rows: impl Iterator<Item = display::Row>) -> Done {
+        let args = self.args;
+        if args.history.key.is_empty() && args.around.is_none() && args.limit.is_none() {
+            return self.overview(rows);
+        }
+        let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
+        let (from_ns, until_ns) = args
+            .around
+            .map_or((0, u64::MAX), |at_ns| (at_ns.saturating_sub(half_ns), at_ns.saturating_add(half_ns)));
+        let rows = rows.filter(|row| {
+            row.invoked_ns <= until_ns && row.returned_ns.is_none_or(|end_ns| end_ns >= from_ns)
+        });
+        let text = self.table(rows, &[], &[])?;
+        if text.is_empty() {
+            say("no operation was in progress at that time");
+        }
+        print(&text, 0)
+    }
+
+    fn overview(&self, rows: impl Iterator<Item = display::Row>) -> Done {
+        let (mut operations, mut clients, mut keys) =
+            (Operations::default(), BTreeSet::new(), BTreeMap::new());
+        let (mut from_ns, mut until_ns) = (u64::MAX, 0);
+        for row in rows.filter(|row| ClientId(row.client) != ClientId::INITIAL) {
+            *match row.status {
+                Status::Ok => &mut operations.completed,
+                Status::Failed => &mut operations.failed,
+                Status::Unknown => &mut operations.unknown,
+            } += 1;
+            (from_ns, until_ns) =
+                (from_ns.min(row.invoked_ns), row.returned_ns.unwrap_or(row.invoked_ns).max(until_ns));
+            clients.insert(row.client);
+            row.keys.into_iter().for_each(|key| *keys.entry(key).or_insert(0_usize) += 1);
+        }
+        let (name, from_ns) = (&self.subject.name, from_ns.min(until_ns));
+        if self.args.json {
+            let line = serde_json::json!({
+                    "version": 1, "file": name, "operations": operations, "keys": keys.len(),
+                    "clients": clients.len(), "from_ns": from_ns, "until_ns": until_ns,
+            });
+            return print_json(&line, 0);
+        }
+        let busiest: BTreeSet<_> = keys.iter().map(|(key, count)| (count, key)).collect();
+        let mut busiest: Vec<_> = busiest
+            .iter()
+            .rev()
+            .take(10)
+            .map(|(count, key)| format!("{} ({count})", printable(key)))
+            .collect();
+        busiest.extend((keys.len() > busiest.len()).then(|| "…".to_owned()));
+        let Operations { completed, failed, unknown } = operations;
+        let lines = [
+            format!(
+                "{name}\n  operations   {completed} completed, {failed} failed, {unknown} unknown or open\n"
+            ),
+            format!("  time         {} to {}\n", moment(from_ns), moment(until_ns)),
+            format!("  clients      {}\n", clients.len()),
+            if keys.is_empty() {
+                String::new()
+            } else {
+                format!("  keys         {}: {}\n", keys.len(), busiest.join(", "))
+            },
+            "--failing shows a counterexample; --key, --around and --limit list operations\n".to_owned(),
+        ];
+        print(&lines.concat(), 0)
+    }
+
+    fn counterexamples(&self) -> Done {
+        let prose = |text: String| if self.args.json { String::new() } else { printable(&text) + "\n" };
+        let mut text = String::new();
+        let verdict = match self.subject.check()? {
+            Checked::Keys(imported, caveats, report) => {
+                warn(&imported.loaded.warnings);
+                let history = &imported.loaded.history;
+                let all = failing(&anomalies(&report, history, &self.subject.spans), &report, history);
+                for one in all.iter().take(FAILING_MAX) {
+                    let rows = one
+                        .all()
+                        .into_iter()
+                        .filter_map(|id| Some(self.of_key_value(history.operation(OpId(id))?, &caveats)));
+                    text.extend([format!("{}: {}", one.kind, one.sentence), String::new()].map(prose));
+                    text += &self.table(rows, &one.operations, &one.open)?;
+                    text.extend(
+                        one.reasons(history)
+                            .iter()
+                            .map(|line| format!("  {line}"))
+                            .chain([String::new()])
+                            .map(prose),
+                    );
+                }
+                match all.len() {
+                    0 => text += &prose(full_stop(&report.sentence())),
+                    1..=FAILING_MAX => {}
+                    count => {
+                        text += &prose(format!(
+                            "… and {} more: see `ordeal check --verbose`",
+                            count - FAILING_MAX
+                        ))
+                    }
+                }
+                report.verdict
+            }
+            Checked::Other(analysis) => {
+                warn(&analysis.warnings);
+                text += &prose(full_stop(&analysis.sentence));
+                if let Some(&culprit) = analysis.counterexample.first() {
+                    let ids: BTreeSet<_> = analysis.counterexample.iter().take(self.limit()).collect();
+                    let rows = self.subject.timeline()?.rows.into_iter().filter(|row| ids.contains(&row.id));
+                    text += &prose(String::new());
+                    text += &self.table(rows.map(|row| self.of_other(row)), &[culprit], &analysis.open)?;
+                    let hidden = analysis.counterexample.len().saturating_sub(self.limit());
+                    text.extend(
+                        (hidden > 0)
+                            .then(|| prose(format!("… and {hidden} earlier operations: raise --limit"))),
+                    );
+                }
+                let anomalies = analysis.isolation.map(|report| report.to_string()).unwrap_or_default();
+                text.extend(anomalies.lines().skip(1).map(str::to_owned).map(prose));
+                analysis.verdict
+            }
+        };
+        print(&text, if verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
+    }
+
+    fn limit(&self) -> usize {
+        self.args.limit.unwrap_or(if self.args.json { usize::MAX } else { ROWS_MAX })
+    }
+
+    /// The most characters that are shown of one value.
+    fn value_chars(&self) -> usize {
+        if self.args.json { 4_096 } else { 32 }
+    }
+
+    /// Returns a row whose `argument` and `result` are the finished cells of the table.
+    fn of_key_value(&self, op: &Operation, caveats: &Caveats) -> display::Row {
+        display::Row {
+            id: op.id.0,
+            client: op.client.0,
+            keys: vec![op.key.to_string()],
+            function: String::new(),
+            argument: asked(op, self.value_chars()),
+            result: came(op, self.value_chars()),
+            status: match op.answer() {
+                Some(_) => Status::Ok,
+                None if op.is_failed() => Status::Failed,
+                None => Status::Unknown,
+            },
+            invoked_ns: caveats.written_ns(op.invoked_ns),
+            returned_ns: op.returned.as_ref().map(|(time_ns, _)| caveats.written_ns(*time_ns)),
+            node: op.node.as_deref().map(str::to_owned),
+        }
+    }
+
+    /// The same for an operation of any other model.
+    fn of_other(&self, row: display::Row) -> display::Row {
+        let sign = match row.status {
+            Status::Ok if row.result.is_empty() => "✓",
+            Status::Ok => "=",
+            Status::Failed => "✗",
+            Status::Unknown => "?",
+        };
+        let cell =
+            |first: &str, rest: &str| shortened(format!("{first} {rest}").trim_end(), 2 * self.value_chars());
+        display::Row { argument: cell(&row.function, &row.argument), result: cell(sign, &row.result), ..row }
+    }
+
+    fn table(
+        &self,
+        mut rows: impl Iterator<Item = display::Row>,
+        named: &[u64],
+        open: &[u64],
+    ) -> Result<String, Failure> {
+        let limit = if self.args.failing { usize::MAX } else { self.limit() };
+        let shown = rows.by_ref().take(limit).map(|row| {
+            let faults = self
+                .subject
+                .spans
+                .iter()
+                .filter(|span| span.in_force(row.invoked_ns, row.returned_ns.unwrap_or(u64::MAX)));
+            Row {
+                version: 1,
+                operation: row.id,
+                at: moment(row.invoked_ns),
+                invoked_ns: row.invoked_ns,
+                returned_ns: row.returned_ns,
+                client: row.client,
+                key: row.keys.join(" "),
+                asked: row.argument,
+                answered: row.result,
+                node: row.node,
+                faults: faults.map(|span| span.name.clone()).collect(),
+                named: named.contains(&row.id),
+                open: open.contains(&row.id),
+            }
+        });
+        if self.args.json {
+            return shown
+                .map(|row| Ok(serde_json::to_string(&row).map_err(Failure::of(Cause::SetUp))? + "\n"))
+                .collect();
+        }
+        let text = aligned(&shown.collect::<Vec<_>>());
+        Ok(match rows.count() {
+            0 => text,
+            more => format!("{text}… and {more} more: --limit {} shows all\n", limit + more),
+        })
+    }
+}
+
+/// Pads each column to its widest cell.
+fn aligned(rows: &[Row]) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let head =
+        ["", "called", "took", "client", "operation", "key", "call", "result", "node", "active faults"];
+    let lines: Vec<[String; 10]> = rows.iter().map(Row::cells).collect();
+    let mut widths = head.map(|name| name.chars().count());
+    for line in &lines {
+        for (width, cell) in widths.iter_mut().zip(line) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let line = |cells: &[String; 10]| {
+        let padded = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let line = padded.collect::<Vec<_>>().join("  ");
+        format!("{}\n", line.trim_end())
+    };
+    line(&head.map(str::to_owned)) + &lines.iter().map(line).collect::<String>()
+}
+
+impl Row {
+    fn cells(&self) -> [String; 10] {
+        let mark = match (self.named, self.open) {
+            (true, false) => "▶",
+            (true, true) => "▶*",
+            (false, true) => "*",
+            (false, false) => "",
+        };
+        let took = match self.returned_ns {
+            Some(ns) => format!("{:.3} ms", ns.saturating_sub(self.invoked_ns) as f64 / 1e6),
+            None => "never".to_owned(),
+        };
+        let faults: String = self.faults.join(", ").chars().take(40).collect();
+        [
+            mark.to_owned(),
+            self.at.clone(),
+            took,
+            ClientId(self.client).to_string(),
+            format!("#{}", self.operation),
+            printable(&self.key),
+            printable(&self.asked),
+            printable(&self.answered),
+            printable(self.node.as_deref().unwrap_or("-")),
+            faults,
+        ]
+    }
 }

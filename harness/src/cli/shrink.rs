@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ordeal_history::display::shell_word;
 
-use super::choice::for_shell;
 use super::output::print;
 use super::{Done, Failure, StoreArgs, time};
 use crate::artifacts::{LATEST, Requirement, RunDir, Store, Summary};
@@ -111,9 +111,9 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
 fn command(file: &Path, script: &Script, required: &[Requirement]) -> String {
     let kinds = kinds(&script.faults);
     let is_measured = |required: &&Requirement| kinds.iter().any(|kind| required.is_about(*kind));
-    let command = format!("ordeal run --schedule {}", for_shell(&file.display().to_string()));
+    let command = format!("ordeal run --schedule {}", shell_word(&file.display().to_string()));
     required.iter().filter(is_measured).fold(command, |command, required| {
-        format!("{command} --require {}", for_shell(&required.to_string()))
+        format!("{command} --require {}", shell_word(&required.to_string()))
     })
 }
 

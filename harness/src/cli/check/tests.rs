@@ -1,4 +1,4 @@
-//! A history that is judged in parts is judged as it would be in memory, word by word.
+//! A history that is checked in parts gets exactly the result that it gets in memory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,7 @@ use ordeal_history::{Answer, Call, Claim, ClientId, Event, Header, OpId, Outcome
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
-use super::check::{CheckArgs, check};
+use super::{CheckArgs, check};
 
 #[derive(Parser)]
 struct Flags {

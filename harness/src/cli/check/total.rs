@@ -1,11 +1,11 @@
-//! What came of several files together: the last line of `ordeal check`.
+//! The total over several files: the last line of `ordeal check`.
 
 use serde::Serialize;
 
 use crate::artifacts::Word;
 use crate::exit::Cause;
 
-/// So many files, by what came of them.
+/// The number of files by result.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Total {
     version: u32,
@@ -28,7 +28,7 @@ impl Total {
         Total { version: 1, ..Total::default() }
     }
 
-    /// With a file that was judged.
+    /// Counts a verdict.
     pub(super) fn judged(&mut self, verdict: Word) {
         self.files += 1;
         *match verdict {
@@ -40,7 +40,7 @@ impl Total {
         } += 1;
     }
 
-    /// With a file that could not be judged for this reason.
+    /// Counts an error.
     pub(super) fn refused(&mut self, cause: Cause) {
         self.files += 1;
         *if cause == Cause::BadInput { &mut self.damaged } else { &mut self.refused } += 1;
@@ -55,7 +55,7 @@ impl Total {
             (self.unknown, "unknown"),
             (self.not_judged, "without a known outcome"),
             (self.damaged, "missing or damaged"),
-            (self.refused, "not judged: see the errors"),
+            (self.refused, "not checked: see the errors"),
         ];
         let parts = parts.iter().filter(|(count, _)| *count > 0);
         let parts: Vec<String> = parts.map(|(count, what)| format!("{count} {what}")).collect();
@@ -73,6 +73,6 @@ mod tests {
         total.judged(Word::Valid);
         total.refused(Cause::BadInput);
         total.refused(Cause::Usage);
-        assert_eq!(total.text(), "3 files: 1 valid, 1 missing or damaged, 1 not judged: see the errors\n");
+        assert_eq!(total.text(), "3 files: 1 valid, 1 missing or damaged, 1 not checked: see the errors\n");
     }
 }

@@ -1,0 +1,373 @@
+//! `ordeal check`.
+
+mod spill;
+#[cfg(test)]
+mod tests;
+mod total;
+
+use clap::Args;
+use ordeal_history::check::isolation::IsolationReport;
+use ordeal_history::check::{self, Analysis};
+use ordeal_history::display::printable;
+use ordeal_history::{Counts, Promises, read_file};
+use serde::Serialize;
+
+use self::total::Total;
+use super::input::{HistoryArgs, Subject, warn};
+use super::output::{print, print_json};
+use super::run::are_measured;
+use super::{Done, Failure};
+use crate::artifacts::{AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, StoreError, Word};
+use crate::exit::{Cause, code_of};
+use crate::plan::{FaultKind, Settings};
+use crate::report::text::availability;
+use crate::run::progress::{explain, say};
+use crate::verdict::{Asks, Failing, Gathered, Whole, full_stop, promise_words, required, word};
+
+/// The most anomalies that are printed without `--verbose`.
+const PRINTED_MAX: usize = 10;
+
+/// Flags of `ordeal check`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal check latest
+      check the history of the newest run again
+  ordeal check a.jsonl b.edn.gz jepsen.log
+      check several files: one line each, a total, and the worst exit code
+  ordeal check store/latest --model cas-register --initial 0
+      check a Jepsen test whose registers start at 0
+  ordeal check history.edn --model list-append -c snapshot-isolation
+      look for the anomalies that snapshot isolation forbids
+  ordeal check history.jsonl --key k1 --key k7 --timeout 10m --json
+      check two keys, with ten minutes to search
+  ordeal check latest --require \"recover<5s\" --require \"kill.lost<30%\"
+      exit with 15 if a fault of that run kept clients waiting for longer
+
+Models (docs/checking.md):
+  key-value                 read, write, cas, append, delete (the default)
+  register, cas-register    read, write; the second also cas
+  append                    read, append
+  versioned-register        read, write, cas of [version value]
+  set, counter              add, read; a set also remove
+  queue                     enqueue, dequeue, drain
+  mutex, lock               acquire, release; a lock only by its holder
+  bank=10,10,10             transfer, read; with the initial balances
+  list-append, rw-register  Elle's transactions, at any isolation level
+  txn                       transactions that may have guards or repeat values
+  etcd                      the report of an etcd robustness test
+
+Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
+damaged, 2 a flag is wrong or a key does not occur. For several files, the first of 10, 15, 11, 3, 2, 0 that applies.")]
+pub struct CheckArgs {
+    /// History files of any format (docs/formats.md), `-` for standard input, or names or paths of runs
+    #[arg(value_name = "FILE|RUN", required = true)]
+    what: Vec<String>,
+    #[command(flatten)]
+    history: HistoryArgs,
+    /// Add an availability requirement to those of the run, as for `ordeal run --require`; may be repeated
+    #[arg(long, value_name = "ASSERTION", value_delimiter = ',', conflicts_with = "key")]
+    require: Vec<Requirement>,
+    /// Print more examples of anomalies
+    #[arg(short, long)]
+    verbose: bool,
+    /// Print one line of JSON for each file
+    #[arg(long)]
+    json: bool,
+}
+
+/// The result for one file, and its line of `--json`.
+#[derive(Serialize)]
+struct Checked {
+    version: u32,
+    file: String,
+    verdict: Word,
+    exit: u8,
+    sentence: String,
+    counts: Counts,
+    keys: usize,
+    anomalies: Vec<AnomalyRecord>,
+    anomalies_count: usize,
+    /// The counterexamples of a key-value history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failing: Vec<Failing>,
+    /// The weaker guarantees and the staleness of a key-value history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    promises: Option<Promises>,
+    /// The counterexample of any other model, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    core: Vec<String>,
+    /// The ids of the operations of the counterexample, the culprit first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    counterexample: Vec<u64>,
+    /// The anomalies in a history of transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    isolation: Option<IsolationReport>,
+    /// How available the system was around faults: of runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    availability: Option<Availability>,
+    /// The availability requirements that were not met.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    late: Vec<String>,
+    warnings: Vec<String>,
+    check_ms: u64,
+}
+
+/// A file that could not be checked, as JSON.
+#[derive(Serialize)]
+struct Refused<'a> {
+    version: u32,
+    file: &'a str,
+    verdict: &'a str,
+    exit: u8,
+    error: String,
+}
+
+impl Refused<'_> {
+    fn of<'a>(file: &'a str, failure: &Failure) -> Refused<'a> {
+        let (exit, error) = (failure.cause.code(), explain(&failure.error));
+        let verdict = if failure.cause == Cause::BadInput { "damaged" } else { "not_judged" };
+        Refused { version: 1, file, verdict, exit, error }
+    }
+}
+
+pub(super) fn execute(args: &CheckArgs) -> Done {
+    match args.what.as_slice() {
+        [one] => {
+            let checked = match check(args, one) {
+                Ok(checked) => checked,
+                Err(failure) => {
+                    if args.json {
+                        print_json(&Refused::of(one, &failure), 0)?;
+                    }
+                    return Err(failure);
+                }
+            };
+            warn(&checked.warnings);
+            if args.json {
+                print_json(&checked, checked.exit)
+            } else {
+                print(&checked.text(args.verbose), checked.exit)
+            }
+        }
+        several => check_all(args, several),
+    }
+}
+
+/// A line for each, then the total.
+fn check_all(args: &CheckArgs, files: &[String]) -> Done {
+    let mut causes: Vec<Cause> = Vec::new();
+    let mut total = Total::new();
+    for file in files {
+        match check(args, file) {
+            Ok(checked) => {
+                warn(&checked.warnings);
+                causes.extend(checked.causes());
+                total.judged(checked.verdict);
+                if args.json {
+                    print_json(&checked, 0)?;
+                } else {
+                    print(&format!("{file}: {}\n", checked.line()), 0)?;
+                }
+            }
+            Err(failure) => {
+                say(&format!("error: {}", explain(&failure.error)));
+                causes.push(failure.cause);
+                total.refused(failure.cause);
+                if args.json {
+                    print_json(&Refused::of(file, &failure), 0)?;
+                } else {
+                    print(&format!("{file}: not checked: see the error\n"), 0)?;
+                }
+            }
+        }
+    }
+    total.exit = code_of(&causes);
+    if args.json { print_json(&total, total.exit) } else { print(&total.text(), total.exit) }
+}
+
+fn cause_of(verdict: Word) -> Option<Cause> {
+    match verdict {
+        Word::Valid => None,
+        Word::NotLinearizable | Word::Unsafe => Some(Cause::NotLinearizable),
+        Word::Unknown | Word::NotJudged => Some(Cause::Undecided),
+    }
+}
+
+fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
+    let subject = args.history.open(what)?;
+    // Availability and the state of the nodes are properties of the whole run, not of some keys.
+    let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
+    let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
+    require(&mut stored, &args.require, what)?;
+    let shards = stored.as_ref().map(|stored| stored.shards);
+    let (mut checked, asks) = if spill::is_large(&subject.pipeline)? {
+        let (gathered, warnings) = spill::check(&subject, shards)?;
+        Checked::of_keys(&subject, gathered, warnings)
+    } else {
+        match subject.check()? {
+            check::Checked::Keys(imported, _, report) => {
+                let mut gathered = Gathered::of_run(shards);
+                gathered.add(&imported.loaded.history, report, &subject.spans);
+                Checked::of_keys(&subject, gathered, imported.loaded.warnings)
+            }
+            check::Checked::Other(analysis) => {
+                let mut asks = Asks::default();
+                if let Some(shards) = shards {
+                    let loaded =
+                        read_file(&subject.pipeline.input.path).map_err(Failure::of(Cause::BadInput))?;
+                    asks.add(&loaded.history, shards);
+                }
+                (Checked::of(&subject, *analysis), asks)
+            }
+        }
+    };
+    if let Some(stored) = stored {
+        let faults = asks.of_run(&stored.events);
+        let required = required(&stored.requirements, &faults);
+        (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
+        checked.warnings.extend(required.untested);
+    }
+    // A violated invariant of the nodes does not show in the history.
+    if let Some(Ok(RunState::Judged(summary))) = run.map(RunDir::state)
+        && summary.verdict == Word::Unsafe
+        && checked.verdict != Word::NotLinearizable
+    {
+        (checked.verdict, checked.sentence) =
+            (summary.verdict, format!("{}: {}", summary.verdict, summary.sentence));
+        checked.isolation = None;
+    }
+    checked.exit = code_of(&checked.causes());
+    Ok(checked)
+}
+
+impl Checked {
+    fn of(subject: &Subject, analysis: Analysis) -> Checked {
+        let verdict = word(analysis.verdict, analysis.counts.known());
+        let found = analysis.isolation.as_ref().map(|report| report.anomalies.len());
+        Checked {
+            version: 1,
+            file: subject.name.clone(),
+            verdict,
+            exit: 0,
+            sentence: if verdict == Word::NotJudged {
+                "unknown: the history has no completed operations".to_owned()
+            } else {
+                analysis.sentence
+            },
+            counts: analysis.counts,
+            keys: analysis.keys,
+            anomalies: Vec::new(),
+            anomalies_count: found.unwrap_or(usize::from(verdict == Word::NotLinearizable)),
+            failing: Vec::new(),
+            promises: None,
+            core: analysis.explanation,
+            counterexample: analysis.counterexample,
+            isolation: analysis.isolation,
+            availability: None,
+            late: Vec::new(),
+            warnings: analysis.warnings,
+            check_ms: analysis.elapsed_ms,
+        }
+    }
+
+    fn of_keys(subject: &Subject, gathered: Gathered, warnings: Vec<String>) -> (Checked, Asks) {
+        let Whole { report, anomalies, failing, promises, asks } = gathered.finish(&subject.spans);
+        let mut analysis = Analysis::new(report.verdict, "");
+        // The same headline as at the end of the run.
+        analysis.sentence = anomalies
+            .first()
+            .map_or_else(|| report.sentence(), |first| format!("invalid: {}", first.sentence));
+        analysis.counterexample = anomalies.first().map(|first| first.operations.clone()).unwrap_or_default();
+        (analysis.counts, analysis.keys, analysis.elapsed_ms) =
+            (report.counts, report.keys.len(), report.elapsed_ms);
+        let (promises, anomalies_count) = (Some(promises), report.anomalies.len());
+        (
+            Checked {
+                anomalies,
+                anomalies_count,
+                failing,
+                promises,
+                warnings,
+                ..Checked::of(subject, analysis)
+            },
+            asks,
+        )
+    }
+
+    /// Returns the reasons for a non-zero exit code.
+    fn causes(&self) -> Vec<Cause> {
+        let is_late = !self.late.is_empty();
+        cause_of(self.verdict).into_iter().chain(is_late.then_some(Cause::Availability)).collect()
+    }
+
+    /// The verdict and its sentence.
+    fn line(&self) -> String {
+        let rest = self.sentence.split_once(": ").map_or(self.sentence.as_str(), |(_, rest)| rest);
+        let verdict = match (&self.isolation, self.verdict) {
+            (Some(report), _) => report.verdict.to_string(),
+            (None, Word::NotJudged) => Word::Unknown.to_string(),
+            (None, verdict) => verdict.to_string(),
+        };
+        printable(&format!("{verdict}: {}", full_stop(rest)))
+    }
+
+    /// Returns the anomalies, followed by the verdict.
+    fn text(&self, is_verbose: bool) -> String {
+        let printed = self.anomalies.iter().take(if is_verbose { usize::MAX } else { PRINTED_MAX });
+        let mut details: Vec<String> =
+            printed.map(|anomaly| format!("{}: {}", anomaly.kind, anomaly.sentence)).collect();
+        if (1..self.anomalies_count).contains(&details.len()) {
+            details.push(format!("… and {} more", self.anomalies_count - details.len()));
+        }
+        if let Some(report) = &self.isolation {
+            let text = if is_verbose { format!("{report:#}") } else { report.to_string() };
+            details.extend(text.lines().skip(1).filter(|line| !line.is_empty()).map(str::to_owned));
+        }
+        details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
+        details.extend(self.core.iter().map(|line| format!("  {line}")));
+        details.extend(
+            self.promises.iter().filter(|_| self.verdict == Word::NotLinearizable).flat_map(promise_words),
+        );
+        details.extend(
+            self.availability.iter().flat_map(availability).map(|line| format!("availability: {line}")),
+        );
+        let details = details.iter().map(|line| format!("  {}\n", printable(line)));
+        let late = self.late.iter().map(|late| format!("availability: {late}\n"));
+        details.chain([self.line() + "\n"]).chain(late).collect()
+    }
+}
+
+/// Adds requirements to those stored with the run.
+fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str) -> Result<(), Failure> {
+    let Some(first) = requirements.first() else { return Ok(()) };
+    let Some(stored) = stored else {
+        let error = anyhow::anyhow!(
+            "--require {first}: no faults are known for `{what}`\nhint: name a run (`ordeal list`) that is not a scenario"
+        );
+        return Err(Failure { cause: Cause::Usage, error });
+    };
+    are_measured(requirements, &stored.kinds)?;
+    stored.requirements.extend(requirements);
+    Ok(())
+}
+
+/// The stored data from which the availability of a run is computed.
+struct Stored {
+    shards: u32,
+    /// The faults that it was to have.
+    kinds: Vec<FaultKind>,
+    events: Vec<Event>,
+    requirements: Vec<Requirement>,
+}
+
+impl Stored {
+    /// Returns `None` for a scenario, whose availability is not measured.
+    fn of(run: &RunDir) -> Result<Option<Stored>, StoreError> {
+        let plan = run.read_plan()?;
+        let requirements = run.read_requirements()?;
+        // A harness that was killed very early has not begun the file.
+        let events = if run.events().exists() { run.read_events()? } else { Vec::new() };
+        let Settings { shards, faults: kinds, .. } = plan.settings;
+        Ok(plan.scenario.is_none().then_some(Stored { shards, kinds, events, requirements }))
+    }
+}

@@ -1,0 +1,108 @@
+//! Checks a key-value history that exceeds the memory limit: it is split by key into files, which are checked in turn.
+
+use std::collections::BTreeSet;
+
+use ordeal_history::Budget;
+use ordeal_history::check::Pipeline;
+use ordeal_history::check::spill::Parts;
+
+use crate::artifacts::FaultSpan;
+use crate::cli::Failure;
+use crate::cli::input::Subject;
+use crate::exit::Cause;
+use crate::run::progress::Screen;
+use crate::verdict::{Gathered, Shown};
+
+/// A part may take half of the memory. The search gets the other half.
+const PART_OF_MEMORY: usize = 2;
+
+pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
+    let bytes = pipeline.input.bytes_in_memory().map_err(Failure::of(Cause::BadInput))?;
+    Ok(pipeline.model.is_key_value() && bytes > pipeline.budget.memory_bytes / PART_OF_MEMORY)
+}
+
+/// Returns the result and the warnings.
+pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(Gathered, Vec<String>), Failure> {
+    let (parts, spans, budget) = (divide(subject)?, &subject.spans, &subject.pipeline.budget);
+    let screen = Screen::new();
+    let mut checker =
+        InParts { parts: &parts, spans, shards, screen: &screen, budget: *budget, shown: Shown::default() };
+    checker.budget.memory_bytes /= PART_OF_MEMORY;
+    let mut gathered: Vec<Gathered> = Vec::new();
+    let mut undecided = Vec::new();
+    for part in 0..parts.len() {
+        let of_part = checker.check(part, parts.len() - part)?;
+        if of_part.undecided() > 0 {
+            undecided.push(part);
+        }
+        gathered.push(of_part);
+    }
+    // Most parts need a moment: what they left of their time is for those that had too little.
+    for (at, &part) in undecided.iter().enumerate().filter(|_| parts.len() > 1) {
+        let again = checker.check(part, undecided.len() - at)?;
+        if again.undecided() < gathered[part].undecided() {
+            gathered[part] = again;
+        }
+    }
+    screen.clear();
+    let mut whole = Gathered::default();
+    gathered.into_iter().for_each(|part| whole.join(part));
+    let shown = checker.shown.warning();
+    Ok((whole, parts.warnings.into_iter().chain(shown).collect()))
+}
+
+/// Writes the operations on the selected keys to parts.
+fn divide(subject: &Subject) -> Result<Parts, Failure> {
+    let (pipeline, mut fits, mut known) = (&subject.pipeline, Ok(()), BTreeSet::new());
+    let parts = Parts::of_input(
+        &pipeline.input,
+        pipeline.budget.memory_bytes / PART_OF_MEMORY,
+        &mut |op, key, call| {
+            if !pipeline.keys.is_empty() && !known.contains(key) {
+                known.insert(key.to_owned());
+            }
+            let is_selected = pipeline.selects(key);
+            if is_selected && fits.is_ok() {
+                fits = pipeline.require_call(op, call);
+            }
+            is_selected
+        },
+    );
+    let parts = parts.map_err(Failure::of(Cause::BadInput))?;
+    pipeline.require_keys(known.into_iter()).and(fits).map_err(|error| subject.failure(error))?;
+    Ok(parts)
+}
+
+struct InParts<'a> {
+    parts: &'a Parts,
+    spans: &'a [FaultSpan],
+    /// Of a run.
+    shards: Option<u32>,
+    screen: &'a Screen,
+    /// What is left.
+    budget: Budget,
+    /// So far.
+    shown: Shown,
+}
+
+impl InParts<'_> {
+    /// Checks one of the `left` remaining parts, in its share of the time.
+    fn check(&mut self, part: usize, left: usize) -> Result<Gathered, Failure> {
+        let history = self.parts.load(part).map_err(Failure::of(Cause::BadInput))?;
+        self.shown.add(&history);
+        let share = u32::try_from(left).map_or(self.budget.time, |left| self.budget.time / left);
+        let started = std::time::Instant::now();
+        let mut report =
+            ordeal_history::check(&history, &Budget { time: share, ..self.budget }, &|progress| {
+                let (done, keys) = (progress.keys_done, progress.keys);
+                self.screen.progress(|| {
+                    format!("checking: part {} of {}, {done} of {keys} keys", part + 1, self.parts.len())
+                });
+            });
+        self.parts.caveats.apply(&history, &mut report);
+        self.budget.time = self.budget.time.saturating_sub(started.elapsed());
+        let mut gathered = Gathered::of_run(self.shards);
+        gathered.add(&history, report, self.spans);
+        Ok(gathered)
+    }
+}

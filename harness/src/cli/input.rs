@@ -1,0 +1,239 @@
+//! The flags and the input that `check`, `show`, `report` and `convert` share.
+
+use std::collections::BTreeSet;
+use std::fs::{File, FileType};
+use std::io;
+use std::os::fd::IntoRawFd;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clap::Args;
+use clap::builder::BoolishValueParser;
+use ordeal_history::Budget;
+use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_history::check::{CheckError, Checked, Pipeline};
+use ordeal_history::display::{Timeline, printable, shell_word};
+use ordeal_history::formats::{Format, Input, is_report};
+use ordeal_history::models::ModelKind;
+
+use super::{Failure, StoreArgs, time};
+use crate::artifacts::{FaultSpan, RunDir, Store, spans};
+use crate::exit::Cause;
+use crate::run::progress::{Screen, say};
+use crate::verdict::{Shown, isolation};
+
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    /// The model of the system; `ordeal check --help` lists them [default: key-value]
+    #[arg(short, long, value_name = "MODEL")]
+    pub(super) model: Option<ModelKind>,
+    /// The isolation levels that transactions must satisfy [default: strict-serializable]
+    #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
+    consistency_models: Vec<ConsistencyModel>,
+    /// The initial value of each key or object, as EDN or JSON [default: absent or empty]
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    initial: Option<String>,
+    /// Whether pairs are a key and a value, as jepsen.independent writes them [default: inferred]
+    #[arg(long, value_name = "yes|no", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    independent: Option<bool>,
+    /// Use only the operations on this key; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(super) key: Vec<String>,
+    /// The format of the input [default: detected]
+    #[arg(long, visible_alias = "from", value_name = "FORMAT")]
+    format: Option<Format>,
+    /// The time limit for checking one file
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
+    timeout: Duration,
+    /// The memory limit for checking, in MiB; `check` splits a larger history by key into files in TMPDIR
+    #[arg(long, value_name = "MIB", default_value_t = 2_048)]
+    memory: usize,
+    #[command(flatten)]
+    pub(super) store: StoreArgs,
+}
+
+/// The history that a command works on.
+pub(super) struct Subject {
+    pub(super) name: String,
+    pub(super) pipeline: Pipeline,
+    /// The run that recorded it, and the faults of that run.
+    pub(super) run: Option<RunDir>,
+    pub(super) spans: Vec<FaultSpan>,
+}
+
+impl HistoryArgs {
+    /// Whether the flags ask another question than the one that a run has stored the answer to.
+    pub(super) fn is_custom(&self) -> bool {
+        self.model.is_some()
+            || self.initial.is_some()
+            || !self.key.is_empty()
+            || !self.consistency_models.is_empty()
+    }
+
+    /// Opens a file, a directory, a stream or a run.
+    pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
+        let (path, run) = locate(what, &self.store.store).map_err(Failure::of(Cause::BadInput))?;
+        let (mut model, mut levels) = (self.model.clone(), self.consistency_models.clone());
+        let stored = run.as_ref().map(isolation::models).transpose().map_err(Failure::of(Cause::BadInput))?;
+        if let Some(stored) = stored.flatten()
+            && *model.get_or_insert(ModelKind::ListAppend) == ModelKind::ListAppend
+            && levels.is_empty()
+        {
+            levels = stored;
+        }
+        let model = match model {
+            Some(model) if !levels.is_empty() && !model.is_transactional() => {
+                let error = anyhow!(
+                    "--consistency-models does not apply to the model {model}\nhint: use --model list-append or rw-register"
+                );
+                return Err(Failure { cause: Cause::Usage, error });
+            }
+            None if !levels.is_empty() => Some(ModelKind::ListAppend),
+            model => model,
+        };
+        let mut input = Input::new(&path, self.format);
+        (input.independent, input.initial) = (self.independent, self.initial.clone());
+        let mut pipeline = Pipeline::new(input, model).map_err(Failure::of(Cause::BadInput))?;
+        (pipeline.keys, pipeline.consistency_models) = (self.key.clone(), levels);
+        pipeline.budget = Budget { time: self.timeout, memory_bytes: self.memory.saturating_mul(1 << 20) };
+        let spans = run
+            .as_ref()
+            .and_then(|run| run.read_events().ok())
+            .map(|events| spans(&events))
+            .unwrap_or_default();
+        let name = if run.is_some() { path.display().to_string() } else { what.to_owned() };
+        Ok(Subject { name, pipeline, run, spans })
+    }
+}
+
+impl Subject {
+    /// Checks the history in memory, with a progress line.
+    pub(super) fn check(&self) -> Result<Checked, Failure> {
+        let screen = Screen::new();
+        let mut checked = self.pipeline.run(&|progress| {
+            screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
+        });
+        screen.clear();
+        if let Ok(Checked::Keys(imported, ..)) = &mut checked {
+            let mut shown = Shown::default();
+            shown.add(&imported.loaded.history);
+            imported.loaded.warnings.extend(shown.warning());
+        }
+        checked.map_err(|error| self.failure(error))
+    }
+
+    /// Reads all operations of a history of any model, as text.
+    pub(super) fn timeline(&self) -> Result<Timeline, Failure> {
+        Timeline::read(&self.pipeline.input, self.pipeline.model.is_transactional())
+            .map_err(Failure::of(Cause::BadInput))
+    }
+
+    pub(super) fn failure(&self, error: CheckError) -> Failure {
+        let (name, model) = (&self.name, &self.pipeline.model);
+        let text = error.to_string().lines().map(printable).collect::<Vec<_>>().join("\n");
+        let (cause, error) = match error {
+            CheckError::Format(error) => (Cause::BadInput, error.into()),
+            CheckError::NoSuchKey { key, known } => {
+                let hint = near(&key, &known.iter().map(String::as_str).collect());
+                (Cause::Usage, anyhow!("{name}: {text}\nhint: {hint}"))
+            }
+            CheckError::Options(_) => (Cause::Usage, anyhow!("--model {model}: {text}")),
+            _ => (Cause::BadInput, anyhow!("{name}: {text}")),
+        };
+        Failure { cause, error }
+    }
+}
+
+pub(super) fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| say(&format!("warning: {warning}")));
+}
+
+/// Whether `what` names a history and not a run.
+pub(super) fn is_history(what: &str) -> bool {
+    Path::new(what).is_file() || is_report(Path::new(what)) || stream(what).is_some()
+}
+
+/// Returns the path of an input that can be read only once: `-`, `/dev/stdin` or `<(command)`.
+pub(super) fn stream(what: &str) -> Option<&Path> {
+    let path = Path::new(if what == "-" { "/dev/stdin" } else { what });
+    let is_stream = |kind: FileType| kind.is_fifo() || kind.is_char_device() || kind.is_socket();
+    (what == "-" || path.metadata().is_ok_and(|found| is_stream(found.file_type()))).then_some(path)
+}
+
+fn locate(what: &str, store: &Path) -> anyhow::Result<(PathBuf, Option<RunDir>)> {
+    if let Some(stream) = stream(what) {
+        return Ok((buffered(stream).with_context(|| format!("read `{what}`"))?, None));
+    }
+    if is_history(what) {
+        return Ok((what.into(), None));
+    }
+    let run = Store::at(store).find(what).map_err(|_| {
+        anyhow!("`{what}` is not a history, a directory with one, or a run\nhint: check the path; `ordeal list` shows the runs in {}", store.display())
+    })?;
+    Ok((run.history(), Some(run)))
+}
+
+/// Copies a stream to an unnamed file, because a history is read more than once.
+fn buffered(stream: &Path) -> io::Result<PathBuf> {
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut File::open(stream)?, &mut file)?;
+    Ok(PathBuf::from(format!("/proc/self/fd/{}", file.into_raw_fd())))
+}
+
+/// Names that are shown of those that are there.
+const NEAR_MAX: usize = 5;
+
+/// Characters of names that are compared: longer ones differ early or not by a slip.
+const COMPARED_CHARS_MAX: usize = 64;
+
+fn near(missing: &str, known: &BTreeSet<&str>) -> String {
+    let mut names: Vec<(usize, &str)> = known.iter().map(|name| (distance(missing, name), *name)).collect();
+    names.sort_unstable();
+    let shown: Vec<String> = names.iter().take(NEAR_MAX).map(|(_, name)| shell_word(name)).collect();
+    match names.len() {
+        0 => "the history has no keys: leave out --key".to_owned(),
+        all if all <= NEAR_MAX => format!("it has {}", shown.join(", ")),
+        all => format!("nearest to it are {}, of {all} keys", shown.join(", ")),
+    }
+}
+
+/// How many letters must be put in, taken out or changed (Levenshtein).
+fn distance(one: &str, other: &str) -> usize {
+    let other: Vec<char> = other.chars().take(COMPARED_CHARS_MAX).collect();
+    let mut row: Vec<usize> = (0..=other.len()).collect();
+    for (at, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
+        for (column, found) in other.iter().enumerate() {
+            let changed = diagonal + usize::from(letter != *found);
+            diagonal = row[column + 1];
+            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
+        }
+    }
+    row[other.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn models_have_names() {
+        assert_eq!("kv".parse(), Ok(ModelKind::KeyValue));
+        assert_eq!("bank=5,0".parse(), Ok(ModelKind::Bank(vec![5, 0])));
+        for wrong in ["", "bank=", "bank=1,x", "queue=3", "stack"] {
+            assert!(wrong.parse::<ModelKind>().unwrap_err().contains("cas-register"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_nearest_names_stand_first() {
+        assert_eq!((distance("k1", "k1"), distance("k1", "k12"), distance("", "abc")), (0, 1, 3));
+        assert_eq!(distance("kitten", "sitting"), 3);
+        let known = BTreeSet::from(["k1", "k2", "k3", "k4", "k5", "k12", "other"]);
+        assert!(near("k11", &known).starts_with("nearest to it are k1, k12, "), "{}", near("k11", &known));
+        assert_eq!(near("x", &BTreeSet::from(["a", "b"])), "it has a, b");
+        assert_eq!(near("7", &BTreeSet::from(["\"7\"", "it's"])), r#"it has '"7"', 'it'\''s'"#);
+    }
+}
