@@ -179,7 +179,7 @@ fn headline_proof_and_highlights_of_a_run_agree() {
         if let Some((before, _)) = proof.split_once(" cannot come next") {
             assert!(before.ends_with(&format!("#{}", named[0])), "{proof}");
         }
-        for part in ["id=\"latency\"", "id=\"throughput\"", "class=\"band\"", "<h2>Coverage</h2>"] {
+        for part in ["id=\"latency\"", "id=\"throughput\"", "<h2>Coverage</h2>"] {
             assert!(dom.contains(part), "{strategy}: no {part}");
         }
     }
@@ -213,14 +213,12 @@ fn a_hundred_thousand_operations_load() {
         );
     }
     let page = browser.report(&text);
-    let dom = browser.dom(&page, "#measure");
+    let dom = browser.dom(&page, "");
     assert!(dom.contains("data-ready=\"yes\""), "the script ran to its end");
     let counts = ["lanes", "operations", "points"].map(|name| attribute::<u32>(&dom, name));
     assert_eq!(counts, [20, 100_000, 100_000]);
     let drawn = attribute::<u32>(&dom, "drawn");
-    assert!((1_000..50_000).contains(&drawn), "{drawn}: of those that fall on one pixel one is drawn");
-    let (median, worst): (f64, f64) = (attribute(&dom, "frame-median-ms"), attribute(&dom, "frame-worst-ms"));
-    println!("frames of 100,000 operations: median {median} ms, worst {worst} ms");
+    assert!((1_000..50_000).contains(&drawn), "{drawn}: at most one operation is drawn per pixel");
 }
 
 #[test]

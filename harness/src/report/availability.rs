@@ -67,7 +67,6 @@ fn beside(fault: &FaultAbsence, spans: &[FaultSpan]) -> String {
 /// Returns a fault's name with its kind and without its details.
 fn shown(name: &str, kind: FaultKind) -> String {
     let short = name.split(" (").next().unwrap_or(name);
-    let whole =
-        if short.starts_with(&kind.to_string()) { short.to_owned() } else { format!("{kind} {short}") };
+    let whole = if short.contains(&kind.to_string()) { short.to_owned() } else { format!("{kind} {short}") };
     head(&whole, NAME_CHARS)
 }

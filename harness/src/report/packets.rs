@@ -22,7 +22,7 @@ pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool)
     let _ = writeln!(
         page,
         "<details id=\"packets\"{}><summary>Packets around {}</summary>\n<p class=\"dim\">Each arrow is a packet, and time \
-         runs downwards. Thin: delivered. Dashed, with ✗: dropped. Thick: delayed, duplicated or corrupted. \
+         runs downwards. Thin: delivered. Dashed, with ✗: dropped or held. Thick: delayed, duplicated or corrupted. \
          <code>packets.log</code> has the full record, <code>ordeal report RUN --again --around 12.5s</code> shows another \
          time, and <code>ordeal run --pcap</code> also records unimpaired links.</p>\n{}</details>",
         if is_open { " open" } else { "" },

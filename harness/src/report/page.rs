@@ -164,29 +164,26 @@ fn key_value_scene<'a>(history: &'a History, report: &Report, anomalies: &[Anoma
     }
 }
 
-/// Writes the first counterexample, the timeline and the plots.
+/// Writes the counterexample, the timeline and the plots. Without a counterexample the plots come first.
 fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>) {
-    match isolation.map(|result| result.anomalies.as_slice()) {
-        Some(anomalies @ [first, others @ ..]) => {
-            scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
-            cycle::section(page, first);
-            scene.section(page);
-            cycle::others(page, others);
-        }
-        _ => {
-            if let Some(result) = isolation.filter(|result| !result.allowed.is_empty()) {
-                markup::note(
-                    page,
-                    &format!("Found, but not prohibited at this level: {}.", result.allowed.join(", ")),
-                );
-            }
-            scene.section(page);
-            if let Some(first) = scene.counterexamples.first() {
-                first.section(page, &scene.entries, &scene.bands);
-            }
-        }
+    if let Some(anomalies @ [first, others @ ..]) = isolation.map(|result| result.anomalies.as_slice()) {
+        scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
+        cycle::section(page, first);
+        scene.section(page);
+        cycle::others(page, others);
+    } else if let Some(first) = scene.counterexamples.first() {
+        scene.section(page);
+        first.section(page, &scene.entries, &scene.bands);
+    } else if let Some(result) = isolation.filter(|result| !result.allowed.is_empty()) {
+        markup::note(
+            page,
+            &format!("Found, but not prohibited at this level: {}.", result.allowed.join(", ")),
+        );
     }
     plots::section(page, &scene.entries, &scene.bands);
+    if scene.counterexamples.is_empty() {
+        scene.section(page);
+    }
 }
 
 /// Writes which guarantees held, and lists the first of `count` anomalies.

@@ -14,10 +14,11 @@ const LATENCY_HEIGHT: f64 = 200.0;
 const THROUGHPUT_HEIGHT: f64 = 140.0;
 /// Points are snapped to a grid of this size, which bounds their number.
 const GRID: f64 = 3.0;
-/// The largest number of intervals for rates and quantiles.
-const BUCKETS_MAX: usize = 200;
+/// The largest number of intervals for rates, and for quantiles, which need more samples.
+const BUCKETS_MAX: usize = 150;
+const QUANTILE_BUCKETS_MAX: usize = 40;
 /// Fewer intervals are used if they would average fewer operations than this.
-const OPERATIONS_PER_BUCKET: usize = 20;
+const OPERATIONS_PER_BUCKET: usize = 60;
 const OUTCOMES: [Status; 3] = [Status::Ok, Status::Failed, Status::Unknown];
 
 pub(super) fn section(page: &mut String, entries: &[&dyn Entry], bands: &[Band]) {
@@ -27,9 +28,14 @@ pub(super) fn section(page: &mut String, entries: &[&dyn Entry], bands: &[Band])
     }
     let axis = Axis::around(entries);
     let bands = BandRows::new(axis, bands);
-    let buckets = (entries.len() / OPERATIONS_PER_BUCKET).clamp(2, BUCKETS_MAX);
-    let latency = Panel { axis, buckets, top: bands.height() + TITLE_HEIGHT, height: LATENCY_HEIGHT };
-    let throughput = Panel { top: latency.y(0.0) + TITLE_HEIGHT, height: THROUGHPUT_HEIGHT, ..latency };
+    let buckets = (entries.len() / OPERATIONS_PER_BUCKET).clamp(10, BUCKETS_MAX);
+    let latency = Panel {
+        axis,
+        buckets: buckets.min(QUANTILE_BUCKETS_MAX),
+        top: bands.height() + TITLE_HEIGHT,
+        height: LATENCY_HEIGHT,
+    };
+    let throughput = Panel { top: latency.y(0.0) + TITLE_HEIGHT, height: THROUGHPUT_HEIGHT, axis, buckets };
     let bottom = throughput.y(0.0);
     page.push_str("<h2>Latency and throughput</h2>\n");
     page.push_str(&open(bottom + 22.0, "latency and throughput over time, with faults shaded"));

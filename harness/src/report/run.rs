@@ -29,7 +29,7 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
     };
     let _ = writeln!(
         page,
-        "<p class=\"dim\">{} · {network} · {} nodes, {} · seed {} · exit code {}<br>To repeat it: <code>ordeal {}</code></p>",
+        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {}<br>To repeat it: <code>ordeal {}</code></p>",
         cell(&summary.system),
         settings.nodes,
         cell(&load),

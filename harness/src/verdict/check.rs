@@ -136,11 +136,7 @@ fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
 fn title(span: &FaultSpan) -> String {
     let kind = span.kind.to_string();
     // `kill n3` names its kind, but `isolate n2 (…)` does not.
-    if span.name.starts_with(&kind) {
-        format!("the {}", span.name)
-    } else {
-        format!("the {kind} {}", span.name)
-    }
+    if span.name.contains(&kind) { format!("the {}", span.name) } else { format!("the {kind} {}", span.name) }
 }
 
 fn noun(operation: &Operation) -> &'static str {

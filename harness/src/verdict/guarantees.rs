@@ -22,7 +22,7 @@ pub fn promise_words(promises: &Promises) -> Vec<String> {
     let staleness = &promises.staleness;
     lines.push(match staleness.stale {
         0 if staleness.reads == 0 => "how stale reads were is not known".to_owned(),
-        0 => format!("none of {} reads that can be told was stale", staleness.reads),
+        0 => format!("none of the {} reads with a known source was stale", staleness.reads),
         stale => format!(
             "{stale} of {} reads were stale, by {:.1} ms and by {} writes at most",
             staleness.reads,
@@ -32,7 +32,7 @@ pub fn promise_words(promises: &Promises) -> Vec<String> {
     });
     let (lost, duplicated, phantom) = (promises.lost, promises.duplicated, promises.phantom);
     lines.push(format!(
-        "of the broken promises named: {lost} lost, {duplicated} duplicated, {phantom} phantom"
+        "among the reported anomalies: {lost} lost, {duplicated} duplicated, {phantom} phantom"
     ));
     lines
 }

@@ -35,7 +35,7 @@ function describePart(part) {
     const isFree = part.open.includes(columns.id[op]) ? ", whether or not it took effect" : "";
     const when = isOpen(op) ? `${moment(at[op])}, outcome unknown` : `${moment(at[op])} to ${moment(end[op])}`;
     item.append(mark, element("b", "", `#${columns.id[op]} c${columns.client[op]} ${callText(op)} ${resultText(op)}`),
-      element("span", "dim", ` ${when}${isFree} ${text(columns.node, op)}`));
+      element("div", "dim", [when + isFree, text(columns.node, op)].filter(Boolean).join(", ")));
     item.addEventListener("click", () => choose(op));
     list.append(item);
   }

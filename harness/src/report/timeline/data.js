@@ -39,7 +39,8 @@ const failing = source.failing.map((part) => {
   return { ...part, ops, shows, key: columns.key[shows] };
 });
 
-const bandKinds = [...new Set(bands.map((band) => band.kind))].sort();
+const byRow = (one, other) => one.isFault - other.isFault || one.kind.localeCompare(other.kind);
+const bandKinds = [...new Set([...bands].sort(byRow).map((band) => band.kind))];
 const groups = [...new Set(source.leaders.map((lead) => lead.group))].sort((a, b) => a - b);
 
 const text = (column, op) => source.strings[column[op]];
@@ -48,13 +49,13 @@ const resultText = (op) => text(columns.result, op);
 // The value that an operation read, or else the one that it wrote.
 const valueOf = (op) => (/^[=≠] /.test(resultText(op)) ? resultText(op).slice(2) : text(columns.argument, op).split(" → ").pop());
 
+// Durations and times are truncated instead of rounded, to match the headline.
 function span(ns) {
-  if (ns < 1e3) return `${Math.round(ns)} ns`;
-  if (ns < 1e6) return `${+(ns / 1e3).toPrecision(3)} µs`;
-  if (ns < 1e9) return `${+(ns / 1e6).toPrecision(3)} ms`;
-  return `${+(ns / 1e9).toPrecision(4)} s`;
+  if (ns < 1e3) return `${Math.floor(ns)} ns`;
+  if (ns < 1e6) return `${Math.floor(ns / 1e3)} µs`;
+  if (ns < 1e9) return `${Math.floor(ns / 1e5) / 10} ms`;
+  return `${(Math.floor(ns / 1e6) / 1e3).toFixed(3)} s`;
 }
-// Truncates instead of rounding, to match the headline.
 function moment(ns, digits = 3) {
   const unit = 10 ** (9 - digits);
   return `${(Math.floor((ns + source.base) / unit) / 10 ** digits).toFixed(digits)} s`;

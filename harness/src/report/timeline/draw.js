@@ -40,6 +40,7 @@ function draw() {
   drawHeads(pen);
   pen.restore();
   drawNames(pen, first, until);
+  drawScrollbar(pen);
   drawMap();
   Object.assign(figure.dataset, { drawn: counts.drawn, marks: counts.marks, pointsDrawn: counts.points });
 }
@@ -130,6 +131,14 @@ function drawNames(pen, first, until) {
   pen.textAlign = "left";
 }
 
+function drawScrollbar(pen) {
+  if (scrollMax() === 0) return;
+  const track = view.height - top();
+  const scale = track / (track + scrollMax());
+  pen.fillStyle = colors.dim;
+  pen.fillRect(4, top() + view.scroll * scale, 3, track * scale);
+}
+
 function drawLane(pen, row) {
   const py = y(row);
   pen.fillStyle = colors.rule;
@@ -184,7 +193,7 @@ function drawOperation(pen, op, left, width, py, strength) {
     pen.strokeRect(left + 0.5, py + 5.5, width - 1, view.lane - 12);
     pen.setLineDash([]);
   }
-  if (columns.point[op] >= 0 && width > 2.5) {
+  if (columns.point[op] >= 0 && width > 24) {
     const px = x(at[op] + columns.point[op]);
     pen.globalAlpha = strength;
     pen.fillStyle = colors.fg;
@@ -241,7 +250,9 @@ function drawPart(pen) {
   pen.lineWidth = 1;
 }
 function drawLabel(pen, label, left, right, py, isShown, tint) {
-  const short = label.length > 44 ? `${label.slice(0, 20)}…${label.slice(-23)}` : label;
+  // Shorten the label to fit on the right, because arrows arrive from the left.
+  const half = Math.max(10, Math.floor((view.width - right - 36) / 16));
+  const short = label.length > 2 * half ? `${label.slice(0, half)}…${label.slice(1 - half)}` : label;
   const wide = pen.measureText(short).width + 22;
   const px = right + 6 + wide < view.width ? right + 6 : Math.max(LEFT + 4, left - 6 - wide);
   pen.fillStyle = colors.bg;
@@ -332,7 +343,7 @@ function drawMap() {
   pen.textBaseline = "middle";
   pen.fillStyle = colors.card;
   pen.fillRect(0, 0, view.width, MAP);
-  for (const band of bands) {
+  for (const band of bands.filter((band) => band.isFault)) {
     pen.fillStyle = colors[band.color];
     pen.globalAlpha = 0.4;
     pen.fillRect(place(band.from), 0, Math.max(1, place(bandUntil(band)) - place(band.from)), 4);

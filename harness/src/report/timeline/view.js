@@ -8,6 +8,7 @@ const AXIS = 24;
 const BAND = 17;
 const LANE_MIN = 26;
 const LANE_MAX = 40;
+const HEIGHT_MAX = 620;
 const PINNED_MAX = 12;
 const SHORTEST = 200; // nanoseconds on the whole width
 
@@ -109,7 +110,7 @@ function redraw() {
 function fit() {
   const ratio = window.devicePixelRatio || 1;
   view.width = Math.max(360, canvas.parentElement.clientWidth);
-  const room = Math.max(260, Math.round(window.innerHeight * 0.66));
+  const room = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
   const header = AXIS + (bandKinds.length + groups.length) * BAND + 14;
   view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((room - header) / lanes.length)));
   view.height = Math.min(header + lanes.length * view.lane, Math.max(room, header + 6 * view.lane));
