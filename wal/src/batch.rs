@@ -1,14 +1,13 @@
-//! A batch: what one frame will hold, for any number of groups. It is filled without the log, so one thread can fill the
-//! next while another waits for the disk with the last.
+//! The contents of one frame, for any number of groups. A batch is built without the log, so one thread can
+//! fill the next while another syncs the last.
 
 use crate::bytes::{put_u32, put_u64, u32_at, word};
 use crate::group::Group;
 use crate::runs::{ENDS_LOG, INDEX_MAX, RUN_BYTES, UNKNOWN, entry_checksum, kind};
 
-/// Changes of any number of groups, to become durable together with [`crate::Wal::commit`]. They take effect in the order
-/// of the calls.
+/// Changes that [`crate::Wal::commit`] makes durable atomically. They apply in call order.
 ///
-/// Invariant: `directory` is made of whole runs, and `payload` is as long as they say.
+/// Invariant: `directory` consists of complete runs, which account for all of `payload`.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
     pub(crate) directory: Vec<u8>,
@@ -19,7 +18,7 @@ pub struct Batch {
     open: Option<OpenRun>,
 }
 
-/// The run at the end of the directory, which takes the next entry if it fits behind its last.
+/// The directory's last run, which a consecutive entry extends.
 #[derive(Debug, Clone, Copy)]
 struct OpenRun {
     at: usize,
@@ -30,19 +29,19 @@ struct OpenRun {
 }
 
 impl Batch {
-    /// An empty one.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Batch {
         Batch::default()
     }
 
-    /// Whether there is nothing in it.
+    /// Whether the batch is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.directory.is_empty()
     }
 
-    /// Bytes that it takes in a frame, about.
+    /// The approximate size in a frame.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.directory.len() + self.payload.len()
@@ -57,18 +56,18 @@ impl Batch {
         self.open = None;
     }
 
-    /// An entry at the end of a group's log, its content given in parts. If there are entries with this index or a higher
-    /// one, they go. Two entries of a group with the same index and term must be the same entry: recovery relies on it.
+    /// Appends an entry whose content is the concatenation of `parts`, replacing any entries at or after
+    /// `index`. Recovery relies on group, index and term determining the content.
     ///
     /// # Panics
-    /// When `index` is 0 or above 2^62, or the content is not shorter than 4 GiB. The commit does when an entry leaves a gap behind the
-    /// log's last, or stands before its first.
+    /// If `index` is 0 or not below 2^62, or the content is 4 GiB or more. The commit panics if the entry
+    /// leaves a gap or precedes the log's first index.
     pub fn entry(&mut self, group: u64, index: u64, term: u64, parts: &[&[u8]]) {
         self.push_entry(kind::ENTRIES, (group, index, term), parts);
     }
 
-    /// An entry that the log holds already, once more: in place of one that is damaged, or to free the space of the old
-    /// one. It removes nothing; an index that the log does not reach is left out.
+    /// Rewrites an existing entry, to repair or relocate it. Truncates nothing, and ignores an index outside
+    /// the log.
     ///
     /// # Panics
     /// As [`Batch::entry`].
@@ -76,39 +75,39 @@ impl Batch {
         self.push_entry(kind::REPAIR, (group, index, term), parts);
     }
 
-    /// Term and vote of a group are these now; the vote is a number of the caller's.
+    /// Sets a group's term and vote. The vote is opaque.
     pub fn hard_state(&mut self, group: u64, term: u64, vote: u64) {
         self.push_run((kind::HARD_STATE, 0), group, (term, vote, 0));
         self.hard_states.push((group, term, vote));
     }
 
-    /// The entries from here on go.
+    /// Removes the entries at or after `from`.
     pub fn truncate(&mut self, group: u64, from: u64) {
         self.push_run((kind::TRUNCATE, 0), group, (from, 0, UNKNOWN));
     }
 
-    /// A snapshot up to this entry exists; the caller has made it durable before. The log stays as it is.
+    /// Records a snapshot through this entry, which the caller has already made durable. Keeps the log.
     pub fn snapshot(&mut self, group: u64, index: u64, term: u64) {
         self.push_run((kind::SNAPSHOT, 0), group, (index, term, 0));
     }
 
-    /// As [`Batch::snapshot`]; but if the log does not hold that very entry, all of it goes, and begins anew behind the
-    /// snapshot. Whether it did is written down, and not found out again by a recovery.
+    /// Like [`Batch::snapshot`], but discards the whole log unless it holds that entry. The decision is
+    /// recorded, so recovery does not repeat it.
     pub fn install(&mut self, group: u64, index: u64, term: u64) {
         self.push_run((kind::SNAPSHOT, IF_NOT_HELD), group, (index, term, 0));
     }
 
-    /// The entries before this index are needed no more.
+    /// Discards the entries before `first`.
     pub fn compact(&mut self, group: u64, first: u64) {
         self.push_run((kind::COMPACT, 0), group, (first, 0, 0));
     }
 
-    /// The group, with all that is known of it, is needed no more.
+    /// Discards all state of a group.
     pub fn destroy(&mut self, group: u64) {
         self.push_run((kind::DESTROY, 0), group, (0, 0, 0));
     }
 
-    /// As [`Batch::repair`], of an entry that was compared with this checksum just now.
+    /// Like [`Batch::repair`], for content just verified against `checksum`.
     pub(crate) fn moved(&mut self, identity: (u64, u64, u64), content: &[u8], checksum: u32) {
         self.payload.extend_from_slice(content);
         self.push_item(kind::REPAIR, identity, content.len(), checksum);
@@ -143,7 +142,7 @@ impl Batch {
         for part in parts {
             self.payload.extend_from_slice(part);
         }
-        // Not of the copy, where that can be: to read what was just stored in other pieces waits for the stores.
+        // Checksum the source if possible: reading the fresh copy would stall on store forwarding.
         let content = if let [whole] = parts { whole } else { &self.payload[start..] };
         let checksum = entry_checksum(group, index, term, content);
         self.push_item(kind, (group, index, term), content.len(), checksum);
@@ -172,12 +171,12 @@ impl Batch {
         self.entries += 1;
     }
 
-    /// Writes down what only the log knows: the term of the entry before a run.
+    /// Fills in the term of the entry before a run, which only the log knows.
     pub(crate) fn set_before(&mut self, run_at: usize, before: u64) {
         put_u64(&mut self.directory, run_at + 32, before);
     }
 
-    /// Writes down whether an installed snapshot ended the log.
+    /// Fills in whether an installed snapshot discarded the log.
     pub(crate) fn set_ends_log(&mut self, run_at: usize, ends_log: bool) {
         self.directory[run_at + 1] = if ends_log { ENDS_LOG } else { 0 };
     }
@@ -188,5 +187,5 @@ impl Batch {
     }
 }
 
-/// Flag of a snapshot mark in a batch, never in a file: the log decides.
+/// Snapshot flag that leaves the decision to the log. Never written to a file.
 const IF_NOT_HELD: u8 = 0x80;

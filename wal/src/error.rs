@@ -1,4 +1,4 @@
-//! What can go wrong, told apart by what the caller can do about it.
+//! WAL errors, distinguished by how the caller can recover.
 
 use std::fmt;
 use std::io;
@@ -6,101 +6,101 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 
-/// A log that could not do what was asked.
+/// Why a WAL operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// Another process, or another [`crate::Wal`] of this one, has the log open. End it first.
+    /// Another process or another [`crate::Wal`] has the log open.
     #[error("{} is held by another process\nhint: fuser -v {}", path.display(), path.display())]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
-    /// The directory holds the log of another store. Nothing was touched; give the right directory.
+    /// The log belongs to another store. Nothing was modified.
     #[error("{} belongs to store {found:016x}, not to {expected:016x}", path.display())]
     Foreign {
-        /// The segment that says so.
+        /// The offending segment.
         path: PathBuf,
         /// The store it belongs to.
         found: u64,
         /// The store of the caller's [`crate::Options`].
         expected: u64,
     },
-    /// The log was written by another build. Nothing was touched; use that build.
+    /// The format version is unsupported. Nothing was modified.
     #[error("{} has format version {found}, this build reads {}", path.display(), crate::VERSION)]
     Version {
-        /// The segment that says so.
+        /// The offending segment.
         path: PathBuf,
         /// Its version.
         found: u16,
     },
-    /// The log was written by a build that can do what this one cannot. Nothing was touched; use that build.
+    /// The log uses unsupported features. Nothing was modified.
     #[error("{} uses features that this build does not know: {flags:#x}", path.display())]
     Flags {
-        /// The segment that says so.
+        /// The offending segment.
         path: PathBuf,
         /// Its incompatible flags.
         flags: u32,
     },
-    /// Bytes that a sync had vouched for are damaged, and nothing can be said of what they held.
+    /// Durable data is corrupt and its content is unknown.
     #[error("{}: {what} at {offset}", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Where in it.
+        /// The offset in the segment.
         offset: u64,
-        /// What is wrong there, such as `magic of header`.
+        /// The invalid field, such as `magic of header`.
         what: &'static str,
     },
-    /// There is no room for another segment, or no descriptor to read one with. The log is as it was, and the batch was not written:
-    /// free something, or make room, and try again. What has no entries still goes, for a while.
+    /// A resource ran out. The log is unchanged and the call may be retried. Batches without entries can
+    /// still use the reserve.
     #[error("no {shortage} for {wanted} bytes in {}{}", path.display(), shortage.hint(path))]
     NoSpace {
         /// The file that did not fit, or the directory of the log.
         path: PathBuf,
-        /// Bytes of the segment that was to be made, or of what is read at a time.
+        /// The size of the segment or read buffer that was needed.
         wanted: u64,
-        /// What it is that there is none of.
+        /// The exhausted resource.
         shortage: Shortage,
     },
-    /// An earlier call failed half-way, and nobody knows what the disk holds. Only opening the log anew tells.
+    /// An earlier call failed and left the disk in an unknown state. The log must be reopened.
     #[error("log is out of use after an earlier failure: {cause}")]
     Poisoned {
-        /// What the earlier call answered.
+        /// The earlier error.
         cause: String,
     },
-    /// The batch, or what a start has to write anew, is longer than any segment may be; it was not written.
+    /// The batch, or the data that recovery must rewrite, exceeds the maximum size. Nothing was written.
     #[error("batch of {bytes} bytes, the limit is {}", crate::FRAME_BYTES_MAX)]
     TooLarge {
         /// Bytes of its frame.
         bytes: usize,
     },
-    /// The operating system refused.
+    /// An I/O error.
     #[error("{what} {}: {source}", path.display())]
     Io {
-        /// What was tried, such as `write`.
+        /// The failed operation, such as `write`.
         what: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What it answered.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// What a new file may lack. All of it may come back, and nothing is broken by it.
+/// A temporarily exhausted resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// The disk is full, or its quota used up.
     Disk,
-    /// [`crate::Options::total_bytes_max`], given here, stands in the way, and not the disk.
+    /// [`crate::Options::total_bytes_max`], given here, is reached.
     Limit(u64),
-    /// The process, or the machine, may have no more files open.
+    /// No file descriptor is available.
     Descriptors,
-    /// The process may have no more memory mapped.
+    /// No more memory can be mapped.
     Memory,
 }
 
 impl Shortage {
-    /// The one that an answer of the operating system is about, if it is.
+    /// The shortage that caused an I/O error, if any.
     #[must_use]
     pub fn behind(error: &io::Error) -> Option<Shortage> {
         match (error.kind(), error.raw_os_error().map(Errno::from_raw)) {
@@ -133,12 +133,12 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// Turns the operating system's answer into ours, for use with `map_err`.
+/// Wraps an I/O error, for use with `map_err`.
 pub(crate) fn io_error(what: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> WalError {
     move |source| WalError::Io { what, path, source }
 }
 
-/// As [`io_error`], for calls that take something of which there may be none left, such as space on the disk.
+/// Like [`io_error`], but maps resource exhaustion to [`WalError::NoSpace`].
 pub(crate) fn space_error(
     what: &'static str,
     path: PathBuf,

@@ -1,4 +1,4 @@
-//! A frame: what one commit makes durable, for all groups.
+//! The frame format. A frame holds one commit for all groups.
 //!
 //! ```text
 //!  a block's start                                                                        a block's end
@@ -9,15 +9,14 @@
 //!        36 length of contents u32 | 40 own offset u64 | 48 segment u64 | 56 oldest segment that counts u64
 //! ```
 //!
-//! * A block with acknowledged bytes is never written again, so a torn write can only hit what nobody was promised.
-//! * `durable` is the highest frame whose sync had returned when this one was built: it proves that frame acknowledged,
-//!   and is what tells a torn tail from damage.
-//! * The mirror lies where padding would be. With it the identity of the entries survives a bad sector, wherever it is.
-//!   In a frame that changes a term or a vote the mirror starts behind the last block of head and directory: such a
-//!   frame has two blocks or more, no single bad block can take both copies, and a hole of one block holds no vote.
-//! * Every byte but the zeros is under a checksum: head and directory under the one in the head, each entry under its own
-//!   in the directory. Own offset, segment, sequence and salt are under it too, so bytes of another place, another file
-//!   or another life of this file are never valid.
+//! * A block with acknowledged data is never rewritten, so a torn write cannot affect it.
+//! * `durable` is the last frame whose sync had returned when this one was built. It lets recovery
+//!   distinguish corruption from a torn tail.
+//! * The mirror uses the padding, and preserves the entries' identities if a sector fails. If the frame
+//!   changes a term or vote, the mirror shares no block with the head and directory. A single bad block then
+//!   cannot destroy both copies, and a one-block hole cannot hide a vote.
+//! * Everything but padding is checksummed: head and directory together, and each entry separately. Offset,
+//!   segment, sequence and salt are included, so misplaced or stale bytes are never valid.
 
 use crate::bytes::{length, put_u32, put_u64, u32_at, u64_at, word};
 use crate::layout::{BLOCK, SEQUENCE_MAX, SegmentHeader, to_block};
@@ -31,7 +30,7 @@ pub(crate) const MIRROR_STEP: usize = 8;
 
 pub(crate) const MAGIC: [u8; 4] = *b"ORF2";
 
-/// What stands in front of a frame.
+/// A frame's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) sequence: u64,
@@ -40,7 +39,7 @@ pub(crate) struct Head {
     pub(crate) bytes: usize,
     pub(crate) directory_bytes: usize,
     pub(crate) payload_bytes: usize,
-    /// Checksum of the frame before; 0: there is none, or none that could be read.
+    /// Checksum of the previous frame; 0 if it is absent or unreadable.
     pub(crate) previous: u32,
     pub(crate) offset: usize,
     pub(crate) segment: u64,
@@ -52,11 +51,11 @@ pub(crate) struct Head {
 pub(crate) enum Mirror {
     /// Anywhere: in the padding, if that is long enough.
     Near,
-    /// In no block with a byte of head and directory.
+    /// In blocks separate from the head and directory.
     Apart,
 }
 
-/// A frame with its checksum and directory, as one of its two copies says.
+/// One decoded copy of a frame's head and directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Copy<'a> {
     pub(crate) head: Head,
@@ -75,7 +74,7 @@ pub(crate) fn frame_bytes(directory_bytes: usize, payload_bytes: usize, mirror: 
 }
 
 impl Head {
-    /// Head and directory as they stand in the file, twice; their checksum is at 4.
+    /// Encodes the head and directory into `copy` and returns their checksum.
     pub(crate) fn encode(&self, salt: u64, directory: &[u8], copy: &mut Vec<u8>) -> u32 {
         assert_eq!(directory.len(), self.directory_bytes, "a head tells the length of its directory");
         copy.clear();
@@ -96,7 +95,7 @@ impl Head {
         checksum
     }
 
-    /// The whole frame, of what [`Head::encode`] has made and the contents.
+    /// Lays out the frame from the output of [`Head::encode`] and the payload.
     pub(crate) fn spans<'a>(&self, copy: &'a [u8], payload: &'a [u8]) -> [Span<'a>; 5] {
         assert_eq!(copy.len(), HEAD_BYTES + self.directory_bytes, "head and directory are there");
         let (front, mirror) = (copy.len() + payload.len(), self.mirror_offset() - self.offset);
@@ -133,8 +132,7 @@ impl Head {
     }
 }
 
-/// How many bytes the copy of head and directory takes that seems to start with these 64 bytes, if one does. Not to be
-/// believed yet, but never more than a segment.
+/// The unverified size of the copy that these 64 bytes appear to start. At most a segment.
 pub(crate) fn copy_bytes(head: &[u8], segment: &SegmentHeader) -> Option<usize> {
     if head.get(..4)? != MAGIC {
         return None;
@@ -143,15 +141,15 @@ pub(crate) fn copy_bytes(head: &[u8], segment: &SegmentHeader) -> Option<usize> 
     (bytes <= length(segment.length)).then_some(bytes)
 }
 
-/// As [`copy_bytes`], if what costs nothing to compare is right as well: for bytes that may be anybody's.
+/// Like [`copy_bytes`], with extra cheap checks for bytes that may be client data.
 pub(crate) fn claimed_bytes(head: &[u8], segment: &SegmentHeader) -> Option<usize> {
     let bytes = copy_bytes(head, segment)?;
     let Head { offset, segment: of, .. } = Head::decode(head)?;
     (of == segment.segment && offset.is_multiple_of(BLOCK)).then_some(bytes)
 }
 
-/// The copy of head and directory that starts with `bytes`. Where they lie is not asked: wherever they turn up, this life
-/// of this segment has written them, and what they prove is proved.
+/// Decodes a copy of a head and directory. Its location is not checked: even a misplaced copy was written for
+/// this segment, so its `durable` field is valid evidence.
 pub(crate) fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader) -> Result<Copy<'a>, &'static str> {
     let end = copy_bytes(bytes, segment).ok_or("magic of frame")?;
     let bytes = bytes.get(..end).ok_or("frame cut short")?;
@@ -181,8 +179,8 @@ pub(crate) fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader) -> Result<Cop
     Ok(Copy { head, checksum: found, directory })
 }
 
-/// Of a copy of head and directory, without magic and checksum. Seeded, not mixed in: a checksum that starts elsewhere
-/// ends elsewhere, whatever the bytes.
+/// Checksums a copy after its magic and checksum fields. The salt is the initial value, since different
+/// initial values always give different results.
 fn checksum(salt: u64, copy: &[u8]) -> u32 {
     let seed = if mutant("wal-no-salt") { 0 } else { salt ^ (salt >> 32) };
     let mut hasher = crc32fast::Hasher::new_with_initial(u32::try_from(seed & 0xffff_ffff).expect("masked"));
@@ -311,7 +309,8 @@ mod tests {
         let mut other = batch();
         other.entry(9, 1, 1, &[b"of another hand"]);
         let (ours, theirs) = (segment(&batch(), Mirror::Near), segment(&other, Mirror::Near));
-        // The frame, moved one block up, with a copy of another in front of it that claims the same number and place.
+        // The frame, moved one block up, with a copy of another in front of it that claims the same number
+        // and place.
         let moved = |segment: &[u8], payload: usize, directory: &[u8]| {
             let head =
                 Head { offset: FRAMES_START + BLOCK, ..Head::decode(&segment[FRAMES_START..]).unwrap() };
@@ -340,7 +339,8 @@ mod tests {
             at in 0usize..300,
             seal in any::<bool>(),
         ) {
-            // Bytes over a healthy head and directory, and its checksum made right: what a damaged writer might say.
+            // Bytes over a healthy head and directory, and its checksum made right: what a damaged writer
+            // might say.
             let mut copy = segment(&batch(), Mirror::Near)[FRAMES_START..FRAMES_START + BLOCK].to_vec();
             let end = (at + noise.len()).min(copy.len());
             copy[at..end].copy_from_slice(&noise[..end - at]);

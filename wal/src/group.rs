@@ -1,8 +1,8 @@
-//! What the log knows of one group: term, vote, snapshot mark, and where each entry lies. Frames are applied here in the
-//! same way when they are written and when they are read back: there is one rule, not two.
+//! One group's index: term, vote, snapshot mark and the location of each entry. Commits and recovery apply
+//! frames through the same code.
 //!
-//! Nothing here fails on what a damaged log may say: what does not fit leaves slots of which only the index is known, or
-//! index and term. A slot is never given up silently, as the entry in it may have been acknowledged.
+//! Inconsistent input from a corrupt log is not an error. It leaves slots with a known index and possibly
+//! term, and a slot is never dropped silently, because its entry may have been acknowledged.
 
 use std::collections::VecDeque;
 
@@ -14,13 +14,13 @@ use crate::usage::Usage;
 pub(crate) struct Piece {
     pub(crate) first: u64,
     pub(crate) count: u64,
-    /// Or [`UNKNOWN`].
+    /// The term, or [`UNKNOWN`].
     pub(crate) term: u64,
-    /// None: nobody knows where, or it is damaged there.
+    /// `None` if the entries are lost or corrupt.
     pub(crate) spot: Option<Spot>,
 }
 
-/// Where the entries of a piece lie: in a run, behind its first `skip` entries.
+/// A piece's location: in a run, after its first `skip` entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Spot {
     pub(crate) segment: u64,
@@ -33,17 +33,17 @@ pub(crate) struct Spot {
     pub(crate) bytes: u32,
 }
 
-/// What a hole in the log may have taken, and nothing since has told. It stays until the group is destroyed, or until the
-/// log itself says what was in doubt.
+/// State that a hole may have destroyed. The doubt lasts until a later frame resolves it or the group is
+/// destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Doubt {
-    /// Entries behind the last known, or a truncation.
+    /// Entries after the last known, or a truncation.
     pub(crate) tail: bool,
     /// A term or a vote.
     pub(crate) vote: bool,
 }
 
-/// One group. Invariants: the pieces stand one behind the other, without a gap, from `first` up to `next`; none is empty.
+/// One group. Invariant: the pieces are non-empty and exactly cover `first..next`.
 #[derive(Debug, Clone)]
 pub(crate) struct Group {
     pub(crate) term: u64,
@@ -71,7 +71,7 @@ impl Group {
         self.first
     }
 
-    /// Index behind the last entry.
+    /// Index after the last entry.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
@@ -93,7 +93,7 @@ impl Group {
         if index.checked_add(1) == Some(self.first) {
             return self.before;
         }
-        // Nearly always it is the last that is asked for.
+        // Fast path for the last piece.
         let last = self.pieces.back().filter(|piece| piece.first <= index);
         let found =
             last.or_else(|| self.pieces.get(self.pieces.partition_point(|piece| piece.end() <= index)));
@@ -116,10 +116,10 @@ impl Group {
         stretches
     }
 
-    /// Appends a piece, of which the entry before has this term. Entries from its first index on go. What stands before
-    /// it must be what stood there when it was written; if not, something was lost in between.
+    /// Appends a piece, replacing any entries from its first index on. If the preceding entry's term is not
+    /// `before`, something was lost in between.
     pub(crate) fn append(&mut self, mut piece: Piece, before: u64, usage: &mut Usage) {
-        // As nearly always: it goes on where the last one ends.
+        // Fast path: the piece continues the log.
         if piece.first == self.next
             && !self.doubt.tail
             && self.pieces.back().is_some_and(|last| last.term == before)
@@ -144,7 +144,7 @@ impl Group {
         self.push(piece, usage);
     }
 
-    /// The entries from here on go.
+    /// Removes the entries at or after `from`.
     pub(crate) fn truncate(&mut self, from: u64, before: u64, usage: &mut Usage) {
         let from = from.max(self.first);
         self.cut(from, usage);
@@ -153,7 +153,7 @@ impl Group {
         }
     }
 
-    /// The entries before this index go; if there are none behind it, the log begins there.
+    /// Discards the entries before `first`. If none remain, the log restarts there.
     pub(crate) fn compact(&mut self, first: u64, usage: &mut Usage) {
         if first <= self.first {
             return;
@@ -173,7 +173,7 @@ impl Group {
         self.next = self.next.max(first);
     }
 
-    /// Notes a snapshot, which may take the place of the whole log.
+    /// Records a snapshot, which may replace the whole log.
     pub(crate) fn note_snapshot(&mut self, index: u64, term: u64, ends_log: bool, usage: &mut Usage) {
         if index >= self.snapshot.0 {
             self.snapshot = (index, term);
@@ -185,7 +185,7 @@ impl Group {
         }
     }
 
-    /// Puts a piece in the place of what the log has for its indices, as far as it reaches.
+    /// Replaces the log's entries in the piece's range.
     pub(crate) fn repair(&mut self, piece: Piece, usage: &mut Usage) {
         let (first, end) = (piece.first.max(self.first), piece.end().min(self.next));
         let Some(piece) = piece.from(first).and_then(|piece| piece.up_to(end)) else { return };
@@ -198,13 +198,13 @@ impl Group {
         self.pieces.insert(at, piece);
     }
 
-    /// Puts slots that are known to be damaged in the place of an entry.
+    /// Marks an entry as corrupt.
     pub(crate) fn damage(&mut self, index: u64, term: u64, usage: &mut Usage) {
         self.repair(Piece { first: index, count: 1, term, spot: None }, usage);
     }
 
-    /// Takes over what the beginning of a segment says. After a healthy log this changes nothing. What it says is right:
-    /// an entry that we have with another term was replaced by one that was lost.
+    /// Applies a segment's state table, which is authoritative: an entry with a different term was replaced
+    /// by a lost one. A no-op for a healthy log.
     pub(crate) fn reconcile(&mut self, state: State<'_>, usage: &mut Usage) {
         (self.term, self.vote, self.snapshot) = (state.term, state.vote, state.snapshot);
         self.doubt = Doubt { tail: state.flags & 1 != 0, vote: state.flags & 2 != 0 };
@@ -247,7 +247,7 @@ impl Group {
         self.doubt.vote |= may_vote;
     }
 
-    /// Gives up what its entries take.
+    /// Releases the space of all entries.
     pub(crate) fn forget_entries(&mut self, usage: &mut Usage) {
         for piece in self.pieces.drain(..) {
             usage.remove(&piece);
@@ -255,7 +255,7 @@ impl Group {
         self.next = self.first;
     }
 
-    /// Compares what stands at `index` with the term that was written down for it.
+    /// Checks the entry at `index` against a recorded term.
     fn confirm(&mut self, index: u64, term: u64, usage: &mut Usage) {
         if term == UNKNOWN {
             return;
@@ -266,10 +266,10 @@ impl Group {
             return;
         }
         if found == UNKNOWN {
-            // A slot that was lost: now its term is known.
+            // The term of a lost slot is now known.
             return self.damage(index, term, usage);
         }
-        // Somewhere between the last entry of the snapshot, which stays for ever, and this one another log begins.
+        // The log diverged somewhere between the snapshot and this entry.
         let sure = self.snapshot.0.clamp(self.first - 1, index - 1);
         let at = self.split_at(sure + 1, usage);
         for old in self.pieces.drain(at..) {
@@ -303,7 +303,7 @@ impl Group {
         self.pieces.push_back(piece);
     }
 
-    /// Makes a piece begin at an index of the log, and says which one it is; behind the last if it is the end.
+    /// Splits so that a piece starts at `index`, and returns its position.
     fn split_at(&mut self, index: u64, usage: &mut Usage) -> usize {
         let at = self.pieces.partition_point(|piece| piece.end() <= index);
         let Some(piece) = self.pieces.get(at).copied().filter(|piece| piece.first < index) else { return at };
@@ -319,12 +319,12 @@ impl Group {
 }
 
 impl Piece {
-    /// Index behind its last entry.
+    /// Index after its last entry.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.count
     }
 
-    /// What of it begins at `first`, if anything.
+    /// The part from `first` on, if any.
     pub(crate) fn from(&self, first: u64) -> Option<Piece> {
         let skipped = first.saturating_sub(self.first);
         let count = self.count.checked_sub(skipped).filter(|&count| count > 0)?;
@@ -336,7 +336,7 @@ impl Piece {
         Some(Piece { first: self.first + skipped, count, spot, ..*self })
     }
 
-    /// What of it ends before `end`, if anything.
+    /// The part before `end`, if any.
     pub(crate) fn up_to(&self, end: u64) -> Option<Piece> {
         let count = end.saturating_sub(self.first).min(self.count);
         if count == 0 {

@@ -1,4 +1,4 @@
-//! All groups of a log, and what a run does to them.
+//! The index of all groups, updated run by run.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use crate::group::{Group, Piece, Spot};
 use crate::runs::{ITEM_BYTES, RUN_BYTES, Run, Runs, What};
 use crate::usage::Usage;
 
-/// Groups by id, and what of the segments they need.
+/// Groups by id, and their use of segments.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups {
     pub(crate) by_id: BTreeMap<u64, Group>,
     pub(crate) usage: Usage,
-    /// Empty between two batches, and kept for its memory.
+    /// Scratch space, empty between batches.
     patches: Vec<(usize, Patch)>,
 }
 
-/// Where a frame lies, whose runs are applied.
+/// The location of the frame being applied.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Site {
     pub(crate) segment: u64,
@@ -64,10 +64,10 @@ impl Groups {
         }
     }
 
-    /// Applies a batch that will lie there, and writes into it what only the log knows.
+    /// Applies a batch that will be written at `site`, and fills in the fields that only the log knows.
     ///
     /// # Panics
-    /// When entries leave a gap behind the log's last, or stand before its first: a mistake of the caller's.
+    /// If entries leave a gap or precede the log's first index.
     pub(crate) fn apply_batch(&mut self, batch: &mut Batch, site: Site) {
         let mut patches = std::mem::take(&mut self.patches);
         for run in Runs::of(&batch.directory) {
@@ -114,7 +114,7 @@ impl Groups {
         })
     }
 
-    /// All pieces that lie at such a spot, with their groups.
+    /// The pieces whose location matches, with their groups.
     pub(crate) fn pieces_where(&self, chosen: impl Fn(&Spot) -> bool) -> Vec<(u64, Piece)> {
         let all = self.by_id.iter().flat_map(|(&id, group)| group.pieces().map(move |piece| (id, *piece)));
         all.filter(|(_, piece)| piece.spot.as_ref().is_some_and(&chosen)).collect()

@@ -1,6 +1,5 @@
-//! Looking into a log without opening it: what the next start would find, and every frame that can be read, wherever it
-//! lies, with what is wrong with it. Nothing is written, synced or locked, and so a live log may be looked at: its last
-//! frames may be half there, and a segment may go while it is looked at.
+//! Read-only inspection: the result of recovery, and every readable frame with its faults. It takes no lock
+//! and works on a live log, whose last frames may be incomplete and whose segments may disappear.
 
 use std::fmt;
 use std::io;
@@ -19,10 +18,10 @@ use crate::scan;
 use crate::stride::Stride;
 use crate::window::Window;
 
-/// So often a segment is looked at again in which frames are missing between others: on a live log they come, and damage stays.
+/// Scans of a segment with gaps between frames. Gaps in a live log fill, while corruption persists.
 const LOOKS_MAX: usize = 3;
 
-/// A segment, or a frame in one; they come in the order of the log.
+/// A segment or a frame, visited in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seen {
     /// A segment begins.
@@ -36,15 +35,15 @@ pub enum Seen {
 pub struct SegmentSeen {
     /// Its number.
     pub segment: u64,
-    /// Whose it is, if a header can be read.
+    /// The store id, if a header is readable.
     pub store_id: u64,
-    /// Bytes that it says it has, if a header can be read.
+    /// The recorded size, if a header is readable.
     pub bytes: u64,
     /// Its first frame.
     pub first_frame: u64,
-    /// The first segment that counted when it was begun.
+    /// The oldest live segment when it was created.
     pub oldest: u64,
-    /// What is wrong with each of the two copies of its header.
+    /// The fault of each header copy, if any.
     pub faults: [Option<String>; 2],
 }
 
@@ -59,43 +58,43 @@ pub struct FrameSeen {
     pub sequence: u64,
     /// The last frame that it proves durable.
     pub durable: u64,
-    /// The first segment that counts.
+    /// The oldest live segment.
     pub oldest: u64,
     /// Its length.
     pub bytes: u64,
     /// Whether only its mirror can be read.
     pub head_is_damaged: bool,
-    /// Whether its mirror cannot.
+    /// Whether its mirror is corrupt.
     pub mirror_is_damaged: bool,
-    /// What it says, run by run.
+    /// Its directory.
     pub runs: Vec<RunSeen>,
     /// Group and index of entries that are damaged.
     pub damaged: Vec<(u64, u64)>,
-    /// Where the copy of its head was found that was read.
+    /// The offset of the head or mirror that was read.
     copy_at: usize,
 }
 
 /// An entry of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntrySeen<'a> {
-    /// Whose.
+    /// The group.
     pub group: u64,
-    /// Which.
+    /// The index.
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// Bytes that it has, damaged or not.
+    /// The content's length, even if corrupt.
     pub bytes: u64,
-    /// What is in it; none if that is damaged.
+    /// The content, or `None` if it is corrupt.
     pub content: Option<&'a [u8]>,
 }
 
-/// What a frame says about one group. Prints as `g1 entries 5..8 @3`.
+/// One run of a frame. Prints as `g1 entries 5..8 @3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunSeen {
     /// The group.
     pub group: u64,
-    /// What it says.
+    /// The run's description.
     pub what: String,
 }
 
@@ -105,21 +104,21 @@ impl fmt::Display for RunSeen {
     }
 }
 
-/// What [`crate::Wal::open`] would find now.
+/// The state that [`crate::Wal::open`] would recover.
 #[derive(Debug)]
 pub struct Examined {
-    /// Whose log it is, if any segment says so.
+    /// The store id, if any header is readable.
     pub store_id: Option<u64>,
-    /// What is in it.
+    /// The recovered state.
     pub recovered: Recovered,
     groups: Groups,
 }
 
 impl Examined {
-    /// Reads the entries of a group from this index on, as [`crate::Wal::read`] does, on the media that was examined.
+    /// Reads a group's entries from the examined media, like [`crate::Wal::read`].
     ///
     /// # Errors
-    /// As there; the owner of a live log may have freed what is asked for.
+    /// As [`crate::Wal::read`]. A live log may have freed the entries since.
     pub fn read<E: From<WalError>>(
         &self,
         media: &dyn Media,
@@ -131,13 +130,12 @@ impl Examined {
     }
 }
 
-/// Finds what [`crate::Wal::open`] would find now. On a live log, what was acknowledged before the call is in it.
+/// Runs recovery without writing. On a live log, the result includes everything acknowledged before the call.
 ///
 /// # Errors
-/// As [`crate::Wal::open_on`], except that nobody is refused; segments that belong to different stores are.
+/// As [`crate::Wal::open_on`], except that any single store id is accepted and no lock is needed.
 pub fn examine(media: &dyn Media) -> Result<Examined, WalError> {
-    // The owner may free a segment between our look at the names and our look into it. It does so once in many thousand
-    // commits, so that more than a few in a row is no such accident.
+    // The owner may delete a segment between listing and reading. That is rare, so a few retries suffice.
     let mut tries = 5;
     let survey = loop {
         match recovery::survey(media, Asker::Onlooker) {
@@ -156,10 +154,10 @@ pub fn examine(media: &dyn Media) -> Result<Examined, WalError> {
     })
 }
 
-/// Looks at all segments of a log, oldest number first. `visit` says whether to go on.
+/// Visits all segments and frames, oldest first, while `visit` returns true.
 ///
 /// # Errors
-/// Those of the system. A segment that goes away meanwhile is left out.
+/// I/O errors. A segment that disappears is skipped.
 pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result<(), WalError> {
     let names = media.list().map_err(io_error("list", media.path("")))?;
     let mut segments: Vec<u64> = names.iter().filter_map(|name| number_of(name, ".wal")).collect();
@@ -186,7 +184,7 @@ pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result
             if !frames.keys().zip(frames.keys().skip(1)).any(is_gap) {
                 break;
             }
-            // One may have been half there as we came by, and whole before the next one was.
+            // A frame may have been incomplete when the scan passed it.
             let Some(again) = look_into(media, segment, Window::new)? else { break };
             window = again;
             frames = scan::look_for_frames(&mut window, FRAMES_START, &header);
@@ -216,10 +214,10 @@ pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result
     Ok(())
 }
 
-/// Looks at the entries of a frame that was seen before, in its order. There are none if the frame went meanwhile.
+/// Visits the entries of a previously seen frame, unless it has been deleted.
 ///
 /// # Errors
-/// Those of the system.
+/// I/O errors.
 pub fn entries_of(
     media: &dyn Media,
     frame: &FrameSeen,

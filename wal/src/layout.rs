@@ -1,4 +1,4 @@
-//! The bytes of a segment: where what lies, and the header in front. All numbers are little-endian.
+//! The segment format. All integers are little-endian.
 //!
 //! ```text
 //!  <16 hex digits of the segment's number>.wal        <the same>.tmp while it is prepared
@@ -13,21 +13,23 @@
 //!            92 zeros | 124 crc32 of bytes 0..124
 //! ```
 //!
-//! * The header of a segment seals the one before: that holds the frames up to `first frame` − 1, and all of them were
-//!   durable. Whatever else lies behind them (a torn tail) counts for nothing, for ever.
-//! * `durable`: the last frame that was on the disk when this segment got its name, some of its own included. They say the
-//!   state of all groups, so that older segments may go, and repeat what nothing proved durable in the segment before.
-//! * `oldest` is the first segment that counts. So one that is missing is told from one that was freed, and one that comes
-//!   back after a loss of power is ignored.
-//! * Magic, version and checksum of the header keep their places in all versions to come. An unknown major version or an
-//!   unknown incompatible flag is refused; a minor version and compatible flags may be ignored.
+//! * A header seals the previous segment, whose frames before `first frame` are all durable. Anything after
+//!   them is a torn tail and is ignored forever.
+//! * `durable` is the last frame on disk when this segment was renamed into place. Its first frames hold the
+//!   *table* of all groups' state, so that older segments can be deleted, and copies of entries not yet
+//!   proven durable.
+//! * `oldest` is the oldest live segment. It distinguishes a missing segment from a freed one, and excludes
+//!   one that reappears after a power failure.
+//! * Magic, version and checksum keep their offsets in all versions. An unknown major version or incompatible
+//!   flag is refused; minor versions and compatible flags may be ignored.
 
 use crate::bytes::{put_u32, put_u64, u32_at, u64_at, word};
 
 /// The major version of the layout: what this build writes, and the only one that it reads.
 pub const VERSION: u16 = 2;
 
-/// Frames start at multiples of this and are padded to one, and the two copies of the header are this far apart.
+/// Frames start at multiples of this and are padded to one, and the two copies of the header are this far
+/// apart.
 pub(crate) const BLOCK: usize = 4096;
 /// Where the first frame of a segment starts.
 pub(crate) const FRAMES_START: usize = 2 * BLOCK;
@@ -36,12 +38,12 @@ pub(crate) const HEADER_BYTES: usize = 128;
 const MAGIC: [u8; 8] = *b"ORDWAL\r\n";
 const SUM_AT: usize = HEADER_BYTES - 4;
 
-/// What stands in front of a segment, twice.
+/// A segment's header, stored twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) store_id: u64,
     pub(crate) segment: u64,
-    /// Random for each life of a file: seeds all its checksums.
+    /// A random seed for the segment's checksums.
     pub(crate) salt: u64,
     pub(crate) length: u64,
     pub(crate) first_frame: u64,
@@ -53,7 +55,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) previous_checksum: u32,
 }
 
-/// Why bytes are no header of ours.
+/// Why a header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HeaderFault {
     Damaged(&'static str),
@@ -92,7 +94,7 @@ impl SegmentHeader {
         if u32_at(bytes, SUM_AT) != Some(crc32fast::hash(&bytes[..SUM_AT])) {
             return Err(damaged("checksum of header"));
         }
-        // Only now: a flipped bit in the version is damage, and no newer build.
+        // Check the version after the checksum, so that a flipped bit is reported as corruption.
         let major = u16::from_le_bytes([bytes[8], bytes[9]]);
         if major != VERSION {
             return Err(HeaderFault::Version(major));
@@ -117,7 +119,7 @@ impl SegmentHeader {
             previous_checksum: small(88),
         };
         let (least, most) = SEGMENT_BYTES_RANGE;
-        // What follows calculates with these.
+        // Later arithmetic relies on these bounds.
         let sane = (least..=most).contains(&header.length)
             && header.previous_segment < header.segment
             && header.oldest <= header.segment
@@ -128,10 +130,10 @@ impl SegmentHeader {
     }
 }
 
-/// Below it, a segment would be all header; above it, offsets would not fit into their words.
+/// Segment size limits. Offsets must fit 32 bits.
 pub(crate) const SEGMENT_BYTES_RANGE: (u64, u64) = (8 * BLOCK as u64, 1 << 30);
 
-/// No frame and no segment has a higher number: 146,000 years of a million a second. So adding one is always right.
+/// Upper bound on frame and segment numbers, so that incrementing cannot overflow.
 pub(crate) const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// The least multiple of a block that is not below `bytes`.

@@ -1,47 +1,47 @@
-//! A checksummed, memory-mapped write-ahead log that many Raft groups share: bytes in, bytes out. It knows groups,
-//! indices, terms and votes as numbers, and nothing of what an entry means.
+//! A checksummed, memory-mapped write-ahead log shared by many Raft groups. Groups, indexes, terms and votes
+//! are plain numbers, and entries are opaque bytes.
 //!
-//! # The promise
+//! # Guarantees
 //!
-//! When [`Wal::commit`] or [`Wal::end`] returns, everything in that batch and in all before it survives a `kill -9`, a crash of the system
-//! and a loss of power, at any later instant, also in the middle of a turn to the next segment, of a reclaim or of a
-//! recovery. A batch whose commit did not return may be there afterwards or not, but only as a whole; save that a term and
-//! a vote of it may be there alone. [`Wal::open`] returns exactly that, and what it returns is durable by then.
+//! When [`Wal::commit`] or [`Wal::end`] returns, that batch and all earlier ones survive `kill -9`, an OS
+//! crash or a power failure at any later instant, including during segment rollover, reclamation or recovery.
+//! A batch whose commit did not return is recovered completely or not at all, except that its term and vote
+//! may survive alone. Everything that [`Wal::open`] returns is durable.
 //!
-//! Damage is told from a torn tail. Bytes that no sync ever vouched for end the log, and are reported in [`Report::torn`].
-//! Damage to what a sync did vouch for is never skipped and never shortens the log: what a second copy cannot make good is
-//! returned as a finding that says which entries of which group are gone ([`GroupState::faulty`]), or that a group may have
-//! forgotten something ([`GroupState::amnesia`]), and everything else is returned whole.
+//! Recovery distinguishes corruption from a torn tail. Invalid bytes that were never known to be synced end
+//! the log and are reported in [`Report::torn`]. Corruption of synced data is never skipped and never
+//! shortens the log. If no redundant copy repairs it, it is reported as lost entries ([`GroupState::faulty`])
+//! or as possibly lost state ([`GroupState::amnesia`]), and everything else is recovered.
 //!
-//! Not promised, as nothing on this disk could tell:
+//! # Limits
 //!
-//! 1. Damage to the very last frame, as long as nothing is behind it, or to it and all that is, looks like a torn tail; where
-//!    the last two had their syncs under way together ([`Wal::begin`]), so does damage to the one before. [`Wal::mark`] ends
-//!    that time: call it when the log has been idle for some milliseconds. Until then [`Torn::entries`] says what may have been
-//!    in them, if anything of their directories can be read, and their terms and votes count in any case.
-//! 2. A directory that is put back as it was some time ago, or a newest segment that is taken away, is a whole log of
-//!    an earlier time. Other members see it.
-//! 3. Two damages that take both copies of the same thing: of a segment's header, or of a frame's directory. The first is
-//!    the loss of that segment (and an error, if it is the newest), the second a hole.
-//! 4. A damage that keeps a checksum of 32 bits by chance.
-//! 5. A disk that lies about its flushes makes all of this void; so does [`SyncMode::Never`], but only when the power
-//!    fails.
-//! 6. Where a file system writes each block to a new place (btrfs, ZFS), a full disk may end the process by a signal, as what was
-//!    prepared takes space once more. What was committed is there all the same.
+//! 1. Corruption of the last frame, or of a whole suffix of the log, looks like a torn tail. So does
+//!    corruption of the second last frame if the last two syncs overlapped ([`Wal::begin`]). Call
+//!    [`Wal::mark`] after a few idle milliseconds to close this window. Until then, [`Torn::entries`] lists
+//!    the entries if their directory is readable, and terms and votes still count.
+//! 2. A directory restored from an older copy, or without its newest segment, is a valid older log. Only
+//!    other replicas can notice.
+//! 3. Losing both copies of a segment header loses the segment, which is an error for the newest one. Losing
+//!    both copies of a frame's directory leaves a hole.
+//! 4. Corruption may preserve a 32-bit checksum by chance.
+//! 5. A disk that ignores flushes voids the guarantees. So does [`SyncMode::Never`] on a power failure.
+//! 6. On a copy-on-write file system (btrfs, ZFS), a full disk may kill the process with a signal, because
+//!    preallocation reserves no space. Committed data is unaffected.
 //!
-//! After a failed write or sync the log is poisoned: the kernel may have dropped the bytes and say "fine" the next time,
-//! so nothing is retried, and every later call that can answer with an error answers [`WalError::Poisoned`]. No space for a new
-//! segment poisons nothing.
+//! A failed write or sync poisons the log, and later calls return [`WalError::Poisoned`]. Nothing is retried,
+//! because the kernel may have dropped the data and report success the next time. Lack of space for a new
+//! segment does not poison it.
 //!
-//! # The rooms
+//! # Modules
 //!
 //! ```text
-//!   batch   what one frame will hold              media      a directory, or memory that forgets
-//!   log     open, commit, turn, reclaim           prepare    the next segment, ahead of time
-//!   groups, group, usage   where each entry lies  mmap       the one file with unsafe code
-//!   layout, frame, runs    the bytes              recovery, replay, scan, window   reading them back
-//!   space   how long segments are                 read       entries by their places
-//!   inspect looking in without opening            stride     checksums of many short entries at once
+//! batch                 contents of one frame     media     a directory, or simulated storage
+//! log                   open, commit, rollover    prepare   preallocates the next segment
+//! groups, group, usage  index of entries          mmap      the only unsafe code
+//! layout, frame, runs   on-disk format            read      reads entries back
+//! recovery, replay      recovery                  space     segment sizes
+//! scan, window          finds frames              stride    batched checksums
+//! inspect               read-only inspection
 //! ```
 //!
 //! # Example
@@ -102,23 +102,23 @@ pub use layout::VERSION;
 pub use log::{Begun, Synced, Wal};
 pub use recovered::{Amnesia, Damage, Faulty, GroupState, Loss, Recovered, Report, Torn};
 
-/// The longest frame, and so about the longest batch. Far more than a turn of any node; a snapshot belongs into a file of
-/// its own.
+/// Maximum frame size, and so roughly the maximum batch size. Snapshots belong in separate files.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
 
-/// How a log is kept. What it holds already is read the same way under any options but another `store_id`.
+/// WAL settings. All except `store_id` may change between opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Whose log this is. A directory with segments of another store is refused.
+    /// Identifies the owner. A directory with another store's segments is refused.
     pub store_id: u64,
-    /// Bytes of the first segment of a life of the process; each later one is twice as long. Brought into 32 KiB to 1 GiB.
+    /// Size of the first segment after opening; each later one doubles. Clamped to 32 KiB..=1 GiB.
     pub segment_bytes_first: u64,
-    /// Where the doubling ends. At least `segment_bytes_first`. Only a frame or a table that needs more gets a longer segment.
+    /// Limit of that doubling, at least `segment_bytes_first`. Only an oversized frame or table gets a larger
+    /// segment.
     pub segment_bytes_max: u64,
-    /// No new segment is begun while all of them together would exceed this: [`WalError::NoSpace`]. [`Wal::open`] may exceed
-    /// it by one, as a full log could otherwise never be made shorter.
+    /// Limit on the total size of the segments, enforced with [`WalError::NoSpace`]. [`Wal::open`] may exceed
+    /// it by one segment, so that a full log can still be compacted.
     pub total_bytes_max: u64,
-    /// How much longer than twice what is needed of it [`Wal::reclaim`] lets the log be, as long as a quarter of
+    /// [`Wal::reclaim`] lets the log grow to twice its live data plus this, while a quarter of
     /// `total_bytes_max` is free.
     pub slack_bytes: u64,
     /// Whether a commit reaches the disk.
@@ -132,7 +132,7 @@ impl Default for Options {
             store_id: 0,
             // Small, so that an empty log opens at once.
             segment_bytes_first: 1 << 20,
-            // Large, so that turns (four flushes) are rare: one in 16,000 commits of a block.
+            // Large, so that rollovers (four flushes) are rare: one per 16,000 single-block commits.
             segment_bytes_max: 64 << 20,
             total_bytes_max: 4 << 30,
             slack_bytes: 256 << 20, // 4 segments: the open one, the next, and two that wait to be freed
@@ -146,7 +146,7 @@ impl Default for Options {
 pub enum SyncMode {
     /// Every commit waits for the disk.
     Always,
-    /// No commit waits for the disk: what was committed survives the process, not the power. After a loss of power the
-    /// log may say that it is damaged. For tests, and for people who do not need durability.
+    /// Commits are not synced. They survive a process crash, but a power failure may lose them or corrupt the
+    /// log.
     Never,
 }

@@ -1,9 +1,8 @@
-//! New segments: written with zeros first, in a file that does not count yet. While one segment fills, a thread prepares
-//! the next. Everything that can fail for lack of space, of a descriptor or of memory fails here, as a plain error of a plain call; never
-//! later, in a store through the mapping, where it would be a signal.
+//! Preallocates segments as zero-filled temporary files, on a background thread. A lack of space, descriptors
+//! or memory thus surfaces here as an error, and not later as a signal.
 //!
-//! A prepared file is not kept over a restart: its pages would come back from the disk in large folios, and then each
-//! commit writes a megabyte; or one by one, at 40 µs a commit. The first segment of a life is small instead.
+//! A preallocated file is not reused after a restart, because its pages would be read back in large folios or
+//! at 40 µs per commit. The first segment after opening is small instead.
 
 use std::io;
 use std::sync::Arc;
@@ -30,14 +29,14 @@ enum Work {
     Done(io::Result<Box<dyn Store>>),
 }
 
-/// How far a spare segment is.
+/// The state of a preallocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
     UnderWay,
     Ready,
-    /// There is no room for it now.
+    /// There is no space for it now.
     NoSpace,
-    /// Something else is wrong: who needs it is told.
+    /// Another error, reported when the segment is needed.
     Failed,
 }
 
@@ -48,7 +47,8 @@ pub(crate) fn prepare(media: &dyn Media, name: &str, length: u64) -> Result<Box<
 }
 
 impl Spare {
-    /// Has the file made. None if there is no thread to be had: then it is made when needed.
+    /// Starts the preallocation. Returns `None` if no thread can be spawned; the segment is then created on
+    /// demand.
     pub(crate) fn start(media: Arc<dyn Media>, name: String, length: u64) -> Option<Spare> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let (theirs, place, file) = (Arc::clone(&cancelled), Arc::clone(&media), name.clone());
@@ -64,7 +64,7 @@ impl Spare {
         Some(Spare { media, name, length, cancelled, work })
     }
 
-    /// How far it was when it was [`Spare::settled`]; waits for nothing.
+    /// The state at the last [`Spare::settled`]. Does not block.
     pub(crate) fn progress(&self) -> Progress {
         match &self.work {
             Work::UnderWay(_) => Progress::UnderWay,
@@ -74,7 +74,7 @@ impl Spare {
         }
     }
 
-    /// As it is when its thread has ended.
+    /// Collects the result if the thread has finished.
     pub(crate) fn settled(self) -> Spare {
         let work = match self.work {
             Work::UnderWay(thread) if thread.is_finished() => Work::Done(join(thread)),
@@ -87,7 +87,7 @@ impl Spare {
         self.length
     }
 
-    /// Waits for the thread: a turn does, if it comes too early.
+    /// Waits for the thread.
     pub(crate) fn finish(self) -> io::Result<Box<dyn Store>> {
         match self.work {
             Work::UnderWay(thread) => join(thread),
@@ -95,7 +95,8 @@ impl Spare {
         }
     }
 
-    /// What it has made, with its length, if that takes so many bytes. Where something was lacking there is nothing: it may be there now.
+    /// The file and its size, if it has `at_least` bytes. Returns `None` after a shortage, which may have
+    /// passed.
     pub(crate) fn made(self, at_least: u64) -> io::Result<Option<(Box<dyn Store>, u64)>> {
         let length = self.length;
         if length < at_least {
@@ -108,11 +109,11 @@ impl Spare {
         }
     }
 
-    /// Ends the thread, and its file with it.
+    /// Cancels the thread and removes its file.
     pub(crate) fn discard(self) {
         self.cancelled.store(true, Ordering::Relaxed);
         let (media, name) = (Arc::clone(&self.media), self.name.clone());
-        // Whether it was finished, failed or interrupted: it is not wanted any more. What stays is removed at the next open.
+        // The result does not matter. The next open removes any leftover.
         drop(self.finish());
         let _ = media.remove(&name);
     }

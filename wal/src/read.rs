@@ -1,4 +1,4 @@
-//! Reading entries back by their pieces, each with its checksum compared once more.
+//! Reads entries back and verifies their checksums.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ use crate::window::LONG;
 /// Bytes of entries that are moved with one frame.
 const MOVE_BYTES: usize = 1 << 20;
 
-/// Reads pieces, and no byte beside them; the segment of the last one stays open.
+/// Reads exactly the requested pieces, keeping the last segment open.
 #[derive(Debug)]
 struct Reader<'a> {
     media: &'a dyn Media,
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         Reader { media, open: None, items: Vec::new(), contents: Vec::new() }
     }
 
-    /// Hands out index, content and checksum of the entries of a piece; one without a place has none.
+    /// Visits the index, content and checksum of a piece's entries, unless it is lost.
     fn piece<E: From<WalError>>(
         &mut self,
         group: u64,
@@ -86,7 +86,7 @@ impl<'a> Segment<'a> {
         Ok(Segment { media, number, source, bytes: length(bytes) })
     }
 
-    /// So many bytes; fewer where the file ends, whatever a damaged length may ask for.
+    /// Reads up to `count` bytes, bounded by the file's size in case the length is corrupt.
     fn read<'b>(&self, at: usize, count: usize, room: &'b mut Vec<u8>) -> Result<&'b [u8], WalError> {
         let count = count.min(self.bytes.saturating_sub(at));
         if room.len() < count {
@@ -121,7 +121,7 @@ pub(crate) fn read_group<E: From<WalError>>(
     Ok(())
 }
 
-/// Live entries once more, as batches of repairs.
+/// Copies live entries into batches of repairs.
 pub(crate) fn copies(media: &dyn Media, pieces: &[(u64, Piece)]) -> Result<Vec<Batch>, WalError> {
     let mut batches: Vec<Batch> = Vec::new();
     let mut reader = Reader::new(media);

@@ -1,20 +1,20 @@
-//! What a recovery has to say: each group's state, and a report on the whole log.
+//! The result of recovery: each group's state and a report on the log.
 
 use std::collections::BTreeMap;
 
 use crate::group::Group;
 use crate::runs::UNKNOWN;
 
-/// What [`crate::Wal::open`] found. All of it is durable.
+/// The durable state found by [`crate::Wal::open`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Each group that the log knows.
     pub groups: BTreeMap<u64, GroupState>,
-    /// How the log was found.
+    /// The log's condition.
     pub report: Report,
 }
 
-/// What the log remembers of a group. The entries themselves are read with [`crate::Wal::read`].
+/// A group's state. Read its entries with [`crate::Wal::read`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupState {
     /// Latest term; 0 when none was ever written.
@@ -25,13 +25,12 @@ pub struct GroupState {
     pub snapshot: Option<(u64, u64)>,
     /// Lowest index that is still needed.
     pub first: u64,
-    /// Index behind the last entry; `first` when there is none.
+    /// Index after the last entry; `first` when there is none.
     pub next: u64,
-    /// Slots whose entry was durable, and is damaged or lost. They stand: to give one up, or to vote as if it had never
-    /// been there, may lose what a client was promised. Another member has the entry; [`crate::Batch::repair`] puts it back.
+    /// Slots whose durable entry is corrupt or lost. Dropping or ignoring one could lose an acknowledged
+    /// write; restore it from another replica with [`crate::Batch::repair`].
     pub faulty: Vec<Faulty>,
-    /// What may have been forgotten, and nothing tells whether it was. A member that forgot must neither vote nor
-    /// acknowledge under its old id.
+    /// State that may have been lost. If set, the replica must not vote or acknowledge under its old id.
     pub amnesia: Option<Amnesia>,
 }
 
@@ -46,31 +45,30 @@ pub struct Faulty {
     pub term: Option<u64>,
 }
 
-/// What a hole in the log may have taken from a group.
+/// The state that a hole may have destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Amnesia {
-    /// Entries behind the last known one, or their truncation.
+    /// Entries after the last known one, or their truncation.
     pub tail: bool,
     /// A term or a vote.
     pub vote: bool,
 }
 
-/// How a log was found.
+/// The log's condition at recovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Segments that count.
+    /// Live segments.
     pub segments: u64,
     /// Whole frames in them.
     pub frames: u64,
-    /// Bytes of these.
+    /// Their total size.
     pub bytes: u64,
-    /// The end of the log that no sync ever vouched for, if it was not a whole frame. It is gone.
+    /// An incomplete, unproven end of the log, which was discarded.
     pub torn: Option<Torn>,
-    /// Everything that was durable and is damaged, in the order of the log, also what a second copy made good.
+    /// All corruption of durable data in log order, including any repaired from a redundant copy.
     pub damage: Vec<Damage>,
-    /// Frames are lost, and nothing behind them lists all groups: there may have been groups that are not in
-    /// [`Recovered::groups`]. Where only frames of one block are lost this is not said: at most groups without a term and
-    /// a vote can have begun in those. Once said, it is said at every later opening.
+    /// Frames are lost and no later table lists all groups, so [`Recovered::groups`] may be incomplete. Not
+    /// set for one-block frames, which cannot hold a term or vote. Once set, it is set at every later open.
     pub groups_may_be_missing: bool,
 }
 
@@ -81,39 +79,39 @@ pub struct Torn {
     pub segment: u64,
     /// Where the log ends in it.
     pub offset: u64,
-    /// What is wrong there, such as `checksum of frame`.
+    /// The invalid field, such as `checksum of frame`.
     pub what: &'static str,
-    /// The entries that it held, as far as its directory could be read: group, and slots. See the first case that the top
-    /// of this crate lists: a cautious caller takes them for faulty ones.
+    /// The groups and slots that it held, if its directory is readable. A cautious caller treats them as
+    /// faulty; see the first limit in the crate's documentation.
     pub entries: Vec<(u64, Faulty)>,
 }
 
-/// Something that was durable and is damaged.
+/// Corruption of durable data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// Number of the segment.
     pub segment: u64,
-    /// Where in it.
+    /// The offset in the segment.
     pub offset: u64,
-    /// What was found there, such as `checksum of entry`.
+    /// The invalid field, such as `checksum of entry`.
     pub what: &'static str,
-    /// What it means.
+    /// The consequence.
     pub loss: Loss,
 }
 
-/// What a damage has taken.
+/// The data lost to a corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     /// Nothing: a second copy was whole, or nothing had been written there.
     Nothing,
     /// This entry of this group.
     Entry {
-        /// Whose.
+        /// The group.
         group: u64,
-        /// Which.
+        /// The index.
         index: u64,
     },
-    /// So many frames, and nobody knows what they held. Where a file was cut short there may have been more.
+    /// This many frames of unknown content, or more if the file was truncated.
     Frames(u64),
     /// A segment is missing, or cannot be read at all.
     Segment,
@@ -146,7 +144,7 @@ impl GroupState {
 }
 
 impl Report {
-    /// Whether everything that was ever acknowledged is there, and was from the start.
+    /// Whether no corruption was found.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.damage.is_empty() && !self.groups_may_be_missing

@@ -1,27 +1,21 @@
-//! What a log's files hold after whatever happened to them. Only reads; `log/` writes, once all of this went well, so
-//! that a log which is refused is left as it was found.
+//! The read-only phase of recovery. `log/` writes only after it succeeds, so a refused log stays untouched.
 //!
 //! ```text
-//!   locked by another                       refused
-//!   a segment of another store              refused
-//!   another version, unknown flags          refused
-//!   the newest segment has no header        refused: nobody can say what it held
-//!   the next frame's place cannot be read   refused: another time it may be
-//!   the same of frames that may hold votes  refused as well; of others it is damage
-//!   the newest segment's file is too short  damage, unless nothing was written yet where the next frame would begin
-//!   <number>.tmp                            never counted: removed
-//!   before the oldest that counts           freed once, and back after a loss of power: ignored, removed
-//!   one header copy damaged                 the other counts
-//!   any other segment missing, twice there  damage: what it held is told by the table of the next
-//!   or without a header
-//!   something of a segment not readable     damage; the file is set aside under a name of its own, never removed
-//!   all of a group may be missing           damage, and a file `HOLE` says so to every later start: the next table lists what is left
+//! locked, another store, unknown version or flags    refused
+//! newest segment has no header                       refused: its contents are unknown
+//! read error at the next frame, or hiding a vote     refused: it may be transient
+//! any other read error                               corruption; the file is quarantined
+//! newest segment is truncated                        corruption, unless the next frame was unwritten
+//! <number>.tmp, or older than `oldest`               ignored and removed
+//! one header copy is corrupt                         the other is used
+//! older segment missing, duplicated or headerless    corruption; the next table lists its entries
+//! a whole group may be missing                       corruption, recorded permanently in `HOLE`
 //! ```
 //!
-//! The page cache is not believed: what the process before wrote and did not sync, or failed to sync, is in the cache,
-//! looks whole, and is gone after the next loss of power. So the last two segments are synced, dropped from the cache
-//! and read again; and what nothing proves durable is written anew into the new segment before anything is served. So is
-//! what lies in a segment whose table is lost: a segment before it, which may be freed, was needed to understand it.
+//! The page cache is not trusted, because unsynced data looks intact there until the next power failure. The
+//! last two segments are synced, evicted and reread, and everything not proven durable is rewritten to the
+//! new segment. So are the entries of a segment whose table is lost, since interpreting them depended on an
+//! older segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,19 +31,19 @@ use crate::replay::{Replay, Until};
 use crate::scan::{self, Evidence};
 use crate::window::{Unread, Window};
 
-/// There since a start found that all of a group may be missing.
+/// Marker file: a whole group may be missing.
 pub(crate) const HOLE: &str = "HOLE";
 
-/// What was found.
+/// The result of reading the log.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) groups: Groups,
     pub(crate) report: Report,
     /// Whether groups may be missing, and no start before has noted it.
     pub(crate) finds_hole: bool,
-    /// Lengths of the segments that count, by number.
+    /// Sizes of the live segments, by number.
     pub(crate) kept: BTreeMap<u64, u64>,
-    /// Numbers of all that are there.
+    /// Numbers of all segment files.
     pub(crate) segments: Vec<u64>,
     pub(crate) unfinished: Vec<String>,
     /// The newest segment, and where in it the proven frames end.
@@ -57,7 +51,7 @@ pub(crate) struct Survey {
     pub(crate) proven_end: usize,
     /// Segments whose table could not be read.
     pub(crate) without_table: BTreeSet<u64>,
-    /// Of the segment to come; salt and length are still to be chosen.
+    /// The next segment's header, without salt and length.
     pub(crate) header: SegmentHeader,
 }
 
@@ -71,12 +65,12 @@ pub(crate) fn unfinished_name(segment: u64) -> String {
     format!("{segment:016x}.tmp")
 }
 
-/// Who asks.
+/// The kind of reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Asker {
-    /// The owner, this store, about to open the log: only what the disk has counts.
+    /// The owning store, which trusts only the disk.
     Owner(u64),
-    /// Somebody who looks in and may not even sync, perhaps while the owner goes on: what memory has will do.
+    /// A read-only inspector, which must not sync and accepts cached data.
     Onlooker,
 }
 
@@ -121,7 +115,7 @@ pub(crate) fn survey(media: &dyn Media, asker: Asker) -> Result<Survey, WalError
         oldest,
         previous_checksum: replay.proven_checksum,
     };
-    // A log goes on from these numbers, and what it writes must be readable. No log of ours comes near them.
+    // Leave headroom, so that the numbers written next are still valid.
     if header.first_frame > SEQUENCE_MAX / 2 || header.segment > SEQUENCE_MAX / 2 {
         let path = media.path(&segment_name(newest));
         return Err(WalError::Damaged { path, offset: 0, what: "numbers beyond those of any log" });
@@ -141,7 +135,7 @@ pub(crate) fn survey(media: &dyn Media, asker: Asker) -> Result<Survey, WalError
 }
 
 impl Survey {
-    /// Those that count and of which something could not be read: the header, or what no second copy made good.
+    /// The live segments with an unreadable header or unrepaired corruption.
     pub(crate) fn unread(&self) -> Vec<u64> {
         let damage = self.report.damage.iter().filter(|damage| damage.loss != Loss::Nothing);
         let damaged: BTreeSet<u64> = damage.map(|damage| damage.segment).collect();
@@ -150,8 +144,7 @@ impl Survey {
         counting.filter(is_unread).collect()
     }
 
-    /// The entries that the next start might not find where they are: those behind everything that is proved durable, and
-    /// those in a segment without a table, which were understood only because older ones are still there.
+    /// The entries that must be rewritten: those not proven durable, and those in a segment without a table.
     pub(crate) fn to_be_copied(&self) -> Vec<(u64, Piece)> {
         self.groups.pieces_where(|spot| {
             let is_unproven =
@@ -161,7 +154,7 @@ impl Survey {
     }
 }
 
-/// Reads the segments that count, from the oldest to the newest.
+/// Replays the live segments, oldest first.
 fn read_segments(
     media: &dyn Media,
     headers: &BTreeMap<u64, SegmentHeader>,
@@ -195,9 +188,9 @@ fn read_segments(
     Ok(())
 }
 
-/// Whether the log ends where it seems to. What stands there and could not be read may be a frame that was acknowledged: if the system
-/// would not read it, that is for another time; if the file was longer once, it is lost. For another time is also what makes groups
-/// forget their votes, as they would never trust themselves again.
+/// Verifies the apparent end of the log, since unread bytes may hide an acknowledged frame. Truncation is a
+/// loss. A read error there, or one that would cause permanent amnesia, is returned so that it can be
+/// retried.
 fn check_end(
     media: &dyn Media,
     header: &SegmentHeader,
@@ -207,10 +200,10 @@ fn check_end(
     let may_lack_votes = replay.may_lack_votes();
     let from = if may_lack_votes { 0 } else { replay.at };
     let unread = windows.into_iter().filter_map(|mut window| window.take_unread(from));
-    // One that may be tried again first: what it hides need not be lost.
+    // Prefer a read error, which may be transient, to truncation.
     let Some(unread) = unread.min_by_key(|unread| matches!(unread, Unread::Cut)) else { return Ok(()) };
     let mut end = Window::of_parts(source(media, header)?, bytes::length(header.length));
-    // Frames follow one another: where the next would begin nothing was written, and so nothing behind was acknowledged.
+    // Frames are contiguous, so a blank next block means that nothing later was acknowledged.
     let is_blank = bytes::is_zero(end.at(replay.at, BLOCK)) && end.take_unread(replay.at).is_none();
     match unread {
         Unread::Cut => replay.miss_end(header.segment, is_blank),
@@ -222,8 +215,8 @@ fn check_end(
     Ok(())
 }
 
-/// The headers of all segments that have one. A segment of another store or of another build is an error at once,
-/// wherever it stands; one without a header only if it is the newest.
+/// Reads all headers. A foreign or incompatible segment is an error, and so is a newest segment without a
+/// header.
 fn read_headers(
     media: &dyn Media,
     segments: &[u64],
@@ -274,13 +267,13 @@ fn read_headers(
     Ok(headers)
 }
 
-/// Makes sure that what is read from now on is what the disk has: of the last two segments, and of the names.
+/// Syncs the directory, and syncs and evicts the last two segments.
 fn settle_all(
     media: &dyn Media,
     headers: &BTreeMap<u64, SegmentHeader>,
     newest: &SegmentHeader,
 ) -> Result<(), WalError> {
-    // The names, too, are only seen: the next segment must not be there after a loss of power, and this one not.
+    // The names may be unsynced too. The next segment must not survive a power failure without this one.
     media.sync_names().map_err(io_error("sync", media.path("")))?;
     for (&segment, header) in headers.range(newest.previous_segment.max(1)..) {
         settle(media, segment, header)?;
@@ -294,7 +287,7 @@ fn settle(media: &dyn Media, segment: u64, header: &SegmentHeader) -> Result<(),
     if !mutant("wal-page-cache-believed") {
         source.settle().map_err(io_error("sync", path.clone()))?;
     }
-    // The header is in use by now: it must be the one on the disk.
+    // The header was read from the cache, so check it against the disk.
     let mut window = Window::new(source, 2 * BLOCK);
     let same = [0, BLOCK].iter().any(|&at| SegmentHeader::decode(window.at(at, HEADER_BYTES)) == Ok(*header));
     match window.take_unread(0) {

@@ -1,5 +1,4 @@
-//! What the frames of a log come to, frame by frame; and where one is damaged, what that means. The decision table, for
-//! frame *s* of a segment, *D* being the highest frame that anything proves durable:
+//! Replays frames and classifies corruption. For frame *s*, where *D* is the highest frame proven durable:
 //!
 //! ```text
 //!   whole                                                      applied
@@ -11,9 +10,9 @@
 //!   behind a torn one                                          gone with it, whole or not; its votes count as well
 //! ```
 //!
-//! In a sealed segment all frames are ≤ D. The votes of a torn frame count because it may have been acknowledged, if
-//! it is a damaged one after all; and to have voted without anybody knowing harms nobody. Behind it there is at most one more,
-//! whose sync was under way together with its own.
+//! In a sealed segment all frames are ≤ D. A torn frame's votes count, because it may really be a corrupt
+//! acknowledged frame, and an unannounced vote is harmless. At most one frame follows it: the one whose sync
+//! overlapped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,16 +32,16 @@ use crate::window::Window;
 pub(crate) struct Replay {
     pub(crate) groups: Groups,
     pub(crate) report: Report,
-    /// Something is missing since the last table: whether a term or a vote may be, too.
+    /// Set if frames are missing since the last table; true if they may include a term or vote.
     hole: Option<bool>,
-    /// Segments whose table could not be read. What lies in them can be told only with those before.
+    /// Segments with an unreadable table, which can be interpreted only with earlier ones.
     pub(crate) without_table: BTreeSet<u64>,
-    /// Where the log stands: the frame to come, its place in the segment, and the checksum of the one before.
+    /// The next frame's number and offset, and the previous frame's checksum.
     next: u64,
     pub(crate) at: usize,
     previous: u32,
     stride: Stride,
-    /// D; where the first frame behind it begins, and its checksum; of the newest segment.
+    /// For the newest segment: D, the offset after it, and its checksum.
     pub(crate) proven: u64,
     pub(crate) proven_end: usize,
     pub(crate) proven_checksum: u32,
@@ -53,7 +52,7 @@ pub(crate) struct Replay {
 pub(crate) enum Until {
     /// Up to this frame, as the header of the next segment says.
     Frame(u64),
-    /// Nobody knows: the next segment is missing. Up to the last frame that is found.
+    /// Unknown because the next segment is missing: up to the last frame found.
     LastFound,
     /// To the end of the log, all frames up to this one being durable.
     Proven(u64),
@@ -101,7 +100,7 @@ impl Replay {
         self.piece_together(window, header, until, fault);
     }
 
-    /// From the first frame on that is not whole.
+    /// The slow path, from the first frame that is not intact.
     fn piece_together(
         &mut self,
         window: &mut Window,
@@ -122,8 +121,7 @@ impl Replay {
                 return;
             }
             let proven = self.next <= durable;
-            // A frame lies behind all before it, whatever a mirror may claim: what is behind the last proven one is known by
-            // its place (`Survey::to_be_copied`).
+            // Require increasing offsets, because `Survey::to_be_copied` finds unproven frames by position.
             let belongs =
                 |found: &&Found| found.head.offset >= self.at && scan::follows(&found.head, self.previous);
             let frame = found.get(&self.next).filter(belongs);
@@ -132,7 +130,7 @@ impl Replay {
                     let contents = window.at(frame.head.payload_offset(), frame.head.payload_bytes);
                     let damaged = scan::damaged_entries(&frame.copy(), contents, &mut self.stride);
                     if !proven && !damaged.is_empty() && !mutant("wal-torn-tail-accepted") {
-                        // What was written over it may be the very frame that proves it.
+                        // A misdirected write over this frame may be the frame that proves it durable.
                         let hidden = scan::proof_inside(window, frame, header);
                         if hidden < self.next {
                             return self.torn(window, header, &found, damaged[0].fault);
@@ -155,7 +153,7 @@ impl Replay {
         }
     }
 
-    /// Steps over frames of which nothing can be read, up to the next that can, or to the last durable one.
+    /// Skips unreadable frames, up to the next readable or the last durable one.
     fn skip(
         &mut self,
         to: Option<(u64, &Found)>,
@@ -178,7 +176,7 @@ impl Replay {
         }
     }
 
-    /// The log ends here, with something behind its end or without.
+    /// Ends the log here, recording a torn tail if there is one.
     fn torn(
         &mut self,
         window: &mut Window,
@@ -227,7 +225,7 @@ impl Replay {
         }
     }
 
-    /// Applies a frame, of which this copy of head and directory lies at `at`, but for its damaged entries: their slots stay.
+    /// Applies a frame from the copy at `at`. Its corrupt entries become faulty slots.
     fn apply(
         &mut self,
         copy: &Copy<'_>,
@@ -265,7 +263,7 @@ impl Replay {
     }
 
     fn apply_run(&mut self, run: &Run<'_>, site: Site) {
-        // A group that is first heard of behind a hole may have begun in it.
+        // A group first seen after a hole may have been created in it.
         if let Some(may_vote) = self.hole
             && !matches!(run.what, What::Destroy | What::Ignored)
             && !self.groups.by_id.contains_key(&run.group)
@@ -275,8 +273,7 @@ impl Replay {
         self.groups.apply(run, site);
     }
 
-    /// Groups that a table does not list were destroyed: in a hole before it, or in a frame that nothing proved durable in
-    /// its own segment, and which counts by what this table says.
+    /// Drops the groups that a table omits. They were destroyed in a hole or in an unproven frame.
     fn keep_only_listed(&mut self, table: &Copy<'_>) {
         let listed: BTreeSet<u64> = Runs::of(table.directory).flatten().map(|run| run.group).collect();
         let Groups { by_id, usage, .. } = &mut self.groups;
@@ -294,9 +291,9 @@ impl Replay {
         }
     }
 
-    /// All segments are read.
+    /// Completes the report after the last segment.
     pub(crate) fn finish(&mut self) {
-        // A frame of one block names no group for the first time that has a term or a vote.
+        // A one-block frame cannot introduce a group with a term or vote.
         self.report.groups_may_be_missing = self.may_lack_votes();
     }
 
@@ -306,7 +303,7 @@ impl Replay {
     }
 }
 
-/// Whether one of these frames destroys a group: then its votes in them count for nothing.
+/// Whether one of the frames destroys the group, which voids its votes in them.
 fn destroy(frames: &[&Found], group: u64) -> bool {
     let mut runs = frames.iter().flat_map(|frame| Runs::of(&frame.directory)).flatten();
     runs.any(|run| run.group == group && run.what == What::Destroy)

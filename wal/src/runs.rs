@@ -1,4 +1,4 @@
-//! The directory of a frame: what it says about which group, as a list of runs.
+//! A frame's directory: a list of *runs*, each an operation on one group.
 //!
 //! ```text
 //!  run        0 kind u8 | 1 flags u8 | 2 zeros | 4 count u32 | 8 group u64 | 16 a u64 | 24 b u64 | 32 c u64
@@ -17,13 +17,11 @@
 //!  128 and above        may be ignored   -              bytes of payload        count × 8 bytes
 //! ```
 //!
-//! The contents of entries stand behind the directory, in its order, without a gap. The checksum of an entry begins with
-//! its identity (group, index, term), so contents in the wrong slot are damage. It needs no salt: contents that match both
-//! identity and checksum are the right ones, whatever life of the file they are from; and the directory, which says the
-//! checksum, has the salt.
+//! Entry contents follow the directory, contiguously and in order. An entry's checksum is seeded with its
+//! group, index and term, so misplaced content is detected. It needs no salt, because the directory that
+//! holds it is salted.
 //!
-//! The term of the entry before is what makes holes visible: two logs that agree in one entry's index and term agree in
-//! all before it (log matching, §5.3 of the paper), and two that do not, do not.
+//! The previous entry's term exposes holes, by Raft's log matching property (§5.3).
 
 use crate::bytes::{length, u32_at, u64_at};
 
@@ -32,9 +30,9 @@ pub(crate) const ITEM_BYTES: usize = 8;
 /// `last`, `snapshot index`, `snapshot term`, `term before the first`.
 pub(crate) const STATE_WORDS: usize = 4;
 
-/// In place of a term that nobody knows.
+/// Placeholder for an unknown term.
 pub(crate) const UNKNOWN: u64 = u64::MAX;
-/// No index is higher, so that adding a count to one is always right.
+/// Upper bound on indexes, so that adding a count cannot overflow.
 pub(crate) const INDEX_MAX: u64 = 1 << 62;
 
 pub(crate) mod kind {
@@ -52,7 +50,7 @@ pub(crate) mod kind {
 /// Flag of a snapshot mark: nothing of the log is left.
 pub(crate) const ENDS_LOG: u8 = 1;
 
-/// What one run says, about one group.
+/// A run's operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum What<'a> {
     Entries {
@@ -80,11 +78,11 @@ pub(crate) enum What<'a> {
     },
     Destroy,
     State(State<'a>),
-    /// Of a later minor version.
+    /// An ignorable run from a later minor version.
     Ignored,
 }
 
-/// One run, and where it lies.
+/// A run and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Run<'a> {
     pub(crate) group: u64,
@@ -102,7 +100,7 @@ pub(crate) struct Run<'a> {
 pub(crate) struct Items<'a>(&'a [u8]);
 
 impl<'a> Items<'a> {
-    /// The items whose words these are, as many as are whole.
+    /// Views `words` as items, ignoring an incomplete last one.
     pub(crate) fn of(words: &'a [u8]) -> Items<'a> {
         Items(words)
     }
@@ -121,14 +119,14 @@ impl<'a> Items<'a> {
     }
 
     pub(crate) fn bytes(self) -> usize {
-        // Words below 2^32, and fewer of them than bytes in a segment: the sum is far below 2^64. Each is the lower half of
-        // an item, so that this is a loop over whole words.
+        // The sum of fewer than 2^30 32-bit lengths cannot overflow. Reading whole items keeps the loop
+        // simple.
         let (items, _) = self.0.as_chunks::<ITEM_BYTES>();
         length(items.iter().map(|item| u64::from_le_bytes(*item) & 0xffff_ffff).sum())
     }
 }
 
-/// All that is to be known of a group at the beginning of a segment.
+/// A group's state in a segment's table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct State<'a> {
     pub(crate) term: u64,
@@ -144,7 +142,7 @@ pub(crate) struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    /// (first index, index behind the last, term) of each stretch of one term; ascending, without gaps.
+    /// (first index, index after the last, term) of each stretch of one term; ascending, without gaps.
     pub(crate) fn stretches(self) -> impl Iterator<Item = (u64, u64, u64)> + use<'a> {
         let count = self.terms.len() / 16;
         (0..count).map(move |step| {
@@ -165,7 +163,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// The runs of a directory, one after the other. After an error there is no more.
+/// Iterates over a directory's runs, stopping at an error.
 #[derive(Debug, Clone)]
 pub(crate) struct Runs<'a> {
     directory: &'a [u8],
@@ -178,7 +176,7 @@ impl<'a> Runs<'a> {
         Runs { directory, at: 0, payload_at: 0 }
     }
 
-    // Into the loops of those who read runs: each needs a few of the fields, and the others are not made.
+    // Inlined, so that each caller decodes only the fields that it uses.
     #[inline(always)]
     fn step(&mut self) -> Result<Run<'a>, &'static str> {
         let at = self.at;
@@ -249,7 +247,7 @@ impl<'a> Iterator for Runs<'a> {
 fn state(words: &[u8], flags: u8, (term, vote, first): (u64, u64, u64)) -> Result<State<'_>, &'static str> {
     let number = |at| u64_at(words, at).unwrap_or_default();
     let last = number(0);
-    // An empty log begins behind its last.
+    // An empty log begins after its last.
     if last > INDEX_MAX || first > INDEX_MAX + 1 {
         return Err("index of state");
     }
@@ -259,7 +257,7 @@ fn state(words: &[u8], flags: u8, (term, vote, first): (u64, u64, u64)) -> Resul
     if state.is_sane() { Ok(state) } else { Err("terms of state") }
 }
 
-/// Whether a directory is made of whole runs, and speaks of exactly these bytes of payload.
+/// Checks that a directory consists of valid runs that account for exactly `payload_bytes`.
 pub(crate) fn check(directory: &[u8], payload_bytes: usize) -> Result<(), &'static str> {
     let mut runs = Runs::of(directory);
     for run in runs.by_ref() {
@@ -275,7 +273,7 @@ pub(crate) fn entry_checksum(group: u64, index: u64, term: u64, content: &[u8]) 
     hasher.finalize()
 }
 
-/// An identity in 32 bits: neighbours in any one of the three always differ, as all the factors are odd.
+/// Hashes an entry's identity. The factors are odd, so adjacent values of any field always differ.
 pub(crate) fn identity(group: u64, index: u64, term: u64) -> u32 {
     let low = |number: u64| {
         u32::try_from(number & 0xffff_ffff).expect("masked") ^ u32::try_from(number >> 32).expect("shifted")

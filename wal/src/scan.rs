@@ -1,5 +1,5 @@
-//! The frames of one segment: read one after the other while all is well, and where it is not, found again by their heads
-//! and mirrors. Looks at bytes only; `replay.rs` draws the conclusions.
+//! Finds a segment's frames: sequentially while they are intact, and otherwise by searching for heads and
+//! mirrors. `replay.rs` interprets the results.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::runs::{Runs, What, entry_checksum};
 use crate::stride::Stride;
 use crate::window::Window;
 
-/// What is wrong, and where in the segment.
+/// An invalid field and its offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) offset: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Found {
     pub(crate) head: Head,
     pub(crate) checksum: u32,
     pub(crate) directory: Vec<u8>,
-    /// Where the copy was found that will be read from now on: the head's, if that is whole.
+    /// The offset of the copy to use: the head if it is intact.
     pub(crate) at: usize,
 }
 
@@ -33,7 +33,7 @@ impl Found {
         Copy { head: self.head, checksum: self.checksum, directory: &self.directory }
     }
 
-    /// Whether the head itself is whole, or only the mirror.
+    /// Whether the head itself is intact, or only the mirror.
     pub(crate) fn has_head(&self) -> bool {
         self.at == self.head.offset
     }
@@ -50,7 +50,7 @@ pub(crate) fn copy_at<'a>(
     frame::decode(window.at(at, count), segment)
 }
 
-/// The frame at `at`, if all of it is whole, it is the one that is expected there, and it follows the one before.
+/// The frame at `at`, if it is intact, has the expected number and follows the previous one.
 pub(crate) fn whole_frame<'a>(
     window: &'a mut Window,
     at: usize,
@@ -85,7 +85,7 @@ pub(crate) fn follows(head: &Head, previous: u32) -> bool {
     previous == 0 || head.previous == 0 || head.previous == previous
 }
 
-/// An entry whose content is not what its checksum says.
+/// An entry with a checksum mismatch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DamagedEntry {
     pub(crate) group: u64,
@@ -118,8 +118,8 @@ pub(crate) fn damaged_entries(copy: &Copy<'_>, contents: &[u8], stride: &mut Str
     damaged
 }
 
-/// Bytes that may still be hashed to find out whether something is a copy of a head and its directory. Contents are whatever clients
-/// want them to be, and each eight bytes of them may claim to be a copy as long as the segment.
+/// A hashing budget for candidate copies. Client data could otherwise make every eight bytes claim to be a
+/// segment-sized copy.
 #[derive(Debug)]
 struct Claims {
     bytes_left: usize,
@@ -127,12 +127,12 @@ struct Claims {
 
 impl Claims {
     fn on(segment: &SegmentHeader) -> Claims {
-        // All heads and mirrors take less than the segment; and as much thrice for what only looks like one.
+        // Real heads and mirrors need less than one segment; allow three more for false candidates.
         Claims { bytes_left: 4 * length(segment.length) }
     }
 
-    /// The copy at `at`, if there is one. Short ones are always looked at: those that end in their block take at most 1 MiB
-    /// a block, 512 places of 2 KiB.
+    /// The copy at `at`, if any. Copies that end within their block are exempt from the budget, costing at
+    /// most 1 MiB per block.
     fn copy_at<'a>(
         &mut self,
         window: &'a mut Window,
@@ -146,7 +146,7 @@ impl Claims {
         copy_at(window, at, segment).ok()
     }
 
-    /// The mirror at `at`, if there is one. They end with a block.
+    /// The mirror at `at`, if any. A mirror ends at a block boundary.
     fn mirror_at<'a>(
         &mut self,
         window: &'a mut Window,
@@ -159,8 +159,7 @@ impl Claims {
     }
 }
 
-/// Looks for heads and mirrors from `at` to the end of the segment, past whatever is there; hands out each that is valid,
-/// and where it is. Returns where the zeros begin that reach to the end.
+/// Visits every valid head and mirror from `at` on. Returns the offset of the trailing zeros.
 pub(crate) fn look_for_copies(
     window: &mut Window,
     mut at: usize,
@@ -204,8 +203,7 @@ pub(crate) fn look_for_frames(
     look_for_copies(window, at, segment, |copy, at| {
         let seen =
             || Found { head: copy.head, checksum: copy.checksum, directory: copy.directory.to_vec(), at };
-        // The head's own words, wherever it is whole: its directory and its place belong together, also where somebody has
-        // made two copies that differ.
+        // Prefer an intact head, so that the directory matches its offset even if the copies differ.
         if at == copy.head.offset {
             found.insert(copy.head.sequence, seen());
         } else {
@@ -221,12 +219,12 @@ fn mirror_places(block: &[u8], at: usize) -> Vec<usize> {
     places.filter(|(_, bytes)| bytes.starts_with(&MAGIC)).map(|(place, _)| place).collect()
 }
 
-/// What all heads and mirrors of a segment prove. They count even where their contents are damaged, and behind any damage.
+/// The evidence in all of a segment's heads and mirrors, including those of corrupt frames.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Evidence {
-    /// The highest frame that one proves durable.
+    /// The highest frame proven durable.
     pub(crate) durable: u64,
-    /// The highest segment that one says to be the oldest that counts.
+    /// The highest recorded `oldest` segment.
     pub(crate) oldest: u64,
     /// Nothing was ever written from here on.
     pub(crate) end: usize,
@@ -243,7 +241,7 @@ pub(crate) fn evidence(window: &mut Window, segment: &SegmentHeader) -> Evidence
     Evidence { end, ..found }
 }
 
-/// The highest frame that is proved durable by one which lies inside of another: where a disk has put it by mistake.
+/// The highest frame proven durable by a frame that a misdirected write placed inside `frame`.
 pub(crate) fn proof_inside(window: &mut Window, frame: &Found, segment: &SegmentHeader) -> u64 {
     let blocks = (frame.head.offset..frame.head.offset + frame.head.bytes).step_by(BLOCK).skip(1);
     let mut claims = Claims::on(segment);

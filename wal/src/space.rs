@@ -1,4 +1,4 @@
-//! How long segments are, and what is kept free in them.
+//! Segment sizes and reserved space.
 
 use crate::Options;
 use crate::batch::Batch;
@@ -7,8 +7,8 @@ use crate::error::WalError;
 use crate::frame::{Mirror, frame_bytes};
 use crate::layout::{BLOCK, FRAMES_START, SEGMENT_BYTES_RANGE};
 
-/// Length of a segment with these frames in front, and room for one of `needed` bytes. An error if none may be so long: the next
-/// start would take its header for damaged.
+/// The segment size for `batches` plus a frame of `needed` bytes. Fails above the maximum, which recovery
+/// would treat as corruption.
 pub(crate) fn room(batches: &[Batch], needed: usize) -> Result<u64, WalError> {
     let of = |batch: &Batch| frame_bytes(batch.directory.len(), batch.payload.len(), Mirror::Apart);
     let used = (FRAMES_START + needed + batches.iter().map(of).sum::<usize>()) as u64;

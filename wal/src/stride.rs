@@ -1,34 +1,32 @@
-//! The checksums of many short entries of one length at once. A checksum of 64 bytes by itself takes 20 ns, as long as it
-//! takes to read them; of kilobytes in one piece it takes 2 ns for the same 64.
+//! Verifies many short entries of equal length with one CRC pass. Checksumming 64 bytes takes 20 ns alone but
+//! 2 ns as part of a long buffer.
 //!
-//! A CRC is linear. Its register after an entry is `M(r) ^ F(content)`, `M` being what so many zero bytes do to it, and each
-//! entry's own checksum says `F(content)`. So the checksum that all contents of a run must have as one piece follows from
-//! those of its entries, each with its own identity, by one `M` an entry: four look-ups in tables that depend on the length.
-//! It differs from what is there if any one entry does, as `M` loses nothing; damages of several that make up for each
-//! other are a damage that keeps a checksum of 32 bits by chance, as item 4 of the promise has it.
+//! A CRC is linear: the register after an entry is `M(r) ^ F(content)`, where `M` is the effect of that many
+//! zero bytes, and the entry's stored checksum gives `F(content)`. The expected CRC of a whole run thus
+//! follows from one `M` per entry, or four table lookups. `M` is invertible, so any single mismatch is
+//! detected. Several could cancel out, with the probability of any 32-bit collision.
 
 use crate::runs::{Items, identity};
 
-/// Longer ones are as fast one by one.
+/// Longer entries gain nothing.
 const BYTES_MAX: usize = 1024;
-/// The tables of another length take as long as so many checksums.
+/// Building tables for a new length costs about this many checksums.
 const NEW_FROM: usize = 64;
-/// Fewer are not worth the setting up.
+/// The minimum number of entries worth batching.
 const FROM: usize = 8;
 
-/// The tables of one length, of which there were many lately.
+/// Tables for a recently common entry length.
 #[derive(Debug, Default)]
 pub(crate) struct Stride {
     bytes: usize,
-    /// The last other length that was met, and how many entries had it: a run may have only some dozen.
+    /// The last other length seen and its count, accumulated across runs.
     coming: (usize, usize),
     /// `M` of each value of each byte of the register.
     tables: Vec<[u32; 256]>,
 }
 
 impl Stride {
-    /// Whether all these entries, from this index on, are what their checksums say. `false` if one is not, or if they are to be
-    /// looked at one by one.
+    /// Whether all entries match their checksums. On `false`, check them individually.
     pub(crate) fn all_whole(
         &mut self,
         (group, first, term): (u64, u64, u64),
@@ -54,7 +52,7 @@ impl Stride {
         crc32fast::hash(contents) == !register
     }
 
-    /// Whether so many entries of this length are to be looked at at once, with new tables if need be.
+    /// Whether to batch these entries. Builds new tables if necessary.
     fn is_worth_it(&mut self, bytes: usize, count: usize) -> bool {
         if bytes != self.bytes {
             if self.coming.0 != bytes {
@@ -80,7 +78,7 @@ impl Stride {
         for (shift, table) in (0..).step_by(8).zip(&mut self.tables) {
             let bits: [u32; 8] = std::array::from_fn(|bit| moved(1 << (shift + bit)));
             for value in 1..256_usize {
-                // By the same value without its lowest bit.
+                // Derive from the value without its lowest set bit.
                 table[value] = table[value & (value - 1)] ^ bits[value.trailing_zeros() as usize % 8];
             }
         }

@@ -1,4 +1,4 @@
-//! What of each segment is still needed: as long as one piece of some group lies in it, it stays.
+//! Counts the live data in each segment. A segment is kept while any piece refers to it.
 
 use crate::group::Piece;
 
@@ -32,17 +32,17 @@ impl Usage {
         }
     }
 
-    /// The oldest segment in which something is needed.
+    /// The oldest segment with live data.
     pub(crate) fn oldest(&self) -> Option<u64> {
         self.segments.first().map(|&(segment, _)| segment)
     }
 
-    /// Bytes of all that is needed.
+    /// Total live bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Nearly always it is the newest that is asked for.
+    /// Finds a segment, with a fast path for the newest.
     fn place(&self, segment: u64) -> Result<usize, usize> {
         match self.segments.last() {
             Some(&(newest, _)) if newest == segment => Ok(self.segments.len() - 1),

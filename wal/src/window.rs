@@ -1,28 +1,25 @@
-//! Reading a segment piece by piece: memory stays bounded, and a block that cannot be read is handed out as zeros, that is, as
-//! damaged. A read answers a bad sector with an error, where a mapping would answer with a signal.
+//! Reads a segment through a bounded buffer. An unreadable block is returned as zeros.
 //!
-//! Zeros are also what was never written. So a window keeps in mind which of them nobody has read, and whoever takes zeros for
-//! the end of the log asks it first ([`Window::take_unread`]).
+//! Unwritten space is also zeros, so the window records read failures. Call [`Window::take_unread`] before
+//! treating zeros as the end of the log.
 
 use std::io;
 
 use crate::layout::{BLOCK, to_block};
 use crate::media::Source;
 
-/// What is read at once, by those who read everything: enough for a call to cost nothing beside it, and little enough for
-/// the bytes to be in the nearest caches still when their checksums are taken (a megabyte was 8 % slower).
+/// Read size for full scans. It amortizes system calls and still fits the CPU cache (1 MiB was 8% slower).
 pub(crate) const LONG: usize = 256 << 10;
-/// The same, by those who read here and there: a block, which holds a short frame or the most of one. Twice as much each
-/// time for as long as they read on where they were, in a segment that is worth it.
+/// Initial read size for random access. It doubles while reads are sequential.
 const SHORT: usize = 4 << 10;
 
 /// A part of a segment in memory.
 #[derive(Debug)]
 pub(crate) struct Window {
     source: Box<dyn Source>,
-    /// Bytes of the segment, as its header says; a file that is shorter is handed out as if zeros followed.
+    /// The size in the segment's header. A shorter file is padded with zeros.
     length: usize,
-    /// What is read at once, at least.
+    /// The minimum read size.
     chunk: usize,
     start: usize,
     bytes: Vec<u8>,
@@ -33,28 +30,28 @@ pub(crate) struct Window {
     is_cut: bool,
 }
 
-/// Why bytes are not known to be the zeros as which they were handed out.
+/// Why returned zeros may not be the real contents.
 #[derive(Debug)]
 pub(crate) enum Unread {
-    /// The system would not read them; another time it may.
+    /// A read error, which may be transient.
     Failed(io::Error),
     /// The file is shorter than its segment.
     Cut,
 }
 
 impl Window {
-    /// For reading all of it.
+    /// A window for a full scan.
     pub(crate) fn new(source: Box<dyn Source>, length: usize) -> Window {
         let bytes = Vec::new();
         Window { source, length, chunk: LONG, start: 0, bytes, filled: 0, failed: None, is_cut: false }
     }
 
-    /// For reading parts of it.
+    /// A window for random access.
     pub(crate) fn of_parts(source: Box<dyn Source>, length: usize) -> Window {
         Window { chunk: SHORT, ..Window::new(source, length) }
     }
 
-    /// The same, with the memory of one that is done.
+    /// Reuses the buffer of a finished window.
     pub(crate) fn in_place_of(self, done: Option<Window>) -> Window {
         Window { bytes: done.map(|done| done.bytes).unwrap_or_default(), filled: 0, ..self }
     }
@@ -63,7 +60,7 @@ impl Window {
         self.length
     }
 
-    /// So many bytes from `offset` on; fewer only at the end of the segment.
+    /// Returns `count` bytes at `offset`, or fewer at the end of the segment.
     pub(crate) fn at(&mut self, offset: usize, count: usize) -> &[u8] {
         let end = offset.saturating_add(count).min(self.length);
         let offset = offset.min(end);
@@ -73,7 +70,7 @@ impl Window {
         &self.bytes[offset - self.start..end - self.start]
     }
 
-    /// Makes the window reach from `offset` to `end`, and farther. What it holds of that already is not read again.
+    /// Moves the window to cover at least `offset..end`, reusing buffered data.
     fn fill(&mut self, offset: usize, end: usize) {
         let start = offset / BLOCK * BLOCK;
         let reads_on = start == self.start + self.filled && self.length > LONG;
@@ -98,7 +95,7 @@ impl Window {
         }
     }
 
-    /// Reads what stands at `offset` into this part of the window once more, so that nothing is missing but what has to be.
+    /// Rereads block by block after an error, so that only bad blocks are lost.
     fn fill_by_blocks(&mut self, offset: usize, from: usize, to: usize) {
         for (at, block) in (offset..).step_by(BLOCK).zip(self.bytes[from..to].chunks_mut(BLOCK)) {
             let count = match self.source.read(at, block) {
@@ -117,7 +114,7 @@ impl Window {
         }
     }
 
-    /// Why something from the block of `offset` on was never read, if it was asked for and was not. It is told once.
+    /// Takes the read failure recorded at or after the block of `offset`, if any.
     pub(crate) fn take_unread(&mut self, offset: usize) -> Option<Unread> {
         match self.failed.take_if(|(last, _)| *last >= offset / BLOCK * BLOCK) {
             Some((_, error)) => Some(Unread::Failed(error)),

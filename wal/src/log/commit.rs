@@ -1,13 +1,13 @@
-//! A commit in three steps: a frame is stored, a sync makes it durable, and the log is told. The sync needs nothing of the log, so
-//! one more commit can begin while it goes on: on a disk whose syncs are slow, nobody has to wait for two of them.
+//! A commit has three steps: store the frame, sync it, and record the result. The sync does not borrow the
+//! log, so a second commit can overlap it and no writer waits for two syncs.
 //!
 //! ```text
 //!   begin ─── Begun::sync ─────────────── end
 //!                    begin ─── Begun::sync ─────────────── end
 //! ```
 //!
-//! What frees segments, and what needs a new one, goes alone: what a frame says of the oldest segment is then true of all that
-//! is durable, and a segment is sealed with all of it durable.
+//! A commit that frees segments or needs a new one never overlaps. Its record of the oldest segment then
+//! holds for all durable data, and a segment is fully durable when it is sealed.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Begun {
     syncer: Arc<dyn Syncer>,
 }
 
-/// What the disk said to a commit.
+/// The result of a commit's sync.
 #[derive(Debug)]
 #[must_use = "the log counts it as durable when it is told"]
 pub struct Synced {
@@ -57,16 +57,14 @@ impl Begun {
 }
 
 impl Wal {
-    /// Writes a batch as one frame and makes it durable: one sync, however many groups there are in it. When this
-    /// returns, the batch and all before it are. Nothing in it is nothing done. The batch stays as it is: [`Batch::clear`] it
-    /// before it is filled anew.
+    /// Writes a batch as one frame with one sync (group commit). On return, it and all earlier batches are
+    /// durable. An empty batch does nothing. Call [`Batch::clear`] before reusing the batch.
     ///
     /// # Errors
-    /// [`WalError::TooLarge`], [`WalError::NoSpace`]: the log is as it was. All others poison it.
+    /// [`WalError::TooLarge`] and [`WalError::NoSpace`] leave the log unchanged. Other errors poison it.
     ///
     /// # Panics
-    /// When entries of a group leave a gap, or stand before the first that is still needed: what would be written is no log. When
-    /// another commit is under way.
+    /// If a group's entries leave a gap or precede its first needed index, or another commit is in progress.
     pub fn commit(&mut self, batch: &mut Batch) -> Result<(), WalError> {
         self.check_poison()?;
         if batch.is_empty() {
@@ -77,17 +75,16 @@ impl Wal {
         Ok(())
     }
 
-    /// Begins to commit a batch; the sync is the caller's, and [`Wal::end`] must be told of it before anything else is committed, but for
-    /// one more that may begin meanwhile. None, and nothing done, if this one has to wait until those under way have ended.
+    /// Starts a commit. The caller runs the sync and passes the result to [`Wal::end`]. At most two commits
+    /// overlap; `None` means that nothing was done and the earlier ones must end first.
     ///
-    /// [`Wal::read`], [`Wal::group`] and [`Wal::first`] answer with the batch from now on, durable or not: until the end nobody may
-    /// be promised anything by what they say.
+    /// [`Wal::read`], [`Wal::group`] and [`Wal::first`] reflect the batch at once, before it is durable.
     ///
     /// # Errors
     /// As [`Wal::commit`].
     ///
     /// # Panics
-    /// When entries of a group leave a gap, or stand before the first that is still needed.
+    /// If a group's entries leave a gap or precede its first needed index.
     pub fn begin(&mut self, batch: &mut Batch) -> Result<Option<Begun>, WalError> {
         self.check_poison()?;
         let bytes = self.frame_of(batch)?;
@@ -103,13 +100,13 @@ impl Wal {
         Ok(Some(begun))
     }
 
-    /// Ends a commit. When this returns, its batch and all before it are durable.
+    /// Ends a commit. On return, its batch and all earlier ones are durable.
     ///
     /// # Errors
-    /// Any poisons the log.
+    /// Every error poisons the log.
     ///
     /// # Panics
-    /// When one that began before has not ended yet.
+    /// If an earlier commit has not ended.
     pub fn end(&mut self, Synced { sequence, said }: Synced) -> Result<(), WalError> {
         self.check_poison()?;
         assert_eq!(sequence, self.next - self.under_way, "commits end in the order in which they began");
@@ -122,14 +119,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Proves the last frame durable by one behind it, unless that was done. To be called when the log has been idle for
-    /// some time: until then, damage to the last frame cannot be told from a torn tail.
+    /// Appends an empty frame that proves the last one durable, if necessary. Call it when the log is idle:
+    /// until then, corruption of the last frame looks like a torn tail.
     ///
     /// # Errors
     /// As [`Wal::commit`].
     ///
     /// # Panics
-    /// When a commit is under way.
+    /// If a commit is in progress.
     pub fn mark(&mut self) -> Result<(), WalError> {
         self.check_poison()?;
         if !self.marked {
@@ -139,7 +136,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Commits a frame, also one that holds nothing.
+    /// Commits a frame, even an empty one.
     pub(super) fn put(&mut self, batch: &mut Batch) -> Result<(), WalError> {
         assert_eq!(self.under_way, 0, "this commit goes alone");
         let bytes = self.frame_of(batch)?;
@@ -154,9 +151,9 @@ impl Wal {
         if bytes > crate::FRAME_BYTES_MAX { Err(WalError::TooLarge { bytes }) } else { Ok(bytes) }
     }
 
-    /// Whether a frame still goes into the current segment.
+    /// Whether a frame fits the current segment.
     fn has_place(&self, batch: &Batch, bytes: usize) -> bool {
-        // What has no entries may still go when there is no space for more: votes, and what frees space.
+        // Frames without entries may use the reserve, so that votes and compactions work on a full disk.
         let reserve = if batch.entries > 0 { reserve(self.current.length) } else { 0 };
         self.end + bytes + reserve <= length(self.current.length)
     }
@@ -177,12 +174,12 @@ impl Wal {
         Ok(Begun { sequence, offset, bytes, syncer: self.file.syncer(sequence) })
     }
 
-    /// Turns to a new segment, with room for so many bytes.
+    /// Rolls over to a new segment with space for `bytes`.
     fn make_place(&mut self, bytes: usize) -> Result<(), WalError> {
         let mut turned = self.turn(bytes);
         let is_full = matches!(turned, Err(WalError::NoSpace { .. }));
         if is_full && self.oldest_needed() > self.oldest && self.end + BLOCK <= length(self.current.length) {
-            // Space that is only waiting for a frame that says so.
+            // Some segments can be freed as soon as a frame records that.
             self.put(&mut Batch::new())?;
             turned = self.turn(bytes);
         }
@@ -193,7 +190,7 @@ impl Wal {
         }
     }
 
-    /// Lays a frame at the end of the current segment. Nothing of it is durable yet.
+    /// Writes a frame at the end of the current segment, without syncing.
     pub(super) fn write_frame(
         &mut self,
         batch: &mut Batch,
@@ -213,7 +210,7 @@ impl Wal {
         };
         let payload_at = head.payload_offset();
         let directory = payload_at - head.directory_bytes;
-        // Should it panic, and somebody go on with this log: what it knows is not what it has written.
+        // Poisons the log if the index update panics halfway.
         self.half_done = true;
         self.groups.apply_batch(batch, Site { segment: head.segment, directory, payload: payload_at });
         self.half_done = false;
@@ -227,7 +224,7 @@ impl Wal {
         Ok(())
     }
 
-    /// What the system answered about the current segment.
+    /// Wraps an I/O error with the current segment's path.
     pub(super) fn failed(&self, what: &'static str, error: io::Error) -> WalError {
         io_error(what, self.media.path(&segment_name(self.current.segment)))(error)
     }

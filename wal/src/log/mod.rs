@@ -1,4 +1,4 @@
-//! The log itself: open, read, reclaim; `commit.rs` writes, and `turn.rs` goes from one segment to the next.
+//! Opening, reading and reclaiming the log. `commit.rs` writes frames and `rollover.rs` switches segments.
 
 mod commit;
 mod turn;
@@ -22,13 +22,14 @@ use crate::recovery::{self, Asker, HOLE, segment_name, unfinished_name};
 use crate::space::{room, twice, within_range};
 pub use commit::{Begun, Synced};
 
-/// An open log. One writer: it is neither shared nor cloned. Dropping it syncs nothing.
+/// An open log with a single writer. Dropping it does not sync.
 ///
 /// Invariants:
-/// * `end` is a block's start, at or behind which nothing was ever written in the current segment.
-/// * All frames before `next` are durable, but for the last `under_way`, which are at most two and in the current segment.
-/// * `oldest` is written in the current segment's header or in a frame, and does not change while one is under way; what is
-///   before it is unlinked, or will be when that frame is durable.
+/// * `end` is block-aligned, and the current segment is unwritten from there on.
+/// * All frames before `next` are durable except the last `under_way`, which are at most two and in the
+///   current segment.
+/// * `oldest` is recorded in the current header or a frame, and is constant during a commit. Earlier segments
+///   are deleted once that record is durable.
 #[derive(Debug)]
 pub struct Wal {
     media: Arc<dyn Media>,
@@ -40,24 +41,24 @@ pub struct Wal {
     file: Box<dyn Store>,
     end: usize,
     next: u64,
-    /// So many frames are stored and not known to be durable.
+    /// Frames stored but not yet known to be durable.
     under_way: u64,
     last_checksum: u32,
-    /// The first segment that counts, as told in `current` or in a frame.
+    /// The oldest live segment, as last recorded.
     oldest: u64,
-    /// Whether a frame stands behind the last one that holds anything.
+    /// Whether a mark follows the last non-empty frame.
     marked: bool,
     /// Length of the next segment.
     next_length: u64,
     spare: Option<Spare>,
-    /// The last try to prepare the next segment found no room for it.
+    /// The last try to prepare the next segment found no space for it.
     short: bool,
     poisoned: Option<String>,
-    /// A batch is being noted: should that panic, nothing goes on.
+    /// Set while the index is updated, so that a panic poisons the log.
     half_done: bool,
     /// Head and directory of the frame being written.
     scratch: Vec<u8>,
-    /// Last, so that it is let go after everything else.
+    /// Declared last, so that it is released last.
     _guard: Guard,
 }
 
@@ -70,14 +71,15 @@ impl Wal {
         Wal::open_on(Arc::new(Directory::new(dir, options.sync)), options)
     }
 
-    /// Opens a log wherever it lives. Damage is no error but a finding in what is returned, except where nothing can be
-    /// said of what is lost. Each life begins a segment of its own: who opens often and writes little calls [`Wal::reclaim`], too.
+    /// Opens a log on any media. Corruption is reported in the result rather than as an error, unless its
+    /// extent is unknown. Every open starts a new segment, so a caller that opens often should also call
+    /// [`Wal::reclaim`].
     ///
     /// # Errors
-    /// [`WalError::Locked`], [`WalError::Foreign`], [`WalError::Version`], [`WalError::Flags`], [`WalError::Damaged`]:
-    /// nothing was touched. [`WalError::TooLarge`]: of damaged segments more has to be written anew than one can hold.
-    /// [`WalError::NoSpace`], [`WalError::Io`]: may be tried again. So may what the disk would not read, where nothing else
-    /// tells what it is: it is never taken for lost.
+    /// [`WalError::Locked`], [`WalError::Foreign`], [`WalError::Version`], [`WalError::Flags`] and
+    /// [`WalError::Damaged`] leave the files untouched. [`WalError::TooLarge`] means that the data to rewrite
+    /// exceeds a segment. [`WalError::NoSpace`] and [`WalError::Io`] may be retried; a read error that hides
+    /// essential data is never treated as a loss.
     pub fn open_on(media: Arc<dyn Media>, options: Options) -> Result<(Wal, Recovered), WalError> {
         let options = within_range(options);
         let guard = match media.lock() {
@@ -125,12 +127,12 @@ impl Wal {
         Ok((wal, Recovered { groups: states, report: survey.report }))
     }
 
-    /// Frees the segments that no group needs any more. While the log is longer than [`Options::slack_bytes`] and twice
-    /// what is needed of it, or takes three quarters of [`Options::total_bytes_max`], moves what is needed of the oldest segment to
-    /// the end; at most one segment a call. While a commit is under way it does nothing.
+    /// Deletes segments that no group needs. If the log exceeds twice its live data plus
+    /// [`Options::slack_bytes`], or three quarters of [`Options::total_bytes_max`], also relocates the oldest
+    /// segment's live entries. Does nothing during a commit.
     ///
     /// # Errors
-    /// As [`Wal::commit`]; and [`WalError::Damaged`] when an entry that is to be moved is.
+    /// As [`Wal::commit`], and [`WalError::Damaged`] if an entry to relocate is corrupt.
     pub fn reclaim(&mut self) -> Result<(), WalError> {
         self.check_poison()?;
         if self.under_way > 0 || !self.is_too_long() {
@@ -140,7 +142,7 @@ impl Wal {
             let oldest = self.oldest;
             let moved: Vec<(u64, Piece)> = self.groups.pieces_where(|spot| spot.segment == oldest);
             let copied = match copies(&*self.media, &moved) {
-                // Nothing was changed, and nothing is broken: another time.
+                // Nothing changed, so this can be retried.
                 Err(error @ WalError::NoSpace { .. }) => return Err(error),
                 copied => self.poison_on_error(copied)?,
             };
@@ -155,13 +157,13 @@ impl Wal {
         Ok(())
     }
 
-    /// Reads the entries of a group from this index on, in order: index, term and content. Slots that are faulty are
-    /// left out. Those of a commit that is under way are read, too, and need not be durable.
+    /// Visits a group's entries from an index on, as (index, term, content). Skips faulty slots. Includes
+    /// commits in progress, which may not be durable.
     ///
     /// # Errors
-    /// [`WalError::Damaged`] when the disk has damaged one since the log was opened, [`WalError::NoSpace`] without a
-    /// descriptor to read with, [`WalError::Io`]; and whatever `visit` answers. None of them poisons. [`WalError::Poisoned`] after a
-    /// failure: what would be read may never have reached the disk.
+    /// [`WalError::Damaged`] for corruption since opening, [`WalError::NoSpace`] without a descriptor,
+    /// [`WalError::Io`], or the error of `visit`; none of these poisons the log. [`WalError::Poisoned`] after
+    /// an earlier failure.
     pub fn read<E: From<WalError>>(
         &self,
         group: u64,
@@ -172,13 +174,14 @@ impl Wal {
         read_group(&*self.media, &self.groups, group, from, &mut visit)
     }
 
-    /// What the log knows of a group now, with the commits under way. After a failure nobody knows how much of it is on the disk.
+    /// A group's current state, including commits in progress. After a failure it may not be durable.
     #[must_use]
     pub fn group(&self, group: u64) -> Option<GroupState> {
         self.groups.by_id.get(&group).map(GroupState::of)
     }
 
-    /// Lowest index of a group that is still needed; 1 for one that the log does not know. See [`Wal::group`].
+    /// Lowest index of a group that is still needed; 1 for one that the log does not know. See
+    /// [`Wal::group`].
     #[must_use]
     pub fn first(&self, group: u64) -> u64 {
         self.groups.by_id.get(&group).map_or(1, crate::group::Group::first)
@@ -197,7 +200,7 @@ impl Wal {
         self.groups.usage.bytes()
     }
 
-    /// Number of the last frame. All up to it are durable, but for those whose commits are under way.
+    /// Number of the last frame. All up to it are durable, but for those whose commits are in progress.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.next - 1
@@ -213,12 +216,12 @@ impl Wal {
         self.groups.usage.oldest().unwrap_or(self.current.segment)
     }
 
-    /// What the next frame, or header, says of the oldest segment: what is needed now, with all of it durable.
+    /// Advances the oldest live segment for the next frame or header. All commits must be durable.
     fn oldest_told(&mut self) {
         self.oldest = self.oldest_needed().max(self.oldest);
     }
 
-    /// Removes those of the segments found that do not count.
+    /// Deletes the obsolete segments among `found`.
     fn remove_old(&self, found: &[u64]) -> Result<(), WalError> {
         for &segment in found.iter().filter(|&&segment| segment < self.oldest) {
             let name = segment_name(segment);
@@ -229,10 +232,10 @@ impl Wal {
 
     fn is_too_long(&self) -> bool {
         let (taken, live) = (self.disk_bytes(), self.live_bytes());
-        // Beyond this the slack may never be there to be had: a full log could not be made shorter, as what is moved takes space first.
+        // Relocation needs free space, so start before the log is full.
         let is_nearly_full = taken > self.options.total_bytes_max / 4 * 3;
         let blank = self.current.length - self.end as u64 + self.spare.as_ref().map_or(0, Spare::length);
-        // Less than a fifth of what is written is not worth moving the others for.
+        // Relocate only if at least a fifth of the data is dead.
         let is_worth_it = taken - blank > live + live / 4;
         taken > 2 * live + self.options.slack_bytes || (is_nearly_full && is_worth_it)
     }
@@ -259,15 +262,14 @@ impl Wal {
 impl Drop for Wal {
     fn drop(&mut self) {
         if let Some(spare) = self.spare.take() {
-            // What cannot be removed now is at the next open.
+            // The next open removes whatever remains.
             spare.discard();
         }
     }
 }
 
-/// Gives segments of which something could not be read a name that we never remove: that may have been a passing trouble of the
-/// disk, and what they hold need not be anywhere else. Their own name stays as long as they count. Durable before the next segment
-/// has its name, which may say that they do not.
+/// Quarantines partly unreadable segments under a second, permanent name, since the error may be transient
+/// and the data unique. This is durable before the next segment can declare them obsolete.
 fn set_aside(media: &dyn Media, unread: &[u64]) -> Result<(), WalError> {
     for &segment in unread {
         let name = segment_name(segment);
@@ -277,16 +279,16 @@ fn set_aside(media: &dyn Media, unread: &[u64]) -> Result<(), WalError> {
     if unread.is_empty() { Ok(()) } else { media.sync_names().map_err(io_error("sync", media.path(""))) }
 }
 
-/// Notes that all of a group may be missing. Durable before the next segment has its name, as behind the table of that one nothing is
-/// missing any more. It is a second name of the newest segment, whose space stays taken for it.
+/// Creates the `HOLE` marker as a hard link to the newest segment. It must be durable before the next
+/// segment, whose table would hide the loss.
 fn note_hole(media: &dyn Media, newest: u64) -> Result<(), WalError> {
     let name = segment_name(newest);
     media.link(&name, HOLE).map_err(io_error("set aside", media.path(&name)))?;
     media.sync_names().map_err(io_error("sync", media.path("")))
 }
 
-/// The first segment of a life. Never an append to a segment of an earlier life: its last block may hold half of what was
-/// torn, and its pages are not as `Directory` made them.
+/// Starts a new segment after opening. An old one is never appended to: its last block may be torn, and its
+/// pages may be cached in large folios.
 fn begin(
     media: &dyn Media,
     options: &Options,

@@ -1,5 +1,5 @@
-//! From one segment to the next: the next is prepared while this one fills, takes the table of all groups, and gets its name
-//! when all that it needs is durable. And the segments that no group needs any more go.
+//! Segment rollover and deletion. The next segment is preallocated while the current one fills, starts with
+//! the table of all groups, and is renamed into place once it is durable.
 
 use std::sync::Arc;
 
@@ -15,12 +15,11 @@ use crate::recovery::{segment_name, unfinished_name};
 use crate::space::{room, twice};
 
 impl Wal {
-    /// Whether there is space for what comes: the next segment is ready, or nothing says that it will not be. When there is
-    /// none, half of the current one is still left, for what is under way and for votes. To be asked now and then: each call
-    /// tries once more to have the next one prepared.
+    /// Whether the next segment is ready or expected to be. When this first turns false, half of the current
+    /// segment remains for pending writes and votes. Each call retries the preallocation.
     ///
     /// # Errors
-    /// As [`Wal::commit`], but never for want of space.
+    /// As [`Wal::commit`], except for lack of space.
     pub fn has_room(&mut self) -> Result<bool, WalError> {
         self.check_poison()?;
         self.look_at_spare()?;
@@ -29,7 +28,7 @@ impl Wal {
         Ok(!self.short)
     }
 
-    /// Turns to the next segment, with room for a frame of `needed` bytes behind its table.
+    /// Rolls over to a segment with space for its table and a frame of `needed` bytes.
     pub(super) fn turn(&mut self, needed: usize) -> Result<(), WalError> {
         let batches = vec![self.groups.table()];
         let at_least = room(&batches, needed)?;
@@ -51,8 +50,7 @@ impl Wal {
         self.activate(batches)
     }
 
-    /// Fills the current segment, a prepared one without a name, with its header and first frames, and gives it its name:
-    /// once it has that, all that it needs is durable.
+    /// Writes the header and first frames to the preallocated segment, syncs it and renames it into place.
     pub(super) fn activate(&mut self, batches: Vec<Batch>) -> Result<(), WalError> {
         let (proven, segment) = (self.next - 1, self.current.segment);
         (self.end, self.marked) = (FRAMES_START, true);
@@ -77,8 +75,8 @@ impl Wal {
         self.free_before(self.oldest)
     }
 
-    /// A segment that takes at least so many bytes: the spare one, or one made now. It is a short one where there is no room for one of
-    /// the usual length: behind what does not fit wait votes, which take little.
+    /// Returns the spare segment or creates one. Falls back to a small one when space is short, so that votes
+    /// are not blocked.
     fn take_prepared(&mut self, at_least: u64) -> Result<(Box<dyn Store>, u64), WalError> {
         let name = unfinished_name(self.current.segment + 1);
         if let Some(spare) = self.spare.take()
@@ -102,7 +100,7 @@ impl Wal {
         prepare(&*self.media, name, length).map(|store| (store, length))
     }
 
-    /// Has the next segment prepared while this one fills, if there is room for it.
+    /// Starts preallocating the next segment, if there is space.
     pub(super) fn prepare_ahead(&mut self) {
         let length = self.next_length;
         if self.spare.is_none()
@@ -118,7 +116,7 @@ impl Wal {
         }
     }
 
-    /// Notes what came of the next segment. For one that did not fit, a smaller one is tried.
+    /// Checks the preallocation, and tries a smaller segment if it did not fit.
     fn look_at_spare(&mut self) -> Result<(), WalError> {
         if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::UnderWay) {
             self.spare = Some(spare.settled());
@@ -142,8 +140,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Unlinks the segments before one, as a durable frame or header says. Their names may come back after a loss of
-    /// power, and are then ignored: so this waits for nothing.
+    /// Deletes the segments before `oldest`, which is durably recorded. No directory sync is needed, because
+    /// recovery ignores them if they reappear.
     pub(super) fn free_before(&mut self, oldest: u64) -> Result<(), WalError> {
         while let Some((segment, _)) = self.kept.pop_front_if(|(segment, _)| *segment < oldest) {
             let name = segment_name(segment);

@@ -1,7 +1,6 @@
-//! A log in a directory of the real file system.
+//! WAL storage in a real directory.
 //!
-//! A file's own sync does not make its name durable; only a sync of the directory does. Logs that forgot this lost
-//! everything on file systems that take it at its word.
+//! Syncing a file does not make its name durable; that takes a sync of the directory.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, Hasher};
@@ -20,42 +19,40 @@ use crate::layout::BLOCK;
 use crate::mmap::Mapping;
 use crate::recovery::number_of;
 
-/// There as long as somebody has written without syncs. Whoever counts on what the disk has makes all of that durable first.
+/// Marks a directory written without syncs. Opening it with syncs first flushes the whole file system.
 const UNSYNCED: &str = "UNSYNCED";
 
-/// Zeros go to the disk in portions: a commit that comes meanwhile waits behind one of these, and not behind a whole
-/// segment (seen: 150 ms at the disk of a busy machine, of three nodes at once).
+/// Preallocation syncs in portions, so that a concurrent commit does not wait for a whole segment.
 const SYNC_EVERY: usize = 64 * BLOCK;
-/// A short one is not made in portions: somebody waits for it.
+/// Segments up to this size are synced in one go, because a writer is waiting for them.
 const AT_ONCE: usize = 256 * BLOCK;
 
-/// Stores of so many bytes and more go by a write to the file, not through the mapping: a block that is stored to for the
-/// first time is a fault of 2 to 3 µs there, and in a write half of it (3.5 and 1.6 µs a block with the copy, ext4). For one
-/// block the call would take what the fault does. Without syncs there are no faults.
+/// Stores of at least this size use a system call instead of the mapping. Page faults make the mapping cost
+/// 3.5 µs per block against 1.6 µs (ext4). The two are equal for one block, and without syncs there are no
+/// faults.
 const WRITE_FROM: usize = 2 * BLOCK;
 
-/// A directory, with the lock file `LOCK` and one file a segment; `UNSYNCED` where the last life wrote without syncs; and `HOLE` where all of
-/// a group may be lost.
+/// A directory with one file per segment, a `LOCK` file, and the markers `UNSYNCED` (written without syncs)
+/// and `HOLE` (a whole group may be lost).
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     sync: SyncMode,
-    /// Open as long as the log: a name must become durable also when there is no descriptor left.
+    /// Kept open, so that the directory can be synced even when descriptors run out.
     names: OnceLock<File>,
 }
 
 impl Directory {
-    /// The directory of a log; it is made when the log is opened.
+    /// Refers to `path`, which is created when the log is opened.
     #[must_use]
     pub fn new(path: &Path, sync: SyncMode) -> Directory {
         Directory { path: path.to_owned(), sync, names: OnceLock::new() }
     }
 
-    /// Removes the segments that the last life had begun to prepare, and their space with them, for who wants to know how much there is
-    /// before the log is opened. Nobody may have it open.
+    /// Removes partly preallocated segments, so that free space can be measured. The log must not be open.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     pub fn remove_unfinished(&self) -> io::Result<()> {
         let names = match self.list() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(), // there is no log yet
@@ -65,7 +62,7 @@ impl Directory {
         unfinished.try_for_each(|name| unlink_at_once(&self.path.join(name)))
     }
 
-    /// Those before may have synced nothing, neither here nor what belongs to it elsewhere on the same disk.
+    /// Maintains the `UNSYNCED` marker. The flush also covers the owner's other files on this file system.
     fn take_over(&self, names: &File) -> io::Result<()> {
         let unsynced = self.path.join(UNSYNCED);
         match self.sync {
@@ -82,8 +79,8 @@ impl Directory {
         // Readable as well, as a file that is only writable cannot be mapped.
         let mut options = File::options();
         let file = options.create(true).truncate(true).read(true).write(true).open(path)?;
-        // One block a write, although fewer and longer ones were faster: longer ones make large folios of the page cache,
-        // and then each later store through the mapping writes a whole megabyte to the disk (measured, kernel 6.18).
+        // One block per write. Larger writes create large page cache folios, and each later store through the
+        // mapping would then write back a whole megabyte (measured on kernel 6.18).
         for offset in (0..bytes).step_by(BLOCK) {
             if cancelled.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
@@ -110,12 +107,12 @@ impl Media for Directory {
             Ok(()) => {
                 let names = File::open(&self.path)?;
                 self.take_over(&names)?;
-                // Where there is a segment all the names above it are durable.
+                // If a segment exists, the parent directories are already durable.
                 let is_new = !self.list()?.iter().any(|name| number_of(name, ".wal").is_some());
                 if is_new && self.sync == SyncMode::Always {
                     sync_above(&self.path, names.metadata()?.dev())?;
                 }
-                // Locked before by the same one: that one is as good.
+                // A handle from an earlier lock is equivalent.
                 let _ = self.names.set(names);
                 Ok(Box::new(Lock { file }))
             }
@@ -127,7 +124,7 @@ impl Media for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            // A name that is no text is none of ours.
+            // Our file names are all UTF-8.
             names.extend(entry?.file_name().into_string());
         }
         Ok(names)
@@ -135,14 +132,13 @@ impl Media for Directory {
 
     fn create(&self, name: &str, bytes: usize, cancelled: &AtomicBool) -> io::Result<Box<dyn Store>> {
         let path = self.path.join(name);
-        // Without syncs the zeros are dirty pages anyway. With them each sync makes its pages clean again, and to have
-        // dirtied them before their time would only write them twice.
+        // Without syncs the pages are already dirty. With syncs, dirtying them early would write them twice.
         let ahead = match self.sync {
             SyncMode::Always => Advice::PopulateRead,
             SyncMode::Never => Advice::PopulateWrite,
         };
         let synced = || -> io::Result<Arc<dyn Syncer>> {
-            // Opened anew, as errors are told to each opening.
+            // Reopen, because the kernel reports a writeback error once per open file.
             let file = File::options().read(true).write(true).open(&path)?;
             Ok(Arc::new(Synced { mapping: Mapping::new(&file, bytes, Advice::Random)?, sync: self.sync }))
         };
@@ -153,7 +149,7 @@ impl Media for Directory {
         match made {
             Ok(mapped) => Ok(Box::new(mapped)),
             Err(error) => {
-                // Half a file of zeros takes the very space that is missing. Should even this fail, the next open removes it.
+                // Free the space. If this fails, the next open removes the file.
                 let _ = fs::remove_file(&path);
                 Err(error)
             }
@@ -162,7 +158,7 @@ impl Media for Directory {
 
     fn open(&self, name: &str) -> io::Result<Box<dyn Source>> {
         let file = File::open(self.path.join(name))?;
-        // From now on its owner may remove it, and it stays whole for us; unless that began before.
+        // The shared lock keeps the contents intact if the file is removed, unless removal has already begun.
         let is_going = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
         if is_going || file.metadata()?.nlink() == 0 {
             return Err(io::ErrorKind::NotFound.into());
@@ -178,7 +174,7 @@ impl Media for Directory {
         let (from, to) = (self.path.join(name), self.path.join(second));
         match fs::hard_link(&from, &to) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            // This file system knows no second names: a copy does as well.
+            // The file system has no hard links, so copy.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
             {
@@ -220,7 +216,7 @@ impl Media for Directory {
     }
 }
 
-/// Held as long as it lives, and let go by the kernel when the process dies, however it dies.
+/// The directory lock. The kernel releases it when the process dies.
 #[derive(Debug)]
 struct Lock {
     file: File,
@@ -228,8 +224,8 @@ struct Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child that another thread is just starting holds it too until its exec. If
-        // this fails, closing still does what it can.
+        // Closing the file is not enough: a child that another thread is just starting holds it too until its
+        // exec. If this fails, closing still does what it can.
         let _ = self.file.unlock();
     }
 }
@@ -242,7 +238,7 @@ struct Mapped {
     sync: SyncMode,
 }
 
-/// The same file, opened and mapped once more, and never stored to.
+/// A second descriptor and mapping of a segment, used only for syncing.
 #[derive(Debug)]
 struct Synced {
     mapping: Mapping,
@@ -264,7 +260,7 @@ impl Store for Mapped {
     }
 }
 
-/// With one call, unless the system takes less; blanks, too, so that no block is read for having a part of it written.
+/// Writes all spans with vectored I/O. Padding is written too, to avoid read-modify-write of partial blocks.
 fn write_all_at(file: &File, mut offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
     let mut slices = Vec::with_capacity(2 * spans.len());
     for span in spans {
@@ -318,7 +314,7 @@ impl Source for Read {
     fn settle(&self) -> io::Result<()> {
         if self.sync == SyncMode::Always {
             self.file.sync_data()?;
-            // Advice: it may be ignored. What nothing proves durable is therefore written anew besides.
+            // Only advisory, so recovery also rewrites everything not proven durable.
             let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
             let _ = nix::fcntl::posix_fadvise(&self.file, 0, 0, advice);
         }
@@ -326,8 +322,8 @@ impl Source for Read {
     }
 }
 
-/// Makes the name of a directory durable, and the names of those above it. Also where they were there before: who made them may have died
-/// too early for that. What is on another file system, or not ours to open, was not made with it.
+/// Syncs all ancestors of `path`, even existing ones, whose creator may have crashed before syncing. Stops at
+/// another file system or an inaccessible directory.
 fn sync_above(path: &Path, device: u64) -> io::Result<()> {
     for above in std::path::absolute(path)?.ancestors().skip(1) {
         match File::open(above) {

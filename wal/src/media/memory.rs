@@ -1,13 +1,8 @@
-//! A log in memory, on a disk that forgets: for the tests of this crate, and for simulators.
+//! A simulated disk with fault injection, for tests and simulators.
 //!
-//! ```text
-//!                 write            sync                    loss of power
-//!   bytes         seen at once     durable                 of the rest any sectors or blocks stay, and others do not
-//!   names         seen at once     durable (sync_names)    of the rest any changes stay, and others do not
-//! ```
-//!
-//! As on a real disk, a process that dies takes nothing with it: what it wrote is seen by the next. And as measured on
-//! ext4, XFS and btrfs, a sync that failed leaves pages which are seen, count as clean, and never reach the disk.
+//! Writes and renames are visible at once, and durable after a sync. A power failure keeps an arbitrary
+//! subset of the unsynced sectors and name changes; a process crash loses nothing. As measured on ext4, XFS
+//! and btrfs, a failed sync leaves pages that are visible and clean but never reach the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +23,7 @@ pub struct Memory {
     locked: Arc<AtomicBool>,
 }
 
-/// How much of a write is there or not there after a loss of power, but never a part of it.
+/// The unit of atomic writes in a power failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tear {
     /// 512 bytes.
@@ -37,24 +32,24 @@ pub enum Tear {
     Block,
 }
 
-/// What a loss of power asks about each thing that was not durable yet: does it stay?
+/// Decides whether each unsynced change survives a power failure.
 pub type Keep<'a> = dyn FnMut(&Crash<'_>) -> bool + 'a;
 
-/// Something that was not durable yet.
+/// An unsynced change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash<'a> {
-    /// This much of a file, by the name it has now.
+    /// A sector or block of a file, under its current name.
     Bytes {
         /// The file.
         name: &'a str,
         /// Where the sector or block starts.
         offset: usize,
     },
-    /// What a name means now.
+    /// A directory entry.
     Name(&'a str),
 }
 
-/// What is to go wrong.
+/// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// This operation (counted from 0, see [`Memory::operations`]) fails with EIO, and none of it happens.
@@ -80,12 +75,12 @@ struct Disk {
 
 #[derive(Debug, Clone, Default)]
 struct Bytes {
-    /// Both are of one length.
+    /// The visible contents, of the same length as the durable ones.
     seen: Sectors,
     durable: Sectors,
     /// Sectors that count as clean since a sync of them failed.
     lost: BTreeSet<usize>,
-    /// So many have it open.
+    /// Open handles.
     handles: usize,
 }
 
@@ -109,8 +104,8 @@ impl Memory {
         self
     }
 
-    /// The power fails: of what was not durable, `keep` says what stays. The result is the disk as it is found then; this
-    /// one is left as it is.
+    /// Returns the disk as it would be after a power failure, with `keep` choosing the surviving changes.
+    /// `self` is unchanged.
     #[must_use]
     pub fn lose_power(&self, tear: Tear, keep: &mut Keep<'_>) -> Memory {
         let disk = self.disk();
@@ -135,7 +130,7 @@ impl Memory {
         left.into()
     }
 
-    /// A disk with the same content, seen and durable, that goes its own way.
+    /// An independent copy with the same visible and durable contents.
     #[must_use]
     pub fn copy(&self) -> Memory {
         let disk = self.disk();
@@ -179,25 +174,25 @@ impl Memory {
         disk.unreadable.clear();
     }
 
-    /// From now on the disk has room for this much: creations that go beyond it fail.
+    /// Sets the capacity. File creation beyond it fails.
     pub fn limit(&self, bytes: usize) {
         self.disk().bytes_max = Some(bytes);
     }
 
-    /// From now on the disk has no room but for what it holds.
+    /// Sets the capacity to the current usage.
     pub fn fill(&self) {
         let mut disk = self.disk();
         disk.bytes_max = Some(disk.taken());
     }
 
-    /// What a file holds, as a process sees it; not all of it need be durable.
+    /// A file's visible contents, which may not be durable.
     #[must_use]
     pub fn read_all(&self, name: &str) -> Option<Vec<u8>> {
         let disk = self.disk();
         disk.names.get(name).and_then(|file| disk.files.get(file)).map(|bytes| bytes.seen.bytes())
     }
 
-    /// Puts a file there, durably.
+    /// Durably creates a file.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let mut disk = self.disk();
         let file = disk.next_file;
@@ -216,7 +211,7 @@ impl Memory {
         bytes.durable.flip(bit);
     }
 
-    /// Takes a file away, durably.
+    /// Durably deletes a file.
     pub fn lose(&self, name: &str) {
         let mut disk = self.disk();
         disk.names.remove(name);
@@ -235,7 +230,7 @@ impl From<Disk> for Memory {
 }
 
 impl Disk {
-    /// Counts an operation, which may be one that is to fail.
+    /// Counts an operation and injects its planned fault.
     fn operate(&mut self) -> io::Result<()> {
         let number = self.operations;
         self.operations += 1;
@@ -263,7 +258,7 @@ impl Disk {
         Ok(Handle(Arc::new(Open { memory: memory.clone(), file })))
     }
 
-    /// Files that nobody can ever see again are gone.
+    /// Drops unreachable files.
     fn forget(&mut self) {
         let Disk { files, names, durable_names, .. } = self;
         let named = |file: &u64| names.values().chain(durable_names.values()).any(|of| of == file);
@@ -272,7 +267,7 @@ impl Disk {
 }
 
 impl Bytes {
-    /// All of it seen and durable.
+    /// A file whose contents are visible and durable.
     fn of(content: Sectors) -> Bytes {
         Bytes { seen: content.clone(), durable: content, ..Bytes::default() }
     }
@@ -382,7 +377,7 @@ impl Media for Memory {
         Ok(())
     }
 
-    /// The same numbers on each disk of a seed: a simulation that is played again is the same, byte for byte.
+    /// Deterministic for a seed, so that simulations are reproducible.
     fn salt(&self) -> u64 {
         let mut disk = self.disk();
         disk.salts += 1;

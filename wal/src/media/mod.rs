@@ -1,5 +1,5 @@
-//! Where a log lives: the few things it needs of a file system, so that it runs the same on a directory ([`Directory`])
-//! and in memory ([`Memory`]), where a test or a simulator can cut the power at any moment.
+//! The file system interface of the WAL, implemented by a real [`Directory`] and by [`Memory`], which can
+//! simulate a power failure at any point.
 
 mod directory;
 mod memory;
@@ -17,55 +17,55 @@ pub use directory::Directory;
 pub use memory::{Crash, Fault, Keep, Memory, Tear};
 pub use unlink::{unlink, unlink_at_once};
 
-/// A place for the files of one log.
+/// Storage for the files of one log.
 pub trait Media: Send + Sync + Debug {
-    /// Keeps everybody else away for as long as the guard lives. The place is made if it is missing.
+    /// Takes an exclusive lock for the guard's lifetime, creating the directory if necessary.
     ///
     /// # Errors
-    /// Of kind `WouldBlock` when somebody else is there.
+    /// `WouldBlock` if the lock is held.
     fn lock(&self) -> io::Result<Guard>;
 
     /// Names of all files.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Makes a file of zeros, all of them written and durable, so that no later store can lack space; and maps it. A file
-    /// of that name is replaced. On an error nothing is left behind, as far as that can be.
+    /// Creates or replaces a file, fills it durably with zeros so that later writes need no space, and maps
+    /// it. Removes the file on an error if possible.
     ///
     /// # Errors
-    /// Of kind `StorageFull` or `QuotaExceeded` when there is no space, `Interrupted` when it was cancelled.
+    /// `StorageFull` or `QuotaExceeded` without space, `Interrupted` if cancelled.
     fn create(&self, name: &str, bytes: usize, cancelled: &AtomicBool) -> io::Result<Box<dyn Store>>;
 
     /// Opens a file to read it.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn open(&self, name: &str) -> io::Result<Box<dyn Source>>;
 
-    /// Gives a file another name; under which there was none, or which then is gone.
+    /// Renames a file, replacing any file named `to`.
     ///
     /// # Errors
-    /// Those of the system. Nobody knows then which of the two names will be there after a loss of power.
+    /// I/O errors, after which either name may survive a power failure.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Gives a file a second name, under which it stays when the first is taken away. One that is there already is left as it is.
+    /// Creates a hard link, unless `second` exists.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn link(&self, name: &str, second: &str) -> io::Result<()>;
 
-    /// Takes a name away; one that is gone already is as good.
+    /// Removes a name, if it exists.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Makes the names durable.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn sync_names(&self) -> io::Result<()>;
 
     /// A number that no other file of the log has had; it need not be secret.
@@ -74,7 +74,7 @@ pub trait Media: Send + Sync + Debug {
     /// How files are created ahead of their use.
     fn ahead(&self) -> Ahead;
 
-    /// A file as people know it, for messages.
+    /// A file's path, for messages.
     fn path(&self, name: &str) -> PathBuf;
 }
 
@@ -83,21 +83,21 @@ pub trait Media: Send + Sync + Debug {
 pub enum Ahead {
     /// By another thread.
     Thread,
-    /// At once: in a simulation everything happens in order.
+    /// Synchronously, for deterministic simulation.
     InOrder,
     /// Not at all: when it is needed.
     Never,
 }
 
-/// What keeps others away until it is dropped.
+/// Holds a lock until it is dropped.
 pub type Guard = Box<dyn Any + Send + Sync>;
 
-/// A part of what is stored.
+/// A part of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Span<'a> {
     /// These bytes.
     Bytes(&'a [u8]),
-    /// So many zeros, where the file has had nothing else since it was created: they may be written, or left as they are.
+    /// Padding over a range that is still zero, and so need not be written.
     Blank(usize),
 }
 
@@ -111,7 +111,7 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// Those that are not blank, each with its offset, where the first begins at this one.
+    /// The non-blank spans with their offsets, starting at `offset`.
     pub fn placed(mut offset: usize, spans: &[Span<'a>]) -> impl Iterator<Item = (usize, &'a [u8])> {
         spans.iter().filter_map(move |span| {
             offset += span.bytes();
@@ -125,23 +125,23 @@ impl<'a> Span<'a> {
 
 /// A file that is written.
 pub trait Store: Send + Debug {
-    /// Stores these inside of the file, one behind the other. Nothing is durable before [`Syncer::sync`].
+    /// Writes consecutive spans within the file. They are not durable before [`Syncer::sync`].
     ///
     /// # Errors
-    /// Those of the system; through a mapping there are none. Nobody knows then how much of it was stored.
+    /// I/O errors, after which any part may have been written.
     fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()>;
 
-    /// Who syncs the frame of this number. Two that follow one another have different ones: of bytes that were lost the system
-    /// tells everyone who opened the file once, and a sync that began for other bytes may be the first to hear it.
+    /// The syncer for a frame. Consecutive frames get different ones, because the kernel reports a writeback
+    /// error only once per open file, possibly to the wrong sync.
     fn syncer(&self, sequence: u64) -> Arc<dyn Syncer>;
 }
 
-/// Makes durable what was written to a file; also while more is written.
+/// Syncs a file, concurrently with further writes.
 pub trait Syncer: Send + Sync + Debug {
     /// Waits until a range is durable.
     ///
     /// # Errors
-    /// Those of the system. Nobody knows then what reached the disk, and a second try may say "fine" of bytes that are lost.
+    /// I/O errors. Do not retry: a second sync may succeed although the data is lost.
     fn sync(&self, offset: usize, bytes: usize) -> io::Result<()>;
 }
 
@@ -150,18 +150,18 @@ pub trait Source: Send + Debug {
     /// Its length.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn length(&self) -> io::Result<u64>;
 
-    /// Reads what there is, which is less than asked for only at the end of the file.
+    /// Reads into `bytes`. The read is short only at the end of the file.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn read(&self, offset: usize, bytes: &mut [u8]) -> io::Result<usize>;
 
-    /// Makes sure that what is read from now on is what the disk has: syncs, and drops what memory holds of the file.
+    /// Syncs the file and drops it from the page cache, so that reads reflect the disk.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn settle(&self) -> io::Result<()>;
 }

@@ -1,5 +1,4 @@
-//! What a file in memory holds, sector by sector. A sector of zeros takes no space, and copies of a file share the sectors
-//! in which they do not differ: a simulated disk is made, synced and copied without its bytes being moved.
+//! Sparse, copy-on-write file contents, which make a simulated disk cheap to create, sync and copy.
 
 use std::sync::Arc;
 
@@ -12,38 +11,38 @@ static ZEROS: [u8; SECTOR] = [0; SECTOR];
 
 /// The bytes of a file.
 ///
-/// Invariant: there are as many sectors as `length` needs; what the last has beyond it is zeros.
+/// Invariant: the sectors exactly cover `length`, and the last is zero-padded.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sectors {
     length: usize,
-    /// None: zeros, as a rule. A sector may hold zeros as well.
+    /// `None` is a sector of zeros.
     sectors: Vec<Option<Arc<[u8; SECTOR]>>>,
 }
 
 impl Sectors {
-    /// So many zeros.
+    /// A file of `length` zeros.
     pub(super) fn zeros(length: usize) -> Sectors {
         Sectors { length, sectors: vec![None; length.div_ceil(SECTOR)] }
     }
 
-    /// These bytes.
+    /// A file with these contents.
     pub(super) fn of(bytes: &[u8]) -> Sectors {
         let mut sectors = Sectors::zeros(bytes.len());
         sectors.write(0, bytes);
         sectors
     }
 
-    /// Bytes.
+    /// The length in bytes.
     pub(super) fn len(&self) -> usize {
         self.length
     }
 
-    /// Sectors, the last may be a part of one.
+    /// The number of sectors, rounded up.
     pub(super) fn count(&self) -> usize {
         self.sectors.len()
     }
 
-    /// Fills the buffer with what stands at `offset`, up to the end of the file: says how much that is.
+    /// Reads at `offset` and returns the number of bytes read.
     pub(super) fn read(&self, offset: usize, bytes: &mut [u8]) -> usize {
         let count = self.length.saturating_sub(offset).min(bytes.len());
         let mut rest = &mut bytes[..count];
@@ -58,14 +57,14 @@ impl Sectors {
         count
     }
 
-    /// All of it.
+    /// The whole contents.
     pub(super) fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.length];
         self.read(0, &mut bytes);
         bytes
     }
 
-    /// Stores bytes inside of the file; says whether they are.
+    /// Writes at `offset`. Returns false if the range is outside the file.
     pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) -> bool {
         if offset.checked_add(bytes.len()).is_none_or(|end| end > self.length) {
             return false;
@@ -109,7 +108,7 @@ impl Sectors {
         }
     }
 
-    /// Flips a bit inside of the file; one behind its end is none.
+    /// Flips a bit, if it is inside the file.
     pub(super) fn flip(&mut self, bit: usize) {
         let mut byte = [0];
         if self.read(bit / 8, &mut byte) == 1 {

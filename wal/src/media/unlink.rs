@@ -1,9 +1,8 @@
-//! Removing a long file beside a log that is being synced.
+//! Deletes large files without stalling syncs.
 //!
-//! A file system that tells its disk of freed blocks (ext4 with `discard`) takes 0.4 ms a MB for that, and no sync of any other
-//! file comes through meanwhile: a segment of 64 MB costs everybody on the disk 25 ms. So the name goes at once, and what
-//! was under it in steps, on a thread of its own that leaves the disk to others most of the time. Where many files go at once,
-//! their steps come one behind the other.
+//! On ext4 with `discard`, freeing blocks takes 0.4 ms per MB and blocks all syncs, or 25 ms for a 64 MB
+//! segment. The name is therefore removed at once, and a background thread truncates the file in throttled
+//! steps, one file at a time.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,36 +12,37 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What is given back at once.
+/// Bytes freed per step.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// After a step nothing is done for so many times as long as it took: three nodes on one disk leave it more than half of its time.
+/// After a step, sleep for this multiple of its duration. Three nodes then use under half of a shared disk's
+/// time.
 const REST_SHARE: u32 = 7;
-/// But no longer.
+/// Cap on that sleep.
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// When more files than this wait there are no rests: what has no name takes space all the same, and must not grow without an end.
+/// Throttling stops when more files than this are waiting, which bounds the unfreed space.
 const WAITING_MAX: usize = 32;
-/// Files that are not given back yet.
+/// Files not yet freed.
 static WAITING: AtomicUsize = AtomicUsize::new(0);
 
-/// Held for a step and its rest, by one file of the process at a time.
+/// Serializes the steps of all files, including their sleeps.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// Removes a file: its name when this returns, its space soon after. Nobody may have it mapped.
+/// Removes a file's name now and frees its space in the background. The file must not be mapped.
 ///
-/// It stays whole for who has it open with a shared lock ([`File::try_lock_shared`]), and under any other name that it has.
+/// Its contents stay intact if it has another link or a reader holds [`File::try_lock_shared`].
 ///
 /// # Errors
-/// Those of [`std::fs::remove_file`].
+/// As [`std::fs::remove_file`].
 pub fn unlink(path: &Path) -> io::Result<()> {
-    // Without a descriptor it goes as any file does.
+    // If this fails, the file is deleted in the ordinary way.
     let file = OpenOptions::new().write(true).open(path);
     std::fs::remove_file(path)?;
     if let Ok(file) = file
         && file.metadata().is_ok_and(|found| found.len() > STEP_BYTES)
     {
-        // Without a thread to be had it is closed here, and all of it goes now.
+        // If spawning fails, the file is closed and freed here.
         let _ = std::thread::Builder::new().name("unlink".to_owned()).spawn(move || {
             WAITING.fetch_add(1, Ordering::Relaxed);
             let shrunk = shrink(&file);
@@ -53,16 +53,16 @@ pub fn unlink(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes a file, and its space with it: for who asks next how much there is. Some file systems free what has no name only later.
+/// Removes a file and frees its space before returning, which some file systems otherwise defer.
 ///
 /// # Errors
-/// Those of the system.
+/// I/O errors.
 pub fn unlink_at_once(path: &Path) -> io::Result<()> {
     OpenOptions::new().write(true).open(path)?.set_len(0)?;
     std::fs::remove_file(path)
 }
 
-/// Frees what has no name any more. Whatever stops this, closing the file frees the rest.
+/// Truncates an unlinked file in steps. On an error, closing it frees the rest.
 fn shrink(file: &File) -> io::Result<()> {
     let found = file.metadata()?;
     if found.nlink() > 0 || file.try_lock().is_err() {
@@ -79,7 +79,7 @@ fn shrink(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// How long the disk is left to others after a step that took so long.
+/// The sleep after a step.
 fn rest(step: Duration, waiting: usize) -> Duration {
     if waiting > WAITING_MAX { Duration::ZERO } else { (step * REST_SHARE).min(REST_MAX) }
 }
