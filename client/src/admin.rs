@@ -1,5 +1,5 @@
-//! Changes of a cluster itself, for administrators: who belongs to its groups, and who leads them. Each request is harmless
-//! to repeat, and so it is repeated until it is done, at whoever leads by then.
+//! Membership changes and leadership transfer. The requests are idempotent, and are repeated at the current
+//! leader until they complete.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ impl Client {
     /// The cluster's groups, by ascending id.
     ///
     /// # Errors
-    /// [`ClientError`] when nobody answers; nothing was changed.
+    /// If no node answers.
     pub fn groups(&mut self) -> Result<Vec<GroupId>, ClientError> {
         let mut course = Course::new(Instant::now(), self.deadline);
         match self.caller.shard(&mut course, b"") {
@@ -21,15 +21,16 @@ impl Client {
         }
     }
 
-    /// Changes who belongs to a group, and waits until that is done. Gives the leader that said so.
+    /// Changes a group's membership and waits for completion. Returns the leader that confirmed it.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when it cannot be made; `Unknown` when it is under way, and the time is over.
+    /// [`ClientError::Refused`] if the change is invalid; `Unknown` if it is still in progress at the
+    /// deadline.
     pub fn change_members(&mut self, group: GroupId, change: &MemberChange) -> Result<NodeId, ClientError> {
         self.change_members_telling(group, change, || {})
     }
 
-    /// The same; `under_way` is called each time that a leader says that it is.
+    /// Like `change_members`, calling `under_way` at each progress report.
     pub(crate) fn change_members_telling(
         &mut self,
         group: GroupId,
@@ -46,7 +47,7 @@ impl Client {
         })
     }
 
-    /// Hands the leadership of a group over, to `to` or whoever is best prepared, and waits until that one leads.
+    /// Transfers a group's leadership to `to` or the most up-to-date voter, and waits until it leads.
     ///
     /// # Errors
     /// As [`Client::change_members`].
@@ -58,7 +59,7 @@ impl Client {
         })
     }
 
-    /// Asks the leader of a group until `done` says who it is done by; it may change what is asked.
+    /// Polls a group's leader until `done` returns a node. `done` may modify the request.
     fn administrate(
         &mut self,
         group: GroupId,
@@ -81,7 +82,7 @@ impl Client {
             }
         };
         outcome.map_err(|stop| {
-            // A definite no, whatever was received before: what is asked for is a state, not an event.
+            // The request asks for a state, so a refusal is definite despite earlier attempts.
             course.may_be_received &= !matches!(stop, Stop::Refused { .. });
             course.error(stop, Instant::now())
         })

@@ -1,5 +1,5 @@
-//! One operation against a cluster: attempt after attempt, at whichever node seems right, with pauses between, all under
-//! one deadline. It keeps count of the one thing that matters afterwards: may any attempt have been received?
+//! The blocking retry loop: attempts one operation at the most promising node, with backoff, until its
+//! deadline. Tracks whether any attempt may have been received.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,10 +17,10 @@ use crate::mutant::mutant;
 use crate::router::{Place, Router};
 use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId};
 
-/// Open connections, one a node: more than any sensible cluster has nodes, far fewer than a process may have files.
+/// Maximum open connections, one per node.
 const LINKS_MAX: usize = 32;
 
-/// Connections, what is known of the cluster, and the patience to use both.
+/// Connections, routing table and retry settings.
 #[derive(Debug)]
 pub(crate) struct Caller {
     pub(crate) router: Router,
@@ -46,7 +46,7 @@ impl Caller {
         }
     }
 
-    /// The shard of a key; asks around first when nobody has said yet how many there are.
+    /// Returns a key's shard, first connecting to learn the shard count if necessary.
     pub(crate) fn shard(&mut self, course: &mut Course, key: &[u8]) -> Result<ShardId, Stop> {
         loop {
             if let Some(shard) = self.router.shard(key) {
@@ -59,7 +59,7 @@ impl Caller {
         }
     }
 
-    /// Sends a request until it has an answer: `Value`, `Written`, `CasFailed` or `SessionOpened`, as fits the request.
+    /// Retries a request until it gets a reply of the matching type.
     pub(crate) fn ask(
         &mut self,
         course: &mut Course,
@@ -167,8 +167,8 @@ impl Caller {
         }
     }
 
-    /// The leader, for who wants one; else, as long as nothing went wrong, the preferred node or one that is connected
-    /// already; else the next in turn.
+    /// Picks the leader if the request needs it. Otherwise picks the preferred or a connected node, and after
+    /// a failure goes round-robin.
     fn choose(&mut self, course: &Course, aim: Aim) -> Place {
         let now = Instant::now();
         let untroubled = course.is_untroubled();
@@ -187,7 +187,7 @@ impl Caller {
         known.or_else(connected).unwrap_or_else(|| self.router.next_in_turn(now))
     }
 
-    /// Makes sure that a connection to this place is open; says to which node, or `None` when the attempt failed.
+    /// Ensures a connection to `place`. Returns its node, or `None` if connecting failed.
     fn link(&mut self, course: &mut Course, place: &Place) -> Result<Option<NodeId>, Stop> {
         let attempt = course.attempt_time(self.attempt_timeout);
         self.link_within(course, place, attempt)
@@ -246,7 +246,7 @@ impl Caller {
         }
     }
 
-    /// Waits a little, longer each time, never in step with other clients, and never beyond the deadline.
+    /// Sleeps for the next backoff interval, unless that would pass the deadline.
     pub(crate) fn pause(&mut self, course: &mut Course) -> Result<(), Stop> {
         let pause = course.pause(Instant::now(), &mut self.jitter)?;
         thread::sleep(pause);

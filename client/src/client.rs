@@ -1,14 +1,12 @@
-//! The client: reads and writes of keys, each with one of three outcomes.
+//! The blocking client. Every operation has one of three outcomes:
 //!
-//! * `Ok`: done, and this is the answer.
-//! * `Err` with [`may_have_happened`](ClientError::may_have_happened) false: surely not done, now or ever.
-//! * `Err` with it true: unknown.
+//! * `Ok`: it took effect.
+//! * `Err` where [`may_have_happened`](ClientError::may_have_happened) is false: it never takes effect.
+//! * Any other `Err`: unknown.
 //!
-//! Exactly once. A write carries a session of its key's shard and a sequence number, the same on every retry, so a
-//! cluster that applied it before answers as it did then. Each write takes a fresh number, whatever became of the one
-//! before. That is safe after an unknown outcome because one write is open at a time: until a later number of the session
-//! is applied, a delayed duplicate of the old write may still take effect, which is just the *unknown* that was
-//! reported; once it is applied, the cluster refuses the older number for good.
+//! Retries are idempotent: each carries the same session and sequence number, and the cluster caches the
+//! reply. Every new write gets a new number. A write with an unknown outcome may still take effect until a
+//! later number of its session is applied, after which the cluster refuses it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,35 +23,35 @@ use crate::wire::{
     VALUE_BYTES_MAX, Version, Welcome, WriteOp,
 };
 
-/// A client of a cluster. It belongs to one thread and does one operation at a time; a program with many threads gives
-/// each its own. It blocks, keeps at most one connection a node, and opens none before the first operation.
+/// A blocking client that performs one operation at a time; use one per thread. It connects lazily and keeps
+/// at most one connection per node.
 #[derive(Debug)]
 pub struct Client {
     pub(crate) caller: Caller,
     pub(crate) deadline: Duration,
-    /// Opened when first needed; at most one a shard.
+    /// One session per shard, opened on first use.
     sessions: BTreeMap<ShardId, Session>,
 }
 
-/// A value as it was read.
+/// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Got {
     /// The value; `None`: the key is absent.
     pub value: Option<Vec<u8>>,
     /// Its version; `None`: the key is absent.
     pub version: Option<Version>,
-    /// Who answered.
+    /// The node that answered.
     pub node: NodeId,
 }
 
-/// A write that is done.
+/// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// The version that it made.
+    /// The new version.
     pub made: Version,
     /// The version that it replaced; `None`: the key was absent.
     pub replaced: Option<Version>,
-    /// Who answered.
+    /// The node that answered.
     pub node: NodeId,
 }
 
@@ -62,50 +60,50 @@ pub struct Written {
 pub enum CasAnswer {
     /// The value was as expected, and is replaced.
     Done(Written),
-    /// It was not, and nothing was changed.
+    /// The comparison failed, and nothing changed.
     Failed {
-        /// What was there instead; `None`: the key was absent.
+        /// The actual value and version; `None` if the key was absent.
         found: Option<(Vec<u8>, Version)>,
-        /// Who answered.
+        /// The node that answered.
         node: NodeId,
     },
 }
 
-/// What came of a transaction.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnAnswer {
-    /// Whether all comparisons held, so that `then` was done, and not `otherwise`.
+    /// Whether all comparisons held, so that `then` ran rather than `otherwise`.
     pub succeeded: bool,
-    /// The version that all its writes made.
+    /// The version of all its writes.
     pub made: Version,
-    /// What came of each operation of the list that was done.
+    /// The result of each operation in the executed branch.
     pub results: Vec<TxnResult>,
-    /// Who answered.
+    /// The node that answered.
     pub node: NodeId,
 }
 
 #[derive(Debug)]
 struct Session {
     id: SessionId,
-    /// Of the next write.
+    /// Sequence number of the next write.
     sequence: u64,
 }
 
 impl Client {
-    /// A client; no connection is made yet.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// [`ClientError::Config`] when the configuration makes no sense.
+    /// [`ClientError::Config`] if the configuration is invalid.
     pub fn new(config: ClientConfig) -> Result<Client, ClientError> {
         config.check()?;
         Ok(Client { deadline: config.deadline, caller: Caller::new(config), sessions: BTreeMap::new() })
     }
 
-    /// Reads a key. [`ReadLevel::Follower`] and [`ReadLevel::Stale`] are answered by the preferred node from its own state,
-    /// or, when that one cannot, by another ([`Got::node`] says who).
+    /// Reads a key. [`ReadLevel::Follower`] and [`ReadLevel::Stale`] reads go to the preferred node if it can
+    /// serve them; [`Got::node`] names the node that did.
     ///
     /// # Errors
-    /// Any [`ClientError`] but `Unknown`: a read has no effect.
+    /// Any [`ClientError`] except `Unknown`, since a read has no effect.
     pub fn get(&mut self, key: &[u8], level: ReadLevel) -> Result<Got, ClientError> {
         check_length("key", key, KEY_BYTES_MAX)?;
         let mut course = Course::new(Instant::now(), self.deadline);
@@ -143,10 +141,10 @@ impl Client {
         self.write_plainly(key, &WriteOp::Delete)
     }
 
-    /// Sets a key to `new` if its value is `expected` (`None`: if it is absent).
+    /// Sets a key to `new` if its value is `expected`, where `None` means absent.
     ///
     /// # Errors
-    /// As [`Client::put`]. That the value was another is no error but [`CasAnswer::Failed`].
+    /// As [`Client::put`]. A mismatch is not an error but [`CasAnswer::Failed`].
     pub fn cas(&mut self, key: &[u8], expected: Option<&[u8]>, new: &[u8]) -> Result<CasAnswer, ClientError> {
         check_length("value", new, VALUE_BYTES_MAX)?;
         check_length("expected value", expected.unwrap_or_default(), VALUE_BYTES_MAX)?;
@@ -157,10 +155,11 @@ impl Client {
         }
     }
 
-    /// Does a transaction over keys of one shard, as one write.
+    /// Executes a single-shard transaction atomically.
     ///
     /// # Errors
-    /// As [`Client::put`]; [`ClientError::Txn`] when it is none, [`ClientError::Refused`] when its keys are in several shards.
+    /// As [`Client::put`]; [`ClientError::Txn`] if it is invalid, [`ClientError::Refused`] if it spans
+    /// shards.
     pub fn txn(&mut self, txn: &Txn) -> Result<TxnAnswer, ClientError> {
         let op = WriteOp::Txn(txn.to_bytes()?);
         let key = txn.keys().next().expect("one that is made to bytes names a key");
@@ -180,8 +179,8 @@ impl Client {
     /// Sends all further reads, writes and transactions to `node` only, in order to observe that node.
     ///
     /// Each gets one attempt, which may take the whole deadline. A refusal or a failed connection attempt
-    /// fails at once, and a write whose reply is lost is unknown. Fetching the shard map and opening a session
-    /// still use any node.
+    /// fails at once, and a write whose reply is lost is unknown. Fetching the shard map and opening a
+    /// session still use any node.
     pub fn pin(&mut self, node: NodeId) {
         self.caller.pinned = Some(node);
     }
@@ -191,7 +190,7 @@ impl Client {
         let router = &self.caller.router;
         let aim = match level {
             ReadLevel::Linearizable => Aim::Leader(shard),
-            // Not everybody can answer then.
+            // Only the group's members can serve the read.
             ReadLevel::Follower | ReadLevel::Stale
                 if router.group(shard).is_some_and(|group| {
                     router.is_on_some(group) && !router.prefers_member_of(group, Instant::now())
@@ -214,7 +213,7 @@ impl Client {
         loop {
             match self.write_in_session(&mut course, key, op) {
                 Ok(answer) => return Ok(answer),
-                // Refused before anybody may have received it: another session makes a fresh start.
+                // No attempt can have taken effect, so retrying in a new session is safe.
                 Err(Stop::SessionLost { .. }) if !course.may_be_received => {}
                 Err(stop) => return Err(course.error(stop, Instant::now())),
             }
@@ -224,7 +223,7 @@ impl Client {
         }
     }
 
-    /// Does the write in the session of its shard. A session that is lost is forgotten.
+    /// Executes the write in its shard's session, and drops the session if it has expired.
     fn write_in_session(
         &mut self,
         course: &mut Course,
@@ -233,7 +232,7 @@ impl Client {
     ) -> Result<(NodeId, Reply), Stop> {
         let shard = self.caller.shard(course, key)?;
         let (session, sequence) = self.next_sequence(course, shard)?;
-        // One write at a time: those before are answered, or given up for good.
+        // Writes are sequential, so all earlier ones are answered or abandoned.
         let settled = sequence - 1;
         let body = RequestBody::Write { session, sequence, settled, key: key.to_vec(), op: op.clone() };
         let outcome = self.caller.ask(course, Aim::Leader(shard), body);
@@ -251,7 +250,7 @@ impl Client {
     fn next_sequence(&mut self, course: &mut Course, shard: ShardId) -> Result<(SessionId, u64), Stop> {
         if !self.sessions.contains_key(&shard) {
             let opened = self.caller.ask(course, Aim::Leader(shard), RequestBody::OpenSession { shard });
-            // An opening that was lost has no effect on any key; a session too many expires by itself.
+            // A lost `OpenSession` affects no key, and an unused session expires.
             course.may_be_received = false;
             let (_, Reply::SessionOpened(id)) = opened? else {
                 unreachable!("the caller hands out what fits the request")
@@ -265,10 +264,10 @@ impl Client {
     }
 }
 
-/// How one node is, by its own account: one attempt, no retry.
+/// Fetches one node's status, without retrying.
 ///
 /// # Errors
-/// [`ClientError::Node`] when it gives no sensible answer in time, [`ClientError::Config`] when that is no address.
+/// [`ClientError::Node`] without a valid reply in time, [`ClientError::Config`] for an invalid address.
 pub fn status(address: &str, timeout: Duration) -> Result<NodeStatus, ClientError> {
     check_address(address)?;
     let failed = |reason| ClientError::Node { address: address.to_owned(), reason };
@@ -284,7 +283,7 @@ pub fn status(address: &str, timeout: Duration) -> Result<NodeStatus, ClientErro
     }
 }
 
-/// Shakes hands with one node, and says what it said.
+/// Performs the handshake with one node and returns its reply.
 ///
 /// # Errors
 /// As [`status`].

@@ -1,4 +1,4 @@
-//! What a [`Client`](crate::Client) is told about the cluster, and how patient it is.
+//! A [`Client`](crate::Client)'s endpoints and timeouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,41 +6,41 @@ use std::time::Duration;
 use crate::error::ClientError;
 use crate::wire::{ClusterId, NodeId};
 
-/// Time for one operation, retries and pauses and all: room for an election or two, and short enough for a person.
+/// Default deadline per operation, including retries. It allows for an election or two.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Time for one attempt at one node, at most: many commits long, yet a tenth of the deadline. The first attempt of an
-/// operation gets 150 ms of it, less than an election takes, so that a paused leader costs hardly more than one.
+/// Default maximum per attempt. The first attempt gets 150 ms, so a paused leader costs little more than the
+/// election.
 pub const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_millis(500);
 
-/// What a client is told. [`ClientConfig::new`] fills in all but the endpoints.
+/// Client settings. [`ClientConfig::new`] supplies the defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientConfig {
-    /// Where nodes answer, as `host:port`; at least one. The others are learnt from whoever answers first. Names are
-    /// resolved by the system, which no deadline can hurry: where time matters, give addresses.
+    /// At least one `host:port`; the other nodes are discovered. Name resolution is not bounded by the
+    /// deadline, so use IP addresses where latency matters.
     pub endpoints: Vec<String>,
-    /// Addresses that take the place of advertised ones: proxies, forwarded ports. (Hints name node ids.)
+    /// Overrides of advertised addresses, for proxies and forwarded ports.
     pub dial: BTreeMap<NodeId, String>,
-    /// The cluster that is meant; `None`: that of the first node that answers, from then on.
+    /// The expected cluster; `None` adopts that of the first node to answer.
     pub cluster: Option<ClusterId>,
     /// Time for one operation, all its attempts together.
     pub deadline: Duration,
-    /// Time for one attempt at one node, at most: to connect, and again to be answered (long values get 1 s a megabyte
-    /// more, and an answer that keeps coming all the time there is). The first one gets three tenths of it; each that is not
-    /// answered in time doubles the next. Nodes that are far away need more.
+    /// Maximum time to connect, and again for a reply. The first attempt gets 30% of it, doubling after each
+    /// timeout. Large values add 1 s per MB, and a reply that keeps arriving may use the whole deadline.
+    /// Raise it for distant nodes.
     pub attempt_timeout: Duration,
     /// Seed of the jitter in pauses, and of the endpoint to begin with (`seed` modulo their number).
     pub seed: u64,
-    /// Whom stale reads and first tries go to.
+    /// The target of stale reads, follower reads and first attempts.
     pub prefer: Option<Prefer>,
 }
 
-/// Whom a client would rather talk to.
+/// A client's preferred node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prefer {
     /// This node, wherever it is found.
     Node(NodeId),
-    /// Whoever answers at this place of [`ClientConfig::endpoints`], from 0.
+    /// The node at this index of [`ClientConfig::endpoints`].
     Endpoint(usize),
 }
 
@@ -62,7 +62,7 @@ impl ClientConfig {
         }
     }
 
-    /// Whether a client can be made of it.
+    /// Validates the settings.
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         let wrong = |what: String| Err(ClientError::Config(what));
         if self.endpoints.is_empty() {

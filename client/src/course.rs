@@ -1,5 +1,5 @@
-//! The course of one operation: how long it may take, how often it was tried, and the one thing that matters afterwards:
-//! may any attempt have been received? The rules that both clients share, the one that blocks and the one that pipelines.
+//! The retry policy of both clients: deadline, attempt timeouts and backoff. It also records whether any
+//! attempt may have been received, which separates *failed* from *unknown*.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,24 +10,23 @@ use rand_pcg::Pcg32;
 use crate::error::{ClientError, LinkError, Tries};
 use crate::wire::{GroupId, NodeId, RefusalReason, RequestBody, ShardId, WriteOp};
 
-/// The first pause: about one heartbeat of a quick cluster, or a few syncs.
+/// Initial backoff, about the time of a few syncs.
 const PAUSE_FIRST: Duration = Duration::from_millis(5);
-/// The longest pause: a heartbeat, so that a new leader is found soon after it is one.
+/// Maximum backoff: one heartbeat, so that a new leader is found quickly.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// The first attempt gets this share of an attempt's time, in tenths, and each that was not answered in time doubles the
-/// next: whoever meets a leader that stands still asks elsewhere before the others have elected another.
+/// The first attempt's share of the attempt timeout, in tenths; it doubles after each timeout. A client thus
+/// leaves a paused leader before its successor is elected.
 const ATTEMPT_FIRST_TENTHS: u32 = 3;
-/// Hints followed in a row without a pause: a chain of true ones is shorter, a circle of stale ones is not.
+/// Redirects followed without backoff. A longer chain is a cycle of stale hints.
 const HOPS_MAX: u32 = 3;
-/// So often the preferred node is asked before others are, if it answers but cannot help: with the pauses between that is 0.2 to
-/// 0.4 s, in which an election is over. One that was removed from its cluster never can.
+/// Attempts at a preferred node that keeps refusing before others are tried. They take 0.2 to 0.4 s, enough
+/// for an election.
 const PREFERRED_ATTEMPTS: u32 = 10;
-/// The retry of a change gets at least this share (one fourth) of an attempt's time, or is not begun: with a millisecond left it
-/// would hardly be answered, and only turn a write that is surely not done into an unknown one. Who is sent on by a hint does not
-/// try again, but for the first time where it is of use.
+/// A write is not retried with less than a quarter of the attempt timeout left, since that would likely turn
+/// a definite failure into an unknown outcome. Redirects are exempt.
 const ATTEMPT_SHARE_MIN: u32 = 4;
 
-/// Whom a request is for.
+/// The target of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Aim {
     /// The leader of the shard's group.
@@ -41,26 +40,26 @@ pub(crate) enum Aim {
 /// Why an operation ended without an answer.
 #[derive(Debug, Clone)]
 pub(crate) enum Stop {
-    /// Its time is over.
+    /// The deadline passed, or no further attempt is allowed.
     OutOfTime,
-    /// The session is of no use any more.
+    /// The session has expired or is unusable.
     SessionLost { node: NodeId, reason: RefusalReason },
     /// Refused, and a retry would be refused again.
     Refused { node: NodeId, reason: RefusalReason },
-    /// No endpoint is of this cluster.
+    /// No endpoint belongs to this cluster.
     Strangers(String),
 }
 
-/// What to do after an attempt that was no answer.
+/// How to continue after an unsuccessful attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Try elsewhere at once, for somebody said where; a few times in a row at most.
+    /// Follow a redirect at once, up to `HOPS_MAX` times in a row.
     Follow,
-    /// Pause first.
+    /// Back off first.
     Pause,
 }
 
-/// The course of one operation.
+/// The retry state of one operation.
 #[derive(Debug)]
 pub(crate) struct Course {
     started: Instant,
@@ -74,7 +73,7 @@ pub(crate) struct Course {
     last: Option<String>,
     /// Endpoints that turned out to be of another cluster or protocol.
     strangers: BTreeSet<String>,
-    /// Whether an attempt may have been received of which no definite answer came.
+    /// Whether an attempt without a definite reply may have been received.
     pub(crate) may_be_received: bool,
 }
 
@@ -93,7 +92,7 @@ impl Course {
         }
     }
 
-    /// What is left of its time; `None` when that is nothing.
+    /// Time until the deadline, or `None` if it has passed.
     pub(crate) fn left(&self, now: Instant) -> Option<Duration> {
         let left = self.deadline.saturating_duration_since(now);
         (!left.is_zero()).then_some(left)
@@ -114,13 +113,14 @@ impl Course {
         self.attempts += 1;
     }
 
-    /// The time of the next attempt, of what an attempt gets at most. Where messages are lost many tries help, not long ones.
+    /// The next attempt's timeout. It starts short, because message loss calls for many attempts rather than
+    /// long ones.
     pub(crate) fn attempt_time(&self, attempt_timeout: Duration) -> Duration {
         let doubled = ATTEMPT_FIRST_TENTHS.saturating_mul(1 << self.silences.min(10));
         (attempt_timeout.saturating_mul(doubled) / 10).min(attempt_timeout)
     }
 
-    /// The time to wait for an answer to this; none when there is too little left for another try of a change.
+    /// How long to wait for the reply to `body`. Fails if too little time is left to retry a write.
     pub(crate) fn patience(
         &self,
         now: Instant,
@@ -144,7 +144,7 @@ impl Course {
         may
     }
 
-    /// How long to wait now: longer each time, never in step with other clients, and never beyond the deadline.
+    /// The next exponential backoff interval, with jitter. Fails if it would pass the deadline.
     pub(crate) fn pause(&mut self, now: Instant, jitter: &mut Pcg32) -> Result<Duration, Stop> {
         let full = PAUSE_FIRST.saturating_mul(1 << self.pauses.min(10)).min(PAUSE_MAX);
         let pause = full.mul_f64(jitter.random_range(0.5..=1.0));
@@ -153,32 +153,32 @@ impl Course {
         if self.left(now).is_none_or(|left| left <= pause) { Err(Stop::OutOfTime) } else { Ok(pause) }
     }
 
-    /// Notes what a node said in place of an answer.
+    /// Records a node's unsuccessful reply.
     pub(crate) fn note(&mut self, node: NodeId, what: &str) {
         tracing::debug!(%node, what, attempt = self.attempts, "no answer yet");
         self.last = Some(format!("{node}: {what}"));
     }
 
-    /// Notes that a place failed.
+    /// Records a connection failure.
     pub(crate) fn failed(&mut self, address: &str, error: &LinkError, attempt_timeout: Duration) {
         if error.is_of_a_stranger() {
             self.strangers.insert(address.to_owned());
         }
         tracing::debug!(address, %error, attempt = self.attempts, "attempt failed");
         self.silences += u32::from(matches!(error, LinkError::Timeout(_)));
-        // An attempt that the deadline cut short says less than the one before it.
+        // A timeout shortened by the deadline is less informative than the previous error.
         let short = attempt_timeout / ATTEMPT_SHARE_MIN;
         if self.last.is_none() || !matches!(error, LinkError::Timeout(time) if *time < short) {
             self.last = Some(format!("{address}: {error}"));
         }
     }
 
-    /// Whether nobody else is left to be asked than strangers.
+    /// Whether every endpoint belongs to another cluster or protocol.
     pub(crate) fn met_only_strangers<'a>(&self, mut endpoints: impl Iterator<Item = &'a String>) -> bool {
         endpoints.all(|address| self.strangers.contains(address))
     }
 
-    /// Somebody else tried on this one's behalf, and met this.
+    /// Adds the attempts that another operation made on this one's behalf.
     pub(crate) fn inherit(&mut self, other: &Course) {
         self.attempts += other.attempts;
         if self.last.is_none() {
@@ -186,8 +186,7 @@ impl Course {
         }
     }
 
-    /// The error that tells what `stop` means for this operation: once an attempt may have been received, nothing but
-    /// a definite answer makes it known again.
+    /// Converts `stop` to an error, which is `Unknown` if any attempt may have been received.
     pub(crate) fn error(self, stop: Stop, now: Instant) -> ClientError {
         let refusal = match &stop {
             Stop::SessionLost { node, reason } | Stop::Refused { node, reason } => {
@@ -212,10 +211,10 @@ impl Course {
     }
 }
 
-/// Who waits for news is told after a second that there is none.
+/// How long the server holds a long poll.
 pub(crate) const WATCH_TIME: Duration = Duration::from_secs(1);
 
-/// What is granted on top of an attempt's time. To long values 1 µs a byte, as of a network of 1 MB/s.
+/// Extra time for an attempt: the long-poll time, or 1 µs per byte of value (1 MB/s).
 fn transfer_time(body: &RequestBody) -> Duration {
     let bytes = match body {
         RequestBody::Watch { .. } | RequestBody::Changes { .. } => return WATCH_TIME,
@@ -236,7 +235,7 @@ fn transfer_time(body: &RequestBody) -> Duration {
     Duration::from_micros(u64::try_from(bytes).unwrap_or(u64::MAX))
 }
 
-/// Whether it matters to anybody that this was received: a session too many expires by itself.
+/// Whether the request has an effect that the caller can observe. An unused session just expires.
 fn is_change(body: &RequestBody) -> bool {
     match body {
         RequestBody::Write { .. }

@@ -1,4 +1,4 @@
-//! What can go wrong, told apart by what the caller may conclude: surely not done, or unknown.
+//! Client errors, which distinguish a definite failure from an unknown outcome.
 
 use std::fmt;
 use std::io;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::wire::txn::TxnError;
 use crate::wire::{ClusterId, DecodeError, FrameError, HandshakeRefusal, NodeId, RefusalReason};
 
-/// Why an operation has no answer. [`ClientError::may_have_happened`] is the question to ask first.
+/// Why an operation has no result. Check [`ClientError::may_have_happened`] first.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The configuration makes no sense; nothing was tried.
+    /// The configuration is invalid. Nothing was sent.
     #[error("{0}")]
     Config(String),
-    /// A key or value is too long, or the value that an append would make. Surely not done.
+    /// A key, a value or the result of an append is too long. The operation had no effect.
     #[error("{what} of {bytes} bytes, the limit is {limit}")]
     TooLong {
         /// `key` or `value`.
@@ -23,40 +23,39 @@ pub enum ClientError {
         /// The limit.
         limit: u64,
     },
-    /// A node refused, and no retry would change that. Surely not done.
+    /// A node refused permanently. The operation had no effect.
     #[error("{node} refuses: {reason}")]
     Refused {
-        /// Who refused.
+        /// The refusing node.
         node: NodeId,
-        /// Why.
+        /// The reason.
         reason: RefusalReason,
     },
-    /// The transaction is none. Nothing was tried.
+    /// The transaction is invalid. Nothing was sent.
     #[error(transparent)]
     Txn(#[from] TxnError),
-    /// Every endpoint belongs to another cluster or speaks another protocol. Surely not done.
+    /// Every endpoint belongs to another cluster or protocol. The operation had no effect.
     #[error("no endpoint is of this cluster; the last one, {0}")]
     Strangers(String),
-    /// No node could be brought to do it in time. Surely not done.
+    /// No node accepted the operation before the deadline. It had no effect.
     #[error("not done: {0}")]
     Unavailable(Tries),
-    /// At least one node may have received it, and none told what came of it. It may have happened, may yet happen, or
-    /// not at all.
+    /// A node may have received the operation, but no result arrived. It may take effect at any time, or
+    /// never.
     #[error("outcome unknown, it may have happened: {0}")]
     Unknown(Tries),
-    /// The one node that was asked gave no sensible answer (only [`status`](crate::status) and
-    /// [`welcome`](crate::welcome), which change nothing).
+    /// The node gave no valid reply to [`status`](crate::status) or [`welcome`](crate::welcome).
     #[error("{address}: {reason}")]
     Node {
-        /// Where it was looked for.
+        /// The node's address.
         address: String,
-        /// What happened.
+        /// The cause.
         reason: LinkError,
     },
 }
 
 impl ClientError {
-    /// Whether the operation may have had its effect, or may yet have it. False is a promise: it had none, and never will.
+    /// Whether the operation may have taken effect or still may. False guarantees that it never will.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
         match self {
@@ -72,14 +71,14 @@ impl ClientError {
     }
 }
 
-/// How hard was tried, and what the last attempt met.
+/// A summary of an operation's attempts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tries {
     /// How many attempts were begun.
     pub attempts: u32,
     /// How long it took.
     pub after: Duration,
-    /// What the last attempt met, the node named; `None` when there was no time for one.
+    /// The last attempt's node and error; `None` if there was no time for an attempt.
     pub last: Option<String>,
 }
 
@@ -94,7 +93,7 @@ impl fmt::Display for Tries {
 /// Why a connection to a node could not be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The name does not resolve, nobody listens, or no way leads there.
+    /// The name does not resolve, or the address is refused or unreachable.
     #[error("cannot connect: {0}")]
     Connect(io::Error),
     /// An open connection failed.
@@ -106,38 +105,38 @@ pub enum LinkError {
     /// No answer in time.
     #[error("no answer within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// What came is no frame.
+    /// The node sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// What came is a frame, its body no message.
+    /// The node sent an undecodable message.
     #[error(transparent)]
     Body(#[from] DecodeError),
-    /// The node does not take the connection.
+    /// The node rejected the handshake.
     #[error("the node {0}")]
     Refused(HandshakeRefusal),
-    /// Somebody of another cluster.
+    /// The node belongs to another cluster.
     #[error("belongs to cluster {found}, expected {expected}")]
     WrongCluster {
-        /// Whose it is.
+        /// The node's cluster.
         found: ClusterId,
-        /// Which was meant.
+        /// The expected cluster.
         expected: ClusterId,
     },
-    /// Another node than the one that was meant.
+    /// A different node answered.
     #[error("is {found}, expected {expected}")]
     WrongNode {
-        /// Who answers.
+        /// The node that answered.
         found: NodeId,
-        /// Who was meant.
+        /// The expected node.
         expected: NodeId,
     },
-    /// A message that makes no sense here.
+    /// An unexpected message.
     #[error("the node breaks the protocol: {0}")]
     Protocol(String),
 }
 
 impl LinkError {
-    /// Whether the same place will say the same again, however often it is asked.
+    /// Whether the endpoint is permanently incompatible.
     pub(crate) fn is_of_a_stranger(&self) -> bool {
         match self {
             LinkError::WrongCluster { .. } => true,

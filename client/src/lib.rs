@@ -1,19 +1,16 @@
-//! How to talk to an Ordeal cluster: the public protocol ([`wire`]), the client library ([`Client`]) and the
-//! `ordeal kv` commands ([`cli`]).
+//! The client side of an Ordeal cluster: the protocol ([`wire`]), a blocking [`Client`], a [`Pipeline`] for
+//! concurrent operations, and the `ordeal kv` commands ([`cli`]).
 //!
-//! Whoever wants to speak to a cluster needs this crate and nothing else. The node takes [`wire`] from here and no more;
-//! the harness takes [`wire`], [`Client`] and [`Pipeline`], and so knows no more of a node than a stranger with a network cable.
+//! The node uses only [`wire`] and [`duration`]. The harness uses this crate's public API, so it sees no more
+//! of a node than any other client.
 //!
 //! ```text
-//!  client      get, put, …: sessions, sequence numbers, the three outcomes
-//!   ├ shards     who owns which shard: asked, watched, changed
-//!   └ admin      members and leaders of its groups: asked until it is done
-//!    └ caller     one operation: attempts, pauses, one deadline
-//!        ├ router    where to: addresses, shards, leaders, who failed lately
-//!        └ link      one connection: handshake, one request at a time
-//!  watch       changes of keys, told as they come: over a pipeline
-//!  course      how long and how often one operation is tried: the rules that both clients share
-//!  pipe        the same for many operations at a time over few connections, from one thread: [`Pipeline`]
+//! client    get, put, ...: sessions and sequence numbers
+//! shards    the shard map          admin     membership and leadership
+//! caller    blocking retry loop    link      one blocking connection
+//! pipe      pipelined client       watch     change streams, over a pipeline
+//! router    picks a node           retry     deadlines and backoff
+//! classify  interprets replies
 //! ```
 
 mod admin;

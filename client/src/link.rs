@@ -1,5 +1,5 @@
-//! One connection to one node: dialled, introduced, then asked one request at a time. It knows nothing of leaders,
-//! retries or sessions. Everything that comes from the other side is checked, and what is wrong is a [`LinkError`].
+//! A blocking connection to one node: a handshake, then one request at a time. All input is validated, and
+//! problems become a [`LinkError`].
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,23 +15,23 @@ use crate::wire::{
 /// Bytes read from the socket at a time: most replies fit.
 const READ_BYTES: usize = 16 << 10;
 
-/// As short as a socket's timeout can be: 0 would be *for ever*.
+/// The shortest socket timeout; zero would mean none.
 const SHORTEST: Duration = Duration::from_micros(1);
 
-/// A connection to a node that has said who it is.
+/// A connection that has completed its handshake.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// Where it leads.
+    /// The dialled address.
     pub(crate) address: String,
-    /// Who answers there.
+    /// The connected node.
     pub(crate) node: NodeId,
     stream: TcpStream,
     reader: FrameReader,
-    /// Messages of frames that were read, in order, not looked at yet: those of what one read brought, at most.
+    /// Unprocessed messages from the last read, in order.
     inbox: VecDeque<Message>,
 }
 
-/// Who is expected to answer.
+/// The identity that the handshake must report.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Expect {
     pub(crate) cluster: Option<ClusterId>,
@@ -43,7 +43,7 @@ pub(crate) struct Expect {
 pub(crate) enum CallError {
     /// Not one byte was handed to the socket: the node cannot have it.
     NotSent(LinkError),
-    /// Bytes are under way, their fate is unknown. The link is not to be used again.
+    /// The request may have been sent. The connection must not be reused.
     Lost(LinkError),
 }
 
@@ -73,8 +73,8 @@ impl Link {
         Ok((link, welcome))
     }
 
-    /// Whether the node has not hung up since the last call. Asked before a call, it keeps a write from being thrown
-    /// into a connection that is known to be dead, which would make its outcome unknown for no reason.
+    /// Whether the connection still appears open. Sending a write on a closed one would needlessly make its
+    /// outcome unknown.
     pub(crate) fn is_open(&self) -> bool {
         let mut byte = [0];
         if self.stream.set_nonblocking(true).is_err() {
@@ -87,8 +87,8 @@ impl Link {
         open && self.stream.set_nonblocking(false).is_ok()
     }
 
-    /// Sends a request and waits for the answer with its id; late answers to earlier requests are skipped. An answer that has
-    /// begun to come within `timeout`, and keeps coming, is waited for until `end`.
+    /// Sends a request and waits for its reply, skipping late replies to earlier ones. A reply that starts
+    /// within `timeout` and keeps arriving may take until `end`.
     pub(crate) fn call(
         &mut self,
         request: &Request,
@@ -101,7 +101,7 @@ impl Link {
         }
         let deadline = Instant::now() + timeout;
         let frame = FrameBuilder::single(Kind::Request, group, request);
-        // A frame that was cut short cannot be read by anybody; but nobody shall depend on such fine reasoning.
+        // Conservatively treat even a partial write as possibly received.
         self.write(&frame, deadline, timeout).map_err(CallError::Lost)?;
         self.answer_to(request.id, deadline, timeout, end).map_err(CallError::Lost)
     }
@@ -131,7 +131,8 @@ impl Link {
         }
     }
 
-    /// The next message: of which the first bytes come before `deadline`, each more within `timeout`, and the last before `end`.
+    /// Reads a message. It must start before `deadline`, have no gap longer than `timeout`, and finish before
+    /// `end`.
     fn next_message(
         &mut self,
         mut deadline: Instant,
@@ -143,7 +144,7 @@ impl Link {
             if let Some(message) = self.inbox.pop_front() {
                 return Ok(message);
             }
-            // What has come is taken, however late it is: we may have been stopped meanwhile.
+            // Read once even after the deadline, in case this process was paused.
             let left = left_until(deadline);
             self.stream.set_read_timeout(Some(left.unwrap_or(SHORTEST))).map_err(LinkError::Io)?;
             match self.stream.read(&mut bytes) {
@@ -159,7 +160,7 @@ impl Link {
                 self.inbox.extend(messages);
             }
             if self.inbox.is_empty() {
-                // Who gave up on a long one that is coming would only have it begin anew.
+                // A large reply is arriving, and a retry would only restart it.
                 deadline = deadline.max(end.min(Instant::now() + timeout));
             }
         }
@@ -185,7 +186,7 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
     let mut untried = address.to_socket_addrs().map_err(LinkError::Connect)?.collect::<VecDeque<_>>();
     while let Some(resolved) = untried.pop_front() {
         let left = left_until(deadline).ok_or(LinkError::Timeout(timeout))?;
-        // One of several that is silent leaves the others their part of the time.
+        // Share the time, so that one silent address does not use all of it.
         let parts = u32::try_from(untried.len()).unwrap_or(u32::MAX).saturating_add(1);
         match TcpStream::connect_timeout(&resolved, (left / parts).max(SHORTEST)) {
             Ok(stream) => return Ok(stream),
@@ -217,13 +218,13 @@ pub(crate) fn check(welcome: &Welcome, expect: Expect) -> Result<(), LinkError> 
     Ok(())
 }
 
-/// What is left until then; `None` when it is over.
+/// Time until `deadline`, or `None` if it has passed.
 fn left_until(deadline: Instant) -> Option<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
     (left >= SHORTEST).then_some(left)
 }
 
-/// The socket's own timeouts and signals: the caller looks at the clock and goes on.
+/// Whether the error is a socket timeout or an interruption.
 fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }

@@ -1,13 +1,11 @@
-//! Where to send the next attempt: what is known of the cluster's nodes, addresses, shards and leaders, and who failed
-//! lately. It opens no connection and reads no clock.
+//! The routing table: nodes, addresses, shard owners, leaders and recent failures. Sans-I/O.
 //!
-//! Addresses. A node is dialled where the configuration says; else at the endpoint that introduced itself as that node;
-//! else at its advertised address. Where an endpoint turned out to be a forward (it is not the advertised address of
-//! who answers there), advertised addresses are no use as long as an endpoint is left that may still introduce itself. A node
-//! that has moved is looked for at its new address, not at the endpoint where it was.
+//! A node's address is its configured override, else the endpoint that identified itself as that node, else
+//! its advertised address. Once an endpoint turns out to be a forwarded port, advertised addresses are
+//! avoided while unidentified endpoints remain. A node that has moved is dialled at its new address.
 //!
-//! Rest. An address that failed is left alone for a while when there is any other: so a paused node costs one attempt, not
-//! every second one. A hint ends the rest: who gives it heard that node a moment ago.
+//! A failed address gets a cooldown if there are alternatives, so a paused node costs only one attempt. A
+//! leader hint ends the cooldown.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,10 +13,10 @@ use std::time::{Duration, Instant};
 use crate::config::{ClientConfig, Prefer};
 use crate::wire::{GroupId, NodeId, Owner, ShardId, Welcome, shard_of};
 
-/// Members that are remembered: far beyond any cluster, so that a node that invents some costs no memory.
+/// Limit on remembered members, so that a faulty node cannot exhaust memory.
 const MEMBERS_MAX: usize = 1_024;
 
-/// A place to dial, and who is expected there.
+/// An address and the node expected there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) address: String,
@@ -28,9 +26,9 @@ pub(crate) struct Place {
 #[derive(Debug)]
 struct Endpoint {
     address: String,
-    /// Who introduced itself there last.
+    /// The node that last answered here.
     node: Option<NodeId>,
-    /// Nobody has answered there since it was dialled last.
+    /// Whether the last attempt here failed.
     is_silent: bool,
 }
 
@@ -41,19 +39,19 @@ pub(crate) struct Router {
     prefer: Option<Prefer>,
     /// Advertised addresses.
     members: BTreeMap<NodeId, String>,
-    /// Owner of each shard, of the latest epoch that anybody told; empty until somebody said welcome.
+    /// Each shard's owner in the latest known epoch. Empty before the first handshake.
     owners: Vec<Owner>,
-    /// Where each group is.
+    /// Each group's members.
     groups: BTreeMap<GroupId, Vec<NodeId>>,
     leaders: BTreeMap<GroupId, NodeId>,
-    /// Who said last that it does not lead the group.
+    /// The node that last replied `NotLeader` for each group.
     passed: BTreeMap<GroupId, NodeId>,
-    /// Until when an address that failed is left alone. Bounded by the addresses that are known.
+    /// End of each failed address's cooldown.
     resting: BTreeMap<String, Instant>,
     rest: Duration,
-    /// Some endpoint is not where its node says it is.
+    /// Whether some endpoint differs from its node's advertised address.
     forwarded: bool,
-    /// Next of [`Router::places`] in turn.
+    /// Round-robin position in [`Router::places`].
     cursor: usize,
 }
 
@@ -85,7 +83,7 @@ impl Router {
         self.endpoints.iter().map(|endpoint| &endpoint.address)
     }
 
-    /// The shard of a key, once anybody said how many there are.
+    /// A key's shard, once the shard count is known.
     pub(crate) fn shard(&self, key: &[u8]) -> Option<ShardId> {
         let shards = u32::try_from(self.owners.len()).ok().filter(|&shards| shards > 0)?;
         Some(shard_of(key, shards))
@@ -96,7 +94,7 @@ impl Router {
         self.owners.get(usize::try_from(shard.0).ok()?).map(|owner| owner.group)
     }
 
-    /// Epoch of the owner of a shard, as far as is known; 0: nobody said anything yet.
+    /// A shard's latest known epoch, or 0.
     pub(crate) fn epoch(&self, shard: ShardId) -> u64 {
         let known = usize::try_from(shard.0).ok().and_then(|shard| self.owners.get(shard));
         known.map_or(0, |owner| owner.epoch)
@@ -107,7 +105,7 @@ impl Router {
         self.groups.keys().copied().collect()
     }
 
-    /// A shard has moved. True if that is news.
+    /// Records a shard's new owner. Returns whether its epoch is newer.
     pub(crate) fn moved(&mut self, shard: ShardId, to: Owner) -> bool {
         let known = usize::try_from(shard.0).ok().and_then(|shard| self.owners.get_mut(shard));
         let Some(known) = known.filter(|known| known.epoch < to.epoch) else { return false };
@@ -129,14 +127,15 @@ impl Router {
         (!self.is_resting(&place.address, now)).then_some(place)
     }
 
-    /// Whether the preferred node is another than this one, and is known or may be found by asking on. (An introduction
-    /// may have told where it is only after this one was chosen.)
+    /// Whether a node other than `node` is preferred and is known or may still be found. The handshake with
+    /// `node` may just have revealed it.
     pub(crate) fn would_rather_than(&self, node: NodeId, now: Instant) -> bool {
         let known = self.preferred(now).and_then(|place| place.node);
         known.map_or_else(|| self.is_preferred_hidden(now), |preferred| preferred != node)
     }
 
-    /// Whether the preferred node is still to be found: it may be at an endpoint that has not introduced itself.
+    /// Whether the preferred node is still to be found: it may be at an endpoint that has not introduced
+    /// itself.
     pub(crate) fn is_preferred_hidden(&self, now: Instant) -> bool {
         let Some(Prefer::Node(node)) = self.prefer else { return false };
         let unknown =
@@ -144,12 +143,12 @@ impl Router {
         self.place_of(node).is_none() && self.endpoints.iter().any(unknown)
     }
 
-    /// Who leads, as far as is known, wherever that is.
+    /// The presumed leader.
     pub(crate) fn leading(&self, group: GroupId) -> Option<NodeId> {
         self.leaders.get(&group).copied()
     }
 
-    /// Who leads, and is not known to be out of reach.
+    /// The presumed leader's address, unless it is in cooldown.
     pub(crate) fn leader(&self, group: GroupId, now: Instant) -> Option<Place> {
         let place = self.place_of(*self.leaders.get(&group)?)?;
         (!self.is_resting(&place.address, now)).then_some(place)
@@ -166,8 +165,8 @@ impl Router {
         preferred.is_some_and(|node| self.groups.get(&group).is_some_and(|members| members.contains(&node)))
     }
 
-    /// Some member of a group that is not on every node: the next one after who said last that it does not lead, for that one
-    /// may be cut off from the others, and answer so for as long as it is asked.
+    /// For a group that is not on every node, the member after the one that last replied `NotLeader`, which
+    /// may be partitioned.
     pub(crate) fn member(&self, group: GroupId, now: Instant) -> Option<Place> {
         let members = self.groups.get(&group).filter(|_| self.is_on_some(group))?;
         let passed = self.passed.get(&group);
@@ -177,7 +176,8 @@ impl Router {
         places.find(|place| !self.is_resting(&place.address, now))
     }
 
-    /// The next one in turn: of those that do not rest; if all rest, the one whose rest is over first.
+    /// The next address in round-robin order that is not in cooldown, or else the one whose cooldown ends
+    /// first.
     pub(crate) fn next_in_turn(&mut self, now: Instant) -> Place {
         let places = self.places();
         let count = places.len();
@@ -192,7 +192,7 @@ impl Router {
         places[at].clone()
     }
 
-    /// Somebody answered there with a welcome.
+    /// Updates the table from a handshake.
     pub(crate) fn welcomed(&mut self, address: &str, welcome: &Welcome) {
         self.resting.remove(address);
         for (node, address) in &welcome.members {
@@ -222,7 +222,7 @@ impl Router {
         self.recognise_endpoints();
     }
 
-    /// An address failed: let it rest, and forget that its node leads.
+    /// Starts an address's cooldown and forgets its node's leaderships.
     pub(crate) fn failed(&mut self, place: &Place, now: Instant) {
         self.resting.retain(|_, until| *until > now);
         self.resting.insert(place.address.clone(), now + self.rest);
@@ -232,19 +232,19 @@ impl Router {
         }
     }
 
-    /// Somebody else than expected answered there: forget who lives there.
+    /// Forgets an endpoint's identity after a different node answered there.
     pub(crate) fn mistaken(&mut self, address: &str) {
         for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == address) {
             endpoint.node = None;
         }
     }
 
-    /// This node answered as a leader does.
+    /// Records a group's leader.
     pub(crate) fn leads(&mut self, group: GroupId, node: NodeId) {
         self.leaders.insert(group, node);
     }
 
-    /// `from` does not lead, and says who does. True when it named another.
+    /// Records a `NotLeader` reply. Returns whether it named another node.
     pub(crate) fn hinted(&mut self, from: NodeId, group: GroupId, hint: Option<&(NodeId, String)>) -> bool {
         if self.leaders.get(&group) == Some(&from) {
             self.leaders.remove(&group);
@@ -256,14 +256,14 @@ impl Router {
             self.members.insert(*leader, address.clone());
         }
         self.leaders.insert(group, *leader);
-        // A place that is unknown yet is among the endpoints that have not introduced themselves: search on at once.
+        // If the address is unknown, it is among the unidentified endpoints, so still retry at once.
         if let Some(place) = self.place_of(*leader) {
             self.resting.remove(&place.address);
         }
         true
     }
 
-    /// Nobody there knows better: forget who leads.
+    /// Forgets a group's leader.
     pub(crate) fn forget_leader(&mut self, group: GroupId) {
         self.leaders.remove(&group);
     }
@@ -283,7 +283,7 @@ impl Router {
         Some(Place { address: address.clone(), node: Some(node) })
     }
 
-    /// All endpoints in their order, then the members that are none of them.
+    /// All endpoints in order, then the remaining members.
     fn places(&self) -> Vec<Place> {
         let mut places: Vec<Place> = self.endpoints.iter().map(Endpoint::place).collect();
         for place in self.members.keys().filter_map(|&node| self.place_of(node)) {
@@ -294,7 +294,7 @@ impl Router {
         places
     }
 
-    /// Endpoints that are somebody's advertised address need no introduction.
+    /// Identifies endpoints that equal a member's advertised address.
     fn recognise_endpoints(&mut self) {
         for (&node, advertised) in &self.members {
             if self.endpoints.iter().any(|endpoint| endpoint.node == Some(node)) {
@@ -308,7 +308,7 @@ impl Router {
         }
     }
 
-    /// A node is at this address now: if that is another than before, the endpoint where it was leads to it no longer.
+    /// If the node's address changed, dissociates it from its old endpoint.
     fn has_moved(&mut self, node: NodeId, to: &str) {
         let Some(before) = self.members.get(&node).filter(|before| *before != to) else { return };
         for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == *before) {
@@ -322,7 +322,7 @@ impl Router {
 }
 
 impl Endpoint {
-    /// Nobody in particular is expected at an endpoint: whoever answers is welcome.
+    /// An unidentified endpoint accepts any node.
     fn place(&self) -> Place {
         Place { address: self.address.clone(), node: self.node }
     }

@@ -1,4 +1,4 @@
-//! Who owns which shard, for administrators: asking, waiting for news, and changing it.
+//! Queries, watches and changes the shard map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -15,14 +15,13 @@ use crate::wire::{
 /// The group of the controller.
 pub const CONTROLLER: GroupId = GroupId(0);
 
-/// Time for one node to say how it is.
+/// Timeout for one node's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The members of a group, as whoever of these nodes knows most of it says. All members must answer: whoever gives them a share
-/// of the shards relies on them.
+/// A group's members, according to the most up-to-date of `nodes`.
 ///
 /// # Errors
-/// In words: who does not answer, or that nobody knows the group.
+/// A message if no node knows the group or a member is unreachable.
 pub fn members_of(nodes: &[String], group: GroupId) -> Result<Members, String> {
     let answered = answers_of(nodes);
     let members = known_members(&answered, group);
@@ -35,11 +34,11 @@ pub fn members_of(nodes: &[String], group: GroupId) -> Result<Members, String> {
     }
 }
 
-/// What makes these groups, which were never there, on these of the cluster's nodes. Each of them must answer: it says which data
-/// directory it has, and no other directory begins the group under its name.
+/// Builds the command that creates groups on the given nodes. It fetches each node's directory id, so that no
+/// other directory can bootstrap the group.
 ///
 /// # Errors
-/// In words: who is no member of the cluster, or does not answer.
+/// A message if a node is not in the cluster or is unreachable.
 pub fn creation(
     nodes: &[String],
     groups: &BTreeMap<GroupId, BTreeSet<NodeId>>,
@@ -73,7 +72,7 @@ fn answers_of(nodes: &[String]) -> Vec<NodeStatus> {
     })
 }
 
-/// The members of a group, as whoever answered and knows most of it says; nobody where nobody has a member of it.
+/// A group's members according to its most up-to-date replica; empty if there is none.
 fn known_members(answered: &[NodeStatus], group: GroupId) -> Members {
     let of_group = answered.iter().flat_map(|node| &node.groups).filter(|of| of.group == group);
     let knows = |of: &&GroupStatus| (of.role == RoleName::Leader, of.term, of.commit);
@@ -89,21 +88,21 @@ impl Client {
         self.ask_for_configuration(RequestBody::Configuration { number })
     }
 
-    /// Waits for a configuration after this one: a second at most, then it is the newest that can be had, whatever its number.
+    /// Waits up to a second for a configuration newer than `after`, and otherwise returns the latest.
     ///
     /// # Errors
-    /// [`ClientError`] when nobody answers.
+    /// If no node answers.
     pub fn watch(&mut self, after: u64) -> Result<Configuration, ClientError> {
         let told = self.ask_for_configuration(RequestBody::Watch { after })?;
-        // Who has no news may be cut off from those who have some, or belong to the cluster no more.
+        // The node may be partitioned or removed, so confirm with a linearizable query.
         if told.number > after { Ok(told) } else { self.configuration(None).or(Ok(told)) }
     }
 
-    /// Changes who is to own which shard, if no administrator has changed it since `base`. Exactly once for one id. The moves that
-    /// come of it are not waited for.
+    /// Changes the shard assignment, unless an administrator has changed it since `base`. Idempotent per id.
+    /// Does not wait for migrations.
     ///
     /// # Errors
-    /// [`ClientError::Unknown`] when it may have been done: asked again with the same id, it is told.
+    /// After [`ClientError::Unknown`], retry with the same id to learn the outcome.
     pub fn reshape(
         &mut self,
         id: CommandId,
@@ -125,12 +124,12 @@ impl Client {
     }
 
     fn ask_whom(&mut self, aim: Aim, body: RequestBody) -> Result<(NodeId, Reply), ClientError> {
-        // Whoever has no news takes a second to say so.
+        // Allow for the long poll.
         let more = if matches!(body, RequestBody::Watch { .. }) { WATCH_TIME } else { Duration::ZERO };
         let mut course = Course::new(Instant::now(), self.deadline + more);
         let changes = matches!(body, RequestBody::Admin { .. });
         self.caller.ask(&mut course, aim, body).map_err(|stop| {
-            // Who only asked has changed nothing; and a definite no counts, whatever was received before.
+            // A query has no effect, and a refusal is definite despite earlier attempts.
             course.may_be_received &= changes && !matches!(stop, Stop::Refused { .. });
             course.error(stop, Instant::now())
         })

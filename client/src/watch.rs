@@ -1,10 +1,9 @@
-//! Watching keys: every change of a key, or of all keys with a prefix, once and in the order of its shard; over leaders, moves of
-//! shards, and connections that break.
+//! Watches a key or prefix. Each change is delivered once and in its shard's order, across leader changes,
+//! migrations and reconnects.
 //!
-//! A [`Watch`] asks the leader of each shard that it concerns for what comes behind the last change that it was told, again and
-//! again, over one [`Pipeline`]. There is no order between changes of different shards: each has its own versions, and a place to go
-//! on from is a mark a shard ([`Behind`]). A key, and a prefix with a whole `{tag}` in it, is of one shard; any other prefix
-//! concerns them all.
+//! A [`Watch`] long-polls the leader of each relevant shard over one [`Pipeline`]. Changes of different
+//! shards are unordered, so a [`WatchPosition`] has one mark per shard. A key, or a prefix with a complete
+//! `{tag}`, is in one shard; any other prefix spans all.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -19,12 +18,12 @@ use crate::error::ClientError;
 use crate::pipe::{Done, Operation, Pipeline};
 use crate::wire::{Change, Interest, KEY_BYTES_MAX, Mark, MarkError, RefusalReason, Reply, ShardId};
 
-/// A place to go on from: all changes up to it are known.
+/// The position from which a watch resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Behind {
-    /// Of the one shard that is watched; [`Mark::BEGINNING`] of any.
+    /// The position in a single watched shard. [`Mark::BEGINNING`] is valid for any number of shards.
     Mark(Mark),
-    /// Of each shard.
+    /// A position per shard.
     Shards(BTreeMap<ShardId, Mark>),
 }
 
@@ -46,17 +45,17 @@ pub struct Watch {
     pipeline: Pipeline,
     of: Interest,
     shards: BTreeMap<ShardId, Followed>,
-    /// What came and was not handed out yet: of each shard an answer at most.
+    /// Undelivered events, from at most one reply per shard.
     inbox: VecDeque<(ShardId, News)>,
-    /// Shards whose turn is still to come to be asked for.
+    /// Shards waiting to be polled.
     waiting: VecDeque<ShardId>,
 }
 
-/// So many shards are asked for at a time, a little fewer than a node lets a client wait for: of more each is told a few seconds late, as
-/// whoever has nothing to tell takes a second to say so.
+/// Concurrent polls, just under a node's per-client limit. With more shards, changes may arrive a few seconds
+/// late.
 const ASKED_MAX: usize = 900;
 
-/// A change, and where it happened.
+/// A change and its shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     /// The shard.
@@ -68,36 +67,38 @@ pub struct Told {
 /// A shard that is followed.
 #[derive(Debug, Default)]
 struct Followed {
-    /// Up to here all was handed out; none: nobody has said yet what now is.
+    /// The last delivered position; `None` until the current position is known.
     behind: Option<Mark>,
 }
 
 #[derive(Debug)]
 enum News {
     Change(Change),
-    /// Up to here that was all: time to ask again; at once, where there was something to tell.
+    /// The end of a reply: advance to this mark and poll again.
     Upto(Mark, Turn),
 }
 
-/// When a shard is asked for again, where there are too many to ask for all.
+/// A shard's polling priority when not all can be polled at once.
 #[derive(Debug, Clone, Copy)]
 enum Turn {
-    /// Before the others: only so many of its changes are kept.
+    /// First, because an active shard's history expires sooner.
     First,
     Last,
 }
 
 impl Watch {
-    /// Watches these keys from there on; without a place from now on: whatever is written after this has returned is told.
+    /// Starts watching after a position. Without one, the watch sees every write made after this call
+    /// returns.
     ///
     /// # Errors
-    /// [`ClientError::Config`] and [`ClientError::TooLong`] when that makes no sense, others when the cluster cannot be reached.
+    /// [`ClientError::Config`] or [`ClientError::TooLong`] for invalid arguments; others if the cluster is
+    /// unreachable.
     pub fn open(config: ClientConfig, of: Interest, behind: Option<&Behind>) -> Result<Watch, ClientError> {
         check_length("key or prefix", of.bytes(), KEY_BYTES_MAX)?;
         config.check()?;
         let shards = shards_of(&config, &of)?;
         let marks = marks(&shards, behind)?;
-        // Whoever has nothing to tell takes a second of it.
+        // Allow for the long poll.
         let config = ClientConfig { deadline: config.deadline + WATCH_TIME, ..config };
         let followed = |&shard: &ShardId| (shard, Followed { behind: marks.get(&shard).copied() });
         let mut watch = Watch {
@@ -114,12 +115,11 @@ impl Watch {
         Ok(watch)
     }
 
-    /// The next change; none when there was none for so long.
+    /// Returns the next change, or `None` after `timeout`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`RefusalReason::Compacted`] when changes are not kept any more that were not told: then this
-    /// watch has a hole, and is over. Others say that a shard could not be reached for as long as the deadline says; who calls again
-    /// goes on, and misses nothing.
+    /// [`ClientError::Refused`] with [`RefusalReason::Compacted`] ends the watch: undelivered changes are no
+    /// longer retained. Other errors mean that a shard was unreachable; calling again misses nothing.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<Told>, ClientError> {
         let until = Instant::now() + timeout;
         loop {
@@ -140,7 +140,7 @@ impl Watch {
         }
     }
 
-    /// Where another watch of the same keys goes on: behind everything that this one has handed out.
+    /// The position after all delivered changes, from which another watch can resume.
     #[must_use]
     pub fn behind(&self) -> Behind {
         let marks = self.shards.iter().map(|(&shard, followed)| (shard, followed.behind.unwrap_or_default()));
@@ -151,7 +151,7 @@ impl Watch {
         }
     }
 
-    /// The same, but in one shard on from there.
+    /// That position with one shard's mark replaced.
     pub(crate) fn behind_but(&self, shard: ShardId, mark: Mark) -> Behind {
         match self.behind() {
             Behind::Mark(_) => Behind::Mark(mark),
@@ -193,7 +193,7 @@ impl Watch {
         }
     }
 
-    /// Waits for something to happen, and takes it in.
+    /// Waits for replies and queues their events.
     fn turn(&mut self, timeout: Duration) -> Result<(), ClientError> {
         let failed = |error| ClientError::Config(format!("event queue: {error}"));
         self.pipeline.turn(timeout).map_err(failed)?;
@@ -202,7 +202,7 @@ impl Watch {
                 unreachable!("nothing else was submitted")
             };
             match outcome {
-                // What now is, is told without a change.
+                // The first reply only gives the current position.
                 Ok((_, Reply::Changes { upto, .. })) if behind.is_none() => {
                     self.go_on(shard, upto, Turn::Last);
                 }
@@ -224,7 +224,7 @@ impl Watch {
     }
 }
 
-/// Whether asking again would bring the same.
+/// Whether the error is permanent.
 fn is_final(error: &ClientError) -> bool {
     matches!(
         error,
@@ -235,7 +235,7 @@ fn is_final(error: &ClientError) -> bool {
     )
 }
 
-/// The shards that these keys may be in: asks how many there are.
+/// The shards that may hold the watched keys. Contacts the cluster for the shard count.
 fn shards_of(config: &ClientConfig, of: &Interest) -> Result<Vec<ShardId>, ClientError> {
     let mut caller = Caller::new(config.clone());
     let mut course = Course::new(Instant::now(), config.deadline);
@@ -244,7 +244,7 @@ fn shards_of(config: &ClientConfig, of: &Interest) -> Result<Vec<ShardId>, Clien
     Ok(of.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]))
 }
 
-/// Where each of these shards begins; none, where all begin now.
+/// Each shard's starting mark; empty to start from now.
 fn marks(shards: &[ShardId], behind: Option<&Behind>) -> Result<BTreeMap<ShardId, Mark>, ClientError> {
     match behind {
         None => Ok(BTreeMap::new()),
@@ -281,7 +281,7 @@ impl fmt::Display for Behind {
 impl FromStr for Behind {
     type Err = MarkError;
 
-    /// Reads what [`fmt::Display`] prints.
+    /// Parses the [`fmt::Display`] form.
     fn from_str(text: &str) -> Result<Self, MarkError> {
         if !text.contains('=') {
             return text.parse().map(Behind::Mark);

@@ -1,4 +1,4 @@
-//! How far shards on their way are, as the members of their groups say: a bar in one line.
+//! A one-line progress bar for shard migrations.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::status;
 use crate::wire::{Configuration, GroupId, MoveStage, ShardId};
 
-/// For one node's word: who does not answer in time says nothing.
+/// Timeout for one node's status. Slow nodes are ignored.
 const WORD_TIMEOUT: Duration = Duration::from_millis(200);
-/// Characters between its ends.
+/// The bar's width in characters.
 const WIDTH: usize = 24;
 
 /// Such as `[######------------------]  25 %  1 of 4 shards are there, s7: 12 of 4000 keys`.
@@ -24,10 +24,10 @@ pub(super) fn bar(now: &Configuration, concerned: &BTreeSet<ShardId>, all: usize
     format!("{}  {there} of {all} shards are there{keys}", drawn(share))
 }
 
-/// What a member says of a shard: how far it is, and how many keys of it are there.
+/// A replica's report on a shard: its stage and key count.
 type Word = (ShardId, MoveStage, u64);
 
-/// What the members of the groups say that have a part in these moves.
+/// Collects reports from the groups involved in these migrations.
 fn words(now: &Configuration, moving: &[ShardId]) -> Vec<Word> {
     let open = moving.iter().filter_map(|shard| now.moves.get(shard));
     let groups: BTreeSet<GroupId> = open.flat_map(|open| [open.from, open.to]).collect();
@@ -39,7 +39,7 @@ fn words(now: &Configuration, moving: &[ShardId]) -> Vec<Word> {
     moves.map(|of| (of.shard, of.stage, of.keys)).collect()
 }
 
-/// Keys that have arrived, and those that there are; the latter is 0 where nobody said so.
+/// Keys copied and total keys. The total is 0 if unknown.
 fn copied(words: &[Word], shard: ShardId) -> (u64, u64) {
     let most = |of: fn(MoveStage) -> bool| {
         let keys = words.iter().filter(|(about, stage, _)| *about == shard && of(*stage));

@@ -1,11 +1,11 @@
-//! A configuration of the controller, told to a person or to a program: who owns which shard, and what moves.
+//! Formats a controller configuration: shard owners and open migrations.
 
 use serde_json::{Map, Value, json};
 
 use super::outcome::line_without_key;
 use crate::wire::{Configuration, Members, Owner};
 
-/// For a person.
+/// Formats a configuration as text.
 pub(super) fn as_text(configuration: &Configuration) -> String {
     let mut text = format!("configuration {}\n", configuration.number);
     for &group in configuration.groups.keys() {
@@ -22,7 +22,7 @@ pub(super) fn as_text(configuration: &Configuration) -> String {
     text
 }
 
-/// Shards in few words: `s0-s3 s7`.
+/// Formats shards as ranges: `s0-s3 s7`.
 fn ranges(shards: &[u32]) -> String {
     let runs = shards.chunk_by(|one, next| one + 1 == *next);
     let words = runs.map(|run| match run {
@@ -33,7 +33,7 @@ fn ranges(shards: &[u32]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// For a program.
+/// Formats a configuration as JSON.
 pub(super) fn as_json(command: &str, configuration: &Configuration) -> Map<String, Value> {
     let mut line = line_without_key(command, "done");
     line.insert("number".into(), json!(configuration.number));

@@ -1,4 +1,4 @@
-//! Groups as a person names them who lets them join: `g3` comes back, `g3=n4,n5,n6` is made.
+//! The arguments of `kv groups join`: `g3` rejoins, and `g3=n4,n5,n6` is created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use crate::wire::{GroupId, MEMBERS_MAX, NodeId};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Joining {
     group: GroupId,
-    /// The nodes to make it on; none, where it was there before.
+    /// The nodes of a new group; `None` for one that rejoins.
     nodes: Option<BTreeSet<NodeId>>,
 }
 
@@ -40,13 +40,13 @@ impl FromStr for Joining {
     }
 }
 
-/// Those that are to be made, on these nodes.
+/// The groups to create, with their nodes.
 type Made = BTreeMap<GroupId, BTreeSet<NodeId>>;
 
-/// Those that are to be made, and those that come back; of only one kind are there any.
+/// Separates new from rejoining groups.
 ///
 /// # Errors
-/// What is wrong, and what to do about it.
+/// A message and a hint, if a group is repeated or both kinds are given.
 pub(super) fn sort(groups: &[Joining]) -> Result<(Made, BTreeSet<GroupId>), (String, &'static str)> {
     let (mut made, mut back) = (Made::new(), BTreeSet::new());
     for Joining { group, nodes } in groups {

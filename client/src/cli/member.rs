@@ -1,5 +1,5 @@
-//! `ordeal kv member` and `ordeal kv transfer`: who belongs to the groups, and who leads them. All groups are changed one after
-//! another, each until it is done; whoever is interrupted gives the same command again.
+//! `ordeal kv member` and `ordeal kv transfer`. Groups are changed one at a time, and an interrupted command
+//! can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,13 +17,13 @@ use crate::error::ClientError;
 use crate::shards::CONTROLLER;
 use crate::wire::{GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RoleName};
 
-/// Time for a change of one group, unless asked otherwise: a new voter has to receive all of the state first.
+/// Default timeout per group. A new voter must first receive the whole state.
 pub(super) const CHANGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// So long a change of one group takes without a word: whoever waits for longer wonders what for.
+/// Delay before a progress message.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// The hint for who was not told that it is done.
+/// The hint after an unknown outcome.
 const AGAIN: &str = "the same command again is harmless, and says when it is done";
 
 /// `ordeal kv member`.
@@ -39,13 +39,13 @@ pub(super) struct MemberArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum MemberCommand {
-    /// Show who belongs to the groups, as their leaders see it
+    /// Show each group's members, as its leader sees them
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv member list --endpoints 127.0.0.1:7101
   ordeal kv member list --json --endpoints 127.0.0.1:7101,127.0.0.1:7102"))]
     List,
-    /// Add a node to all groups; one that is there already is no mistake
+    /// Add a node to all groups; safe to repeat
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv member add n4=127.0.0.1:7104 --endpoints 127.0.0.1:7101
@@ -55,14 +55,14 @@ Start it with `ordeal node start --join` first, where the others reach it: those
 `--net proxy` only. It receives all of the state, and votes as soon as it has caught up. A node
 that has moved is added again with its new address."))]
     Add {
-        /// Who, and where it listens
+        /// The node and its address
         #[arg(value_name = "NODE=IP:PORT", value_parser = parse_member)]
         member: (NodeId, SocketAddr),
-        /// It receives everything and does not vote
+        /// Add it as a non-voting learner
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a node from all groups; one that is in none is no mistake
+    /// Remove a node from all groups; safe to repeat
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv member remove n4 --endpoints 127.0.0.1:7101
@@ -71,7 +71,7 @@ Examples:
 What it led is led by another at once. Stop its process afterwards, and keep its data if it may come back: without it, this id
 is never accepted again, and a new one is needed."))]
     Remove {
-        /// Who
+        /// The node
         node: NodeId,
     },
 }
@@ -86,7 +86,7 @@ pub(super) struct TransferArgs {
     /// Only this group [default: all of them]
     #[arg(long)]
     group: Option<GroupId>,
-    /// Who shall lead [default: whoever is best prepared]
+    /// The new leader [default: the most up-to-date voter]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeId>,
 }
@@ -131,7 +131,7 @@ pub(super) fn member(
     })
 }
 
-/// A node that nobody reaches, or that nobody listens to, never has what it needs to vote; and only its own log says why.
+/// An unreachable or rejected node never catches up, and only its own log says why.
 fn hint_for_newcomer(node: NodeId) -> String {
     format!(
         "is {node} running, with this cluster's id, where the others reach it? See its log, and give the same command again; or take \
@@ -150,8 +150,7 @@ pub(super) fn transfer(
     })
 }
 
-/// Does it in every group, or the one that is named, and stops at the first where it fails. The hint is for who was not told that
-/// it is done.
+/// Runs the action on every group, or the named one, and stops at the first failure.
 fn for_groups(
     endpoints: Vec<String>,
     timeout: Option<Duration>,
@@ -179,10 +178,10 @@ fn for_groups(
         Ok(groups) => groups,
         Err(error) => return failed(command, None, &error, hint, printer),
     };
-    // Groups that have left the cluster are known to their members only, and belong to it again as soon as somebody wishes so.
+    // Include groups that have left, since they may rejoin. Only their members know them.
     let left =
         if only.is_none() && command != "transfer" { others(&config, &groups) } else { BTreeMap::new() };
-    // Who belongs to any group belongs to the controller's: it comes there first, and leaves it last.
+    // A node joins the controller group first and leaves it last.
     if command == "member remove" && groups.first() == Some(&CONTROLLER) {
         groups.rotate_left(1);
     }
@@ -203,7 +202,7 @@ fn for_groups(
     for (group, mut client) in left {
         match act(&mut client, group, printer) {
             Ok(what) => tell(command, group, &what, printer),
-            // Nobody needs it before it comes back, and perhaps it never can.
+            // Only a warning: this group is not needed unless it rejoins.
             Err(error) => {
                 let what =
                     format!("warning: {group} has left the cluster, and does not do the same: {error}");
@@ -225,7 +224,7 @@ fn tell(command: &str, group: GroupId, what: &str, printer: &mut Printer<'_>) {
     }
 }
 
-/// The groups of the cluster that are not among these, each with somebody who asks its members.
+/// The groups not in `known`, each with a client for its members.
 fn others(config: &ClientConfig, known: &[GroupId]) -> BTreeMap<GroupId, Client> {
     let mut members: BTreeMap<GroupId, BTreeSet<String>> = BTreeMap::new();
     for group in everybody(&config.endpoints, STATUS_TIMEOUT_DEFAULT).into_iter().flat_map(|node| node.groups)
@@ -269,11 +268,11 @@ fn failed(
     printer.say(&format!("error: {command}{place}: {error}\nhint: {hint}"), exit)
 }
 
-/// How all nodes are that answer: those at the endpoints, and those that they know.
+/// The status of all reachable nodes, including those that the endpoints name.
 fn everybody(endpoints: &[String], timeout: Duration) -> Vec<NodeStatus> {
     let asked = ask_all(endpoints, timeout);
     let mut nodes: Vec<_> = asked.iter().filter_map(|(_, answer)| answer.as_ref().ok()).cloned().collect();
-    // Whoever is not among the endpoints may be the leader.
+    // The leader may not be among the endpoints.
     let told = nodes.iter().flat_map(|node| &node.groups).flat_map(|group| &group.members);
     let mut others: Vec<String> = told.map(|(_, address)| address.clone()).collect();
     others.sort_unstable();
@@ -283,7 +282,7 @@ fn everybody(endpoints: &[String], timeout: Duration) -> Vec<NodeStatus> {
     nodes
 }
 
-/// The groups as their leaders see them or, of one without a leader that answers, as whoever knows most of it.
+/// Prints each group as seen by its leader, or else by its most up-to-date replica.
 fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> Exit {
     let mut groups: Vec<GroupStatus> = Vec::new();
     for group in everybody(endpoints, timeout).into_iter().flat_map(|node| node.groups) {

@@ -1,5 +1,5 @@
-//! `ordeal kv`: reads and writes from a shell. Values go to stdout, everything else to stderr, and the exit code keeps
-//! the outcomes apart, so that a script can tell *not done* from *unknown*.
+//! The `ordeal kv` commands. Values go to stdout and everything else to stderr. The exit code distinguishes a
+//! definite failure from an unknown outcome.
 
 mod bar;
 mod bench;
@@ -24,10 +24,10 @@ use crate::config::{ATTEMPT_TIMEOUT_DEFAULT, ClientConfig, DEADLINE_DEFAULT, Pre
 use crate::wire::{ReadLevel, VALUE_BYTES_MAX};
 use outcome::Printer;
 
-/// Also who has much patience wants another to be asked soon where one stands still: the first attempt gets three tenths of it.
+/// Cap on the attempt timeout, so that a paused node is abandoned quickly even with a long deadline.
 const ATTEMPT_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
-/// Time for one node to tell its status, unless asked otherwise: a healthy one takes a millisecond.
+/// Default timeout for one node's status.
 const STATUS_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "\
@@ -44,10 +44,11 @@ Exit codes:
 pub struct KvArgs {
     #[command(subcommand)]
     command: KvCommand,
-    /// Where nodes answer, separated by commas; one is enough, the others are learnt from it
+    /// Comma-separated node addresses; one is enough to discover the others
     #[arg(long, global = true, env = "ORDEAL_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,…")]
     endpoints: Vec<String>,
-    /// Time for the whole operation, like 500ms or 5s [default: 5s; status: 1s a node; member and transfer: 60s a group; shards and groups: 60s]
+    /// Timeout for the whole operation, like 500ms or 5s [default: 5s; status: 1s per node; member and
+    /// transfer: 60s per group; shards and groups: 60s]
     #[arg(long, global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
     /// One line of JSON on stdout for each result
@@ -75,11 +76,10 @@ forgotten yet."))]
     Get {
         /// The key
         key: OsString,
-        /// How fresh, and by whom: `follower` is linearizable, too, but answered by the first endpoint, leader or not; `stale`
-        /// by the first endpoint from what it has, however old
+        /// Consistency level. `follower` and `stale` reads are served by the first endpoint
         #[arg(long, value_enum, default_value = "linearizable")]
         read_level: Level,
-        /// Byte for byte: without a newline behind the value
+        /// Print the exact bytes, without a trailing newline
         #[arg(long, conflicts_with = "json")]
         raw: bool,
     },
@@ -102,10 +102,10 @@ Examples:
     Append {
         /// The key
         key: OsString,
-        /// What to add; `-` reads it from standard input
+        /// The bytes to append; `-` reads them from standard input
         value: OsString,
     },
-    /// Remove a key; it need not be there
+    /// Remove a key, if it exists
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv delete greeting --endpoints 127.0.0.1:7101
@@ -114,7 +114,7 @@ Examples:
         /// The key
         key: OsString,
     },
-    /// Set a key if its value is as expected; exit code 1, and what was found, if not
+    /// Compare and set; on a mismatch, print the actual value and exit with code 1
     #[command(group = ArgGroup::new("expectation").required(true))]
     #[command(after_help = with_codes("\
 Examples:
@@ -125,20 +125,20 @@ Examples:
         key: OsString,
         /// The value to set; `-` reads it from standard input
         new: OsString,
-        /// The value that must be there
+        /// The expected value
         #[arg(long, group = "expectation", value_name = "VALUE")]
         expect: Option<OsString>,
         /// The key must be absent
         #[arg(long, group = "expectation")]
         absent: bool,
     },
-    /// Compare keys of one shard, and do one list of operations or another, as one write; exit code 1 if a comparison did not hold
+    /// Run a single-shard transaction; exit code 1 if a comparison fails
     #[command(after_help = txn::examples())]
     Txn(txn::TxnArgs),
     /// Print each change of a key, or of all keys with a prefix, as it comes, until interrupted
     #[command(after_help = watch::examples())]
     Watch(watch::WatchArgs),
-    /// Show how the nodes at the endpoints are: a line for each of their groups, and what leaders know of the others
+    /// Show the status of each endpoint's groups, and the followers' progress
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv status --endpoints 127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
@@ -146,16 +146,16 @@ Examples:
 
 Exit code 0 says that at least one node answers, not that a majority does; who does not answer is listed."))]
     Status(status::StatusArgs),
-    /// Measure how fast the cluster answers: clients that read and write the keys `bench-<n>`
+    /// Measure throughput and latency, using the keys `bench-<n>`
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::BenchArgs),
-    /// Show and change who belongs to the groups
+    /// Show and change the groups' members
     Member(member::MemberArgs),
-    /// Hand the leadership of groups over
+    /// Transfer the leadership of groups
     Transfer(member::TransferArgs),
-    /// Show which group owns which shards, and move them
+    /// Show and migrate shards
     Shards(shards::ShardsArgs),
-    /// Show the groups that own shards, and let some leave or join again
+    /// List, add and remove data groups, rebalancing their shards
     Groups(shards::GroupsArgs),
 }
 
@@ -167,7 +167,7 @@ fn with_codes(examples: &str) -> String {
 enum Level {
     /// Sees every write that was acknowledged before the read began
     Linearizable,
-    /// The same, answered by the node that is asked, whether it leads or not
+    /// Linearizable, but served by the contacted node even if it is a follower
     Follower,
     /// From the local state of the node that is asked
     Stale,
@@ -179,13 +179,13 @@ enum Level {
 pub enum Exit {
     /// Done.
     Done = 0,
-    /// The key is absent, or its value is another than expected.
+    /// The key is absent, or a comparison failed.
     Not = 1,
-    /// What was asked for makes no sense; nothing was tried.
+    /// Invalid usage. Nothing was sent.
     Usage = 2,
     /// It may have happened.
     Unknown = 4,
-    /// Surely not done.
+    /// The operation had no effect.
     NotDone = 5,
 }
 
@@ -202,19 +202,19 @@ pub fn run(args: KvArgs) -> ExitCode {
     execute_with(args, terminals, &mut io::stdin(), &mut io::stdout(), &mut io::stderr()).into()
 }
 
-/// Runs a command on the given streams. Whoever closes `out` early has seen enough: the exit code stays.
+/// Runs a command on the given streams. A closed `out` does not change the exit code.
 pub fn execute(args: KvArgs, input: &mut dyn Read, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     execute_with(args, Terminals::default(), input, out, err)
 }
 
-/// Which of the streams somebody watches.
+/// Which streams are terminals.
 #[derive(Debug, Clone, Copy, Default)]
 struct Terminals {
     on_out: bool,
     on_err: bool,
 }
 
-/// Runs a command; what takes long tells its progress where somebody watches.
+/// Runs a command, showing progress on a terminal.
 fn execute_with(
     args: KvArgs,
     terminals: Terminals,
@@ -278,7 +278,7 @@ fn perform(args: KvArgs, terminals: Terminals, input: &mut dyn Read, printer: &m
     }
 }
 
-/// Time for one attempt: who has patience gives also a slow node the time to answer.
+/// The attempt timeout, which grows with the deadline.
 fn attempt_timeout(deadline: Duration) -> Duration {
     ATTEMPT_TIMEOUT_DEFAULT.max(deadline / 10).min(ATTEMPT_TIMEOUT_MAX)
 }
@@ -334,7 +334,8 @@ fn operate(mut client: Client, command: KvCommand, input: &mut dyn Read, printer
     }
 }
 
-/// A value from the command line, or from standard input. One byte beyond the limit is read, so that it is noticed.
+/// A value from the command line, or from standard input. One byte beyond the limit is read, so that it is
+/// noticed.
 fn value(text: OsString, input: &mut dyn Read) -> io::Result<Vec<u8>> {
     if text != "-" {
         return Ok(text.into_encoded_bytes());
@@ -355,7 +356,7 @@ impl From<Level> for ReadLevel {
     }
 }
 
-/// A time like `500ms`, `5s` or `2m`; longer than 0 and at most an hour, as nobody waits longer for one key.
+/// Parses a positive duration of at most an hour.
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     match milliseconds(text)? {
         Some(ms) if (1..=3_600_000).contains(&ms) => Ok(Duration::from_millis(ms)),
@@ -363,7 +364,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A number and its unit; `None` when it is beyond all bounds.
+/// Parses a duration to milliseconds; `None` on overflow.
 fn milliseconds(text: &str) -> Result<Option<u64>, String> {
     crate::duration::parse(text).map(|time| u64::try_from(time.as_millis()).ok())
 }

@@ -1,4 +1,4 @@
-//! What came of a command, told to a person or, with `--json`, to a program: one line of version 1,
+//! Prints a command's outcome as text or as one JSON line:
 //! `{"v":1,"command":…,"outcome":"done|absent|differs|unknown|not_done|usage",…}`.
 
 use std::io::{self, Write};
@@ -13,14 +13,14 @@ use crate::wire::{RefusalReason, Version};
 /// Version of the JSON lines.
 pub(super) const JSON_VERSION: u32 = 1;
 
-/// Where results and words go.
+/// The output streams.
 pub(super) struct Printer<'a> {
     pub(super) json: bool,
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
-    /// Whoever read the results has seen enough, or they cannot be written any more.
+    /// Whether stdout is closed or has failed.
     is_closed: bool,
-    /// Of which nobody was told that they came.
+    /// Whether a result was lost to a write error.
     is_lost: bool,
 }
 
@@ -98,7 +98,7 @@ impl<'a> Printer<'a> {
         self.say(&words, Exit::Not)
     }
 
-    /// What was asked for makes no sense.
+    /// Reports a usage error.
     pub(super) fn usage(&mut self, what: &str, hint: &str) -> Exit {
         self.say(&format!("error: {what}\nhint: {hint}"), Exit::Usage)
     }
@@ -115,12 +115,12 @@ impl<'a> Printer<'a> {
         self.result(text.as_bytes(), exit)
     }
 
-    /// How the command ended, for whoever started it: an answer that could not be written leaves him without one.
+    /// The final exit code, taking lost output into account.
     pub(super) fn exit(&self, exit: Exit) -> Exit {
         if self.is_lost { Exit::Unknown } else { exit }
     }
 
-    /// Results, on stdout. A reader that went away has seen enough.
+    /// Writes to stdout. A closed pipe is not an error.
     pub(super) fn result(&mut self, bytes: &[u8], exit: Exit) -> Exit {
         match self.out.write_all(bytes).and_then(|()| self.out.flush()) {
             Ok(()) => exit,
@@ -136,22 +136,22 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Whether nobody gets the results any more.
+    /// Whether stdout is closed.
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Begins a terminal's screen anew.
+    /// Clears the terminal.
     pub(super) fn clear(&mut self) {
         self.result(b"\x1b[H\x1b[J", Exit::Done);
     }
 
-    /// How far it is, on a terminal's current line in place of what was said there before.
+    /// Replaces the progress line on a terminal.
     pub(super) fn progress(&mut self, words: &str) {
         drop(write!(self.err, "\r\x1b[K{words}").and_then(|()| self.err.flush()));
     }
 
-    /// Words, on stderr. Where even they cannot be written, nobody is left to tell.
+    /// Writes a message to stderr, ignoring errors.
     pub(super) fn say(&mut self, words: &str, exit: Exit) -> Exit {
         drop(writeln!(self.err, "{words}"));
         exit
@@ -182,7 +182,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// What an error means for the outcome.
+/// The outcome name and exit code for an error.
 pub(super) fn judged(error: &ClientError) -> (&'static str, Exit) {
     match error {
         ClientError::Config(_) | ClientError::Txn(_) => ("usage", Exit::Usage),
@@ -225,7 +225,7 @@ pub(super) fn bytes_into(line: &mut Map<String, Value>, name: &str, bytes: &[u8]
     };
 }
 
-/// Bytes for a person: in quotes, whatever is no plain text escaped, and no more than a line of them.
+/// Quotes, escapes and truncates bytes for display.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     const BYTES_SHOWN: usize = 200;
     let shown = &bytes[..bytes.len().min(BYTES_SHOWN)];

@@ -1,5 +1,5 @@
-//! `ordeal kv shards` and `ordeal kv groups`: who owns which shard, and how that changes. A change is based on the configuration
-//! that was shown, so that two administrators cannot undo each other's unawares; then the moves are waited for.
+//! `ordeal kv shards` and `ordeal kv groups`. A change is conditional on the configuration that was read, so
+//! concurrent administrators cannot overwrite each other. The command then waits for the migrations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,13 +19,13 @@ use crate::error::ClientError;
 use crate::shards::{creation, members_of};
 use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Objection, ShardId};
 
-/// Time for all moves of a change, unless asked otherwise: at the default limits some 980 MB move in a minute out of each group.
+/// Default timeout for a change's migrations. A group exports about 980 MB per minute.
 const MOVES_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// Between two looks of somebody who watches.
+/// The progress bar's refresh interval.
 const BAR_PAUSE: Duration = Duration::from_millis(100);
 
-/// The hint for who cannot wait for the end of moves.
+/// The hint when migrations outlast the command.
 const GO_ON: &str = "they go on by themselves: ordeal kv shards show";
 
 /// `ordeal kv shards`.
@@ -41,20 +41,20 @@ pub(super) struct ShardsArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum ShardsCommand {
-    /// Show which group owns which shards, and the moves that are under way
+    /// Show the shards' owners and the migrations in progress
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv shards show --endpoints 127.0.0.1:7101
   ordeal kv shards show --number 3 --json --endpoints 127.0.0.1:7101"))]
     Show {
-        /// As it was at this number [default: by now]
+        /// Show this configuration [default: the latest]
         #[arg(long)]
         number: Option<u64>,
-        /// Go on: show each configuration that follows, until interrupted
+        /// Keep printing new configurations until interrupted
         #[arg(long, conflicts_with = "number")]
         watch: bool,
     },
-    /// Move a shard to another group, and wait until it is there; while clients go on
+    /// Migrate a shard to another group while it stays online, and wait for completion
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv shards move s7 g2 --endpoints 127.0.0.1:7101
@@ -62,23 +62,23 @@ Examples:
 
 It stays there until the next `groups join` or `groups leave` shares the shards out anew."))]
     Move {
-        /// Which
+        /// The shard
         shard: ShardId,
-        /// Where to
+        /// The target group
         to: GroupId,
-        /// Only ask for it
+        /// Do not wait for the migration
         #[arg(long)]
         no_wait: bool,
     },
-    /// Call the move of a shard off: it stays where it is, or goes back
+    /// Cancel a shard's migration, moving it back if necessary
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv shards cancel s7 --endpoints 127.0.0.1:7101
   ordeal kv shards cancel s7 --no-wait --endpoints 127.0.0.1:7101"))]
     Cancel {
-        /// Which
+        /// The shard
         shard: ShardId,
-        /// Only ask for it
+        /// Do not wait for the migration
         #[arg(long)]
         no_wait: bool,
     },
@@ -97,14 +97,13 @@ pub(super) struct GroupsArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum GroupsCommand {
-    /// Show the groups that own shards: their members, and how many shards
+    /// Show the data groups with their members and shard counts
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv groups list --endpoints 127.0.0.1:7101
   ordeal kv groups list --json --endpoints 127.0.0.1:7101"))]
     List,
-    /// Make groups on some of the cluster's nodes, or let groups that left come back; and wait until they have their share of the
-    /// shards
+    /// Create or rejoin groups, and wait for the shards to be rebalanced
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv groups join g2=n4,n5,n6 --endpoints 127.0.0.1:7101
@@ -115,29 +114,29 @@ All of them in one step, with as few moves as there can be. Their members must a
 never there, on nodes that are members of the cluster (`ordeal kv member list`, g0); `g2` brings one back that left, as it was.
 Add nodes to the cluster first with `ordeal kv member add`."))]
     Join {
-        /// Which: g3=n4,n5,n6 is a new one on these nodes, g3 one that left
+        /// g3=n4,n5,n6 creates a group on these nodes; g3 rejoins one that left
         #[arg(required = true, value_name = "GROUP[=NODE,…]")]
         groups: Vec<Joining>,
-        /// Only ask for it
+        /// Do not wait for the migrations
         #[arg(long)]
         no_wait: bool,
     },
-    /// Share the shards of groups out among the others, and wait until they own nothing
+    /// Move these groups' shards to the others, and wait for completion
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv groups leave g2 --endpoints 127.0.0.1:7101
   ordeal kv groups leave g2 g3 --no-wait --endpoints 127.0.0.1:7101"))]
     Leave {
-        /// Which
+        /// The groups
         #[arg(required = true)]
         groups: Vec<GroupId>,
-        /// Only ask for it
+        /// Do not wait for the migrations
         #[arg(long)]
         no_wait: bool,
     },
 }
 
-/// One command's client, time, and where it tells.
+/// One command's client, deadline and output.
 struct Desk<'a, 'p> {
     command: &'static str,
     client: Client,
@@ -278,14 +277,14 @@ impl<'a, 'p> Desk<'a, 'p> {
         self.printer.result(table(&rows).as_bytes(), Exit::Done)
     }
 
-    /// For what must be over when the whole is.
+    /// The client, with its deadline capped at the command's.
     fn client(&mut self) -> &mut Client {
         let left = self.until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         self.client.set_deadline(self.patience.min(left));
         &mut self.client
     }
 
-    /// Makes a change, and waits for the moves that come of it.
+    /// Makes a change and waits for the resulting migrations.
     fn change(&mut self, change: &AdminChange, no_wait: bool) -> Exit {
         let before = match self.client().configuration(None) {
             Ok(configuration) => configuration,
@@ -345,7 +344,7 @@ impl<'a, 'p> Desk<'a, 'p> {
             match next {
                 Ok(next) if next.number > now.number => now = next,
                 Ok(_) => {}
-                // That is told first.
+                // The next iteration reports the timeout.
                 Err(_) if Instant::now() >= self.until => {}
                 Err(error) => return self.out_of_sight(number, &error),
             }
@@ -369,7 +368,7 @@ impl<'a, 'p> Desk<'a, 'p> {
         }
     }
 
-    /// Lets groups come back, with the members that they themselves know, or makes new ones; all members must answer.
+    /// Rejoins groups with their own current members, or creates new ones. All members must be reachable.
     fn join(&mut self, groups: &[Joining], no_wait: bool) -> Exit {
         let (made, back) = match sort(groups) {
             Ok(sorted) => sorted,
@@ -405,7 +404,7 @@ impl<'a, 'p> Desk<'a, 'p> {
         self.tell("not_done", what, hint, Exit::NotDone)
     }
 
-    /// The change is made, and nobody tells any more how far its moves are.
+    /// Reports a committed change whose migrations can no longer be observed.
     fn out_of_sight(&mut self, number: u64, error: &ClientError) -> Exit {
         let what = format!("configuration {number} has it, and how far the moves are is not known: {error}");
         self.tell("unknown", &what, GO_ON, Exit::Unknown)

@@ -1,5 +1,5 @@
-//! `ordeal kv status`: every endpoint is asked at once, each answers for itself, and who does not is listed as such.
-//! With `--watch` again and again, until Ctrl-C or until nobody reads any more.
+//! `ordeal kv status`: queries all endpoints concurrently and lists those that do not answer. `--watch`
+//! repeats until it is interrupted or stdout closes.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,32 +29,32 @@ const HEADINGS: [&str; 14] = [
     "digest",
     "sessions",
 ];
-/// So many of them are shown without --wide, and fit the 80 columns of a terminal: up to `keys`.
+/// Columns shown without `--wide`, which fit an 80-column terminal.
 const NARROW: usize = 8;
 const PEER_HEADINGS: [&str; 8] = ["leader", "group", "peer", "match", "next", "mode", "in flight", "heard"];
 
-/// More often is no watching but a load.
+/// The shortest `--interval`.
 const INTERVAL_MS_MIN: u64 = 100;
-/// Beyond it, ask again by hand.
+/// The longest `--interval`.
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
 pub(super) type Asked<'a> = (&'a str, Result<NodeStatus, ClientError>);
 
-/// What `ordeal kv status` is told.
+/// Flags of `ordeal kv status`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub(super) struct StatusArgs {
-    /// Ask again every second until Ctrl-C; on a terminal in place, else line after line
+    /// Refresh until Ctrl-C, in place on a terminal
     #[arg(long)]
     watch: bool,
     /// Time between two rounds of --watch, like 500ms or 2s (100ms to 1h)
     #[arg(long, default_value = "1s", value_parser = parse_interval, requires = "watch")]
     interval: Duration,
-    /// Show all columns: also what was applied, the log, the snapshot, the digest and the sessions; --json always has them
+    /// Also show the applied index, log, snapshot, digest and sessions; --json always has them
     #[arg(long)]
     wide: bool,
 }
 
-/// Asks all endpoints, once or again and again. Done when at least one answered (the last time).
+/// Queries all endpoints. Succeeds if at least one answered in the last round.
 pub(super) fn status(
     endpoints: &[String],
     timeout: Duration,
@@ -118,7 +118,7 @@ fn text(asked: &[Asked<'_>], args: &StatusArgs) -> String {
     let mut peers = vec![PEER_HEADINGS.map(str::to_owned)];
     for (endpoint, answer) in asked {
         let Ok(status) = answer else { continue };
-        // A node that belongs to a group has a word to say of it; of the others it waits to be told.
+        // Skip the groups that this node has not joined.
         let told = status.groups.iter().filter(|group| !group.members.is_empty());
         let told: Vec<&GroupStatus> = told.collect();
         let shown = if told.is_empty() { status.groups.iter().collect() } else { told };
@@ -191,7 +191,7 @@ fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEA
     ]
 }
 
-/// Such as `follower, at rest`, or `follower, 3 to be repaired`: entries that its disk lost.
+/// The role column, such as `follower, quiesced` or `follower, 3 to be repaired`.
 fn what_it_does(group: &GroupStatus) -> String {
     let rest = if group.at_rest { ", at rest" } else { "" };
     let repair = if group.lost > 0 { format!(", {} to be repaired", group.lost) } else { String::new() };
@@ -200,7 +200,7 @@ fn what_it_does(group: &GroupStatus) -> String {
     format!("{}{rest}{repair}{moves}", role(group.role))
 }
 
-/// Such as `s7→g2` or `s7←g1`, and `s7⇥g2` of one that is served nowhere just now.
+/// Formats a migration as `s7→g2`, `s7←g1`, or `s7⇥g2` while the shard is frozen.
 fn in_words(of: &MoveStatus) -> String {
     let arrow = match of.stage {
         MoveStage::Leaving => '→',

@@ -1,4 +1,4 @@
-//! `ordeal kv txn`: clauses such as `stock > 0` and `put order 7` to a transaction, and what came of it in words.
+//! `ordeal kv txn`: parses clauses such as `stock > 0` and `put order 7`, and prints the result.
 
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -26,14 +26,16 @@ list of --else was done.",
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct TxnArgs {
-    /// What must hold: `KEY = VALUE`, also !=, <, >, which compare bytes (9 is more than 10, and an absent key less than all);
-    /// `KEY absent`, `KEY present`; `KEY version = 1.42`. A word in double quotes may hold spaces
+    /// A condition: `KEY = VALUE` (also !=, <, >), `KEY absent`, `KEY present` or `KEY version = 1.42`.
+    /// Values compare as bytes, so 9 > 10, and an absent key is less than any value. Double quotes allow
+    /// spaces
     #[arg(long = "if", value_name = "CLAUSE", value_parser = compare)]
     compares: Vec<Compare>,
-    /// Done if all of it holds: `get KEY`, `put KEY VALUE`, `append KEY VALUE`, `delete KEY`
+    /// An operation to run if all conditions hold: `get KEY`, `put KEY VALUE`, `append KEY VALUE` or
+    /// `delete KEY`
     #[arg(long, value_name = "OPERATION", value_parser = operation)]
     then: Vec<TxnOp>,
-    /// Done if not
+    /// An operation to run otherwise
     #[arg(long = "else", value_name = "OPERATION", value_parser = operation)]
     otherwise: Vec<TxnOp>,
 }
@@ -150,7 +152,7 @@ fn operation(text: &str) -> Result<TxnOp, String> {
     }
 }
 
-/// Words between spaces; one that begins with a double quote is a string of JSON.
+/// Splits at spaces. A word in double quotes is a JSON string.
 fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();

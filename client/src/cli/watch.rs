@@ -1,5 +1,5 @@
-//! `ordeal kv watch`: prints each change of a key, or of all keys with a prefix, as it comes, until it is interrupted; then, how to go
-//! on from there.
+//! `ordeal kv watch`: prints the changes of a key or prefix until interrupted, and then the position to
+//! resume from.
 
 use std::ffi::OsString;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::error::ClientError;
 use crate::watch::{Behind, Told, Watch};
 use crate::wire::{Interest, RefusalReason};
 
-/// So soon an interrupt is noticed while nothing changes.
+/// Polling interval for interrupts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) fn examples() -> String {
@@ -39,15 +39,15 @@ pub(super) struct WatchArgs {
     /// The key
     #[arg(required_unless_present = "prefix")]
     key: Option<OsString>,
-    /// All keys that begin like this
+    /// Watch all keys with this prefix
     #[arg(long, conflicts_with = "key")]
     prefix: Option<OsString>,
-    /// Tell what changed behind this version, as an earlier watch or a write has named it; 0.0 is the beginning [default: from now on]
+    /// Start after this version, as printed by a watch or a write; 0.0 is the beginning [default: now]
     #[arg(long, value_name = "VERSION")]
     from: Option<Behind>,
 }
 
-/// Watches until it is interrupted, or nobody reads what it prints.
+/// Watches until interrupted or stdout closes.
 pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer<'_>) -> Exit {
     let WatchArgs { key, prefix, from } = args;
     let of = match (key, prefix) {
@@ -58,14 +58,14 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
         Ok(watch) => watch,
         Err(error) => return failed(&of, &error, printer),
     };
-    // Until here they end the process at once, and nothing is lost by it.
+    // Before this point a signal may end the process, since there is no position to print.
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         if let Err(error) = signal_hook::flag::register(signal, Arc::clone(&interrupted)) {
             return printer.usage(&format!("signals: {error}"), "run it where signals can be handled");
         }
     }
-    // Behind what was told: what could not be is told again.
+    // Advances only after printing, so that resuming misses nothing.
     let mut behind = watch.behind().to_string();
     frame("begun", &beginning(&watch.behind()), &behind, printer);
     let mut troubled = false;
@@ -90,7 +90,7 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
                     &error
                     && watch.is_of_many()
                 {
-                    // In all other shards nothing is missed by who goes on from here.
+                    // Resuming from here misses nothing in the other shards.
                     behind = watch.behind_but(*shard, *oldest).to_string();
                     frame("ended", &format!("go on with --from {behind}"), &behind, printer);
                 }
@@ -102,7 +102,7 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
     Exit::Done
 }
 
-/// Where it begins, for a person. The places in many shards fill a terminal, and are of use only when it ends.
+/// Describes the starting position. The marks of many shards are printed only at the end.
 fn beginning(behind: &Behind) -> String {
     match behind {
         Behind::Mark(mark) => format!("watching from {mark}"),
@@ -110,7 +110,7 @@ fn beginning(behind: &Behind) -> String {
     }
 }
 
-/// Where it begins or ends: in words, or for a program.
+/// Prints the start or end of the watch.
 fn frame(what: &str, words: &str, behind: &str, printer: &mut Printer<'_>) {
     if printer.json {
         let mut line = line_without_key("watch", "done");

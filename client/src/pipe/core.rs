@@ -1,4 +1,4 @@
-//! The rules of a pipelining client, without sockets and clock. Every entry takes the time; what comes of it is taken out
+//! The pipelined client's logic, sans-I/O. Each entry point takes the current time, and results are collected
 //! with [`Core::effect`], [`Core::writer`] and [`Core::done`].
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use crate::wire::{
     Welcome,
 };
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Connect there, and shake hands.
@@ -28,7 +28,7 @@ pub(crate) enum Effect {
     Hangup { link: LinkId },
 }
 
-/// A client without a world.
+/// The sans-I/O client.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(super) router: Router,
@@ -41,11 +41,11 @@ pub(crate) struct Core {
     pub(super) ops: Ops,
     pub(super) links: Links,
     pub(super) sessions: BTreeMap<ShardId, Session>,
-    /// To be sent, parked or ended before the entry that put them here returns.
+    /// Operations to advance before the current call returns.
     pub(super) ready: VecDeque<OpId>,
     effects: VecDeque<Effect>,
     done: VecDeque<Done>,
-    /// As of the last entry.
+    /// The time of the last call.
     pub(super) now: Instant,
 }
 
@@ -69,7 +69,7 @@ impl Core {
         }
     }
 
-    /// How many operations are under way.
+    /// How many operations are in progress.
     pub(crate) fn under_way(&self) -> usize {
         self.ops.len()
     }
@@ -88,7 +88,7 @@ impl Core {
         Ok(())
     }
 
-    /// A dialled link stands, and its node said this.
+    /// Handles a completed handshake.
     pub(crate) fn welcomed(&mut self, now: Instant, id: LinkId, welcome: &Welcome) {
         let known = self.router.shards();
         let Some(link) = self.links.get(id) else { return };
@@ -108,7 +108,7 @@ impl Core {
         self.run();
     }
 
-    /// A link could not be made, or ended. What was handed out and not answered may have been received.
+    /// Handles a failed connection. Unanswered requests given to its socket may have been received.
     pub(crate) fn broken(&mut self, now: Instant, id: LinkId, error: &LinkError) {
         self.now = now;
         let Some(link) = self.links.remove(id) else { return };
@@ -136,14 +136,14 @@ impl Core {
         self.run();
     }
 
-    /// Bytes came, and what they belong to is not whole yet.
+    /// Records that part of a reply arrived.
     pub(crate) fn receiving(&mut self, now: Instant, id: LinkId) {
         if let Some(link) = self.links.get(id) {
             (link.heard, link.is_receiving) = (now, true);
         }
     }
 
-    /// An answer came.
+    /// Handles a reply.
     pub(crate) fn answered(&mut self, now: Instant, id: LinkId, answer: Answer) {
         self.now = now;
         let Some(link) = self.links.get(id) else { return };
@@ -162,7 +162,7 @@ impl Core {
         self.run();
     }
 
-    /// Time passes: attempts, pauses and operations end.
+    /// Expires attempts, backoffs and deadlines.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.now = now;
         for link in self.links.dialled_too_long(now, self.attempt_timeout) {
@@ -196,7 +196,7 @@ impl Core {
         self.links.dirty.first().copied()
     }
 
-    /// What a link has to send, which counts as received from now on.
+    /// A link's output, which from now on counts as possibly received.
     pub(crate) fn writer(&mut self, link: LinkId) -> Option<&mut FrameWriter> {
         self.links.writer(link, self.ops.serial())
     }
@@ -206,7 +206,7 @@ impl Core {
         self.done.pop_front()
     }
 
-    /// Goes on with everything that can go on.
+    /// Advances all ready operations.
     fn run(&mut self) {
         while let Some(id) = self.ready.pop_front() {
             if self.ops.find(id).is_some()
@@ -217,7 +217,7 @@ impl Core {
         }
     }
 
-    /// Sends an operation, or parks it with what it needs first.
+    /// Sends an operation, or parks it until it has a connection and a session.
     fn advance(&mut self, id: OpId) -> Result<(), Stop> {
         let now = self.now;
         let op = self.ops.expect(id);
@@ -230,7 +230,7 @@ impl Core {
             };
         }
         let Some(shard) = op.shard else {
-            // Whoever says welcome says how many shards there are.
+            // Any node's handshake gives the shard count.
             self.link_for(id, Aim::Anyone)?;
             return Ok(());
         };
@@ -300,8 +300,8 @@ impl Core {
         Ok(None)
     }
 
-    /// The leader, for who wants one; else, as long as nothing went wrong, the preferred node or one that is connected or
-    /// dialled already; else the next in turn.
+    /// Picks the leader if the request needs it. Otherwise picks the preferred or a connected node, and after
+    /// a failure goes round-robin.
     fn choose(&mut self, (untroubled, insists): (bool, bool), aim: Aim, lane: usize) -> Place {
         let now = self.now;
         let hidden = aim == Aim::Anyone && self.router.is_preferred_hidden(now);
@@ -343,7 +343,7 @@ impl Core {
         Ok(())
     }
 
-    /// One request less is under way there; a retired link ends with the last.
+    /// Counts a finished request. A retired link closes after its last one.
     pub(super) fn request_is_over(&mut self, id: LinkId) {
         let Some(link) = self.links.get(id) else { return };
         link.unanswered -= 1;
@@ -364,7 +364,7 @@ impl Core {
     pub(super) fn stop(&mut self, id: OpId, stop: Stop) {
         let now = self.now;
         let op = self.ops.expect(id);
-        // A read has no effect, and an opening that was lost none on any key: a session too many expires by itself.
+        // Only a write can have an unknown outcome; an unused session just expires.
         if !matches!(op.body, RequestBody::Write { .. }) {
             op.course.may_be_received = false;
         }
@@ -376,7 +376,8 @@ impl Core {
         self.finish(id, Err(course.error(stop, now)));
     }
 
-    /// A session could not be opened. Who has more time than was given to that tries again, unless it makes no sense.
+    /// Handles a failure to open a session. Waiting writes with time left retry, unless the failure is
+    /// permanent.
     fn unopened(&mut self, shard: ShardId, course: &Course, stop: &Stop) {
         let Some(session) = self.sessions.remove(&shard) else { return };
         for id in session.waiting {
@@ -410,7 +411,7 @@ impl Core {
         }
     }
 
-    /// A number is over. One who waited for room in the window goes on.
+    /// Settles a sequence number and resumes a write that waited for the window.
     fn settled(&mut self, shard: ShardId, id: SessionId, sequence: u64) {
         let Some(session) = self.sessions.get_mut(&shard).filter(|session| session.id == Some(id)) else {
             return;

@@ -1,4 +1,4 @@
-//! Sockets and the clock under a [`Core`]: it moves bytes, and decides nothing.
+//! Connects a [`Core`] to sockets and the clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
@@ -16,11 +16,11 @@ use crate::error::{ClientError, LinkError};
 use crate::link::{Expect, check, ended, welcome_of};
 use crate::wire::{FrameReader, FrameWriter, GroupId, HandshakeRefusal, Hello, Kind, Role, Welcome, decode};
 
-/// How exactly deadlines and pauses are kept: as long as the first pause.
+/// Timer resolution, equal to the initial backoff.
 const TICK: Duration = Duration::from_millis(5);
 /// One read from a socket: some hundred answers.
 const READ_BYTES: usize = 256 << 10;
-/// Connections to one node, at most: a node takes 400 of all its clients.
+/// Maximum connections per node, which accepts 400 in total.
 const CONNECTIONS_MAX: usize = 64;
 
 /// A client that carries many operations at a time over few connections, from the thread that calls it.
@@ -69,17 +69,17 @@ enum State {
     Open,
 }
 
-/// What came over a socket.
+/// An event from a socket.
 enum News {
     Welcome(Welcome),
     Answer(crate::wire::Answer),
 }
 
 impl Pipeline {
-    /// A client with so many connections to each node that it talks to (1 to 64); none is made yet.
+    /// Creates a client that lazily opens `connections` (1 to 64) per node.
     ///
     /// # Errors
-    /// [`ClientError::Config`] when the configuration makes no sense, or the system has no descriptor left.
+    /// [`ClientError::Config`] if the configuration is invalid or no descriptor is available.
     pub fn new(config: ClientConfig, connections: usize) -> Result<Pipeline, ClientError> {
         config.check()?;
         if !(1..=CONNECTIONS_MAX).contains(&connections) {
@@ -99,19 +99,20 @@ impl Pipeline {
         })
     }
 
-    /// Takes an operation; it is sent with the next [`Pipeline::turn`]. What comes of it carries the token.
+    /// Queues an operation for the next [`Pipeline::turn`]. Its result carries `token`.
     ///
     /// # Errors
-    /// The operation, when [`OPERATIONS_MAX`](super::OPERATIONS_MAX) are under way already, half of them for sessions.
+    /// Returns the operation if half of [`OPERATIONS_MAX`](super::OPERATIONS_MAX) are pending; the rest is
+    /// reserved for sessions.
     ///
     /// # Panics
-    /// When a key or value is longer than the protocol allows.
+    /// If a key or value exceeds the protocol's limit.
     pub fn submit(&mut self, token: u64, operation: Operation) -> Result<(), Operation> {
         operation.check();
         self.core.submit(Instant::now(), token, operation)
     }
 
-    /// How many operations are under way.
+    /// How many operations are in progress.
     #[must_use]
     pub fn under_way(&self) -> usize {
         self.core.under_way()
@@ -122,10 +123,10 @@ impl Pipeline {
         self.core.done()
     }
 
-    /// Sends what is to be sent, waits until something happens, `timeout` at most, and takes in what came.
+    /// Sends queued requests, waits up to `timeout` for events, and processes them.
     ///
     /// # Errors
-    /// When the event queue itself fails. What goes wrong with a connection is an outcome.
+    /// If polling fails. Connection errors appear in the operations' outcomes.
     pub fn turn(&mut self, timeout: Duration) -> io::Result<()> {
         self.perform(Instant::now());
         let until = self.ticked + TICK;
@@ -150,7 +151,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Does what the core wants done.
+    /// Executes the core's effects.
     fn perform(&mut self, now: Instant) {
         loop {
             while let Some(effect) = self.core.effect() {
@@ -162,7 +163,7 @@ impl Pipeline {
                     }
                     Effect::Hangup { link } => {
                         if let Some(mut socket) = self.sockets.remove(&link) {
-                            // It may be gone already, and then there is nobody to tell.
+                            // The socket is being closed anyway.
                             drop(self.poll.registry().deregister(&mut socket.stream));
                             drop(socket.stream.shutdown(Shutdown::Both));
                         }
@@ -174,7 +175,7 @@ impl Pipeline {
         }
     }
 
-    /// Gives the kernel as much as it takes of what a link has to send.
+    /// Writes as much of a link's output as the socket accepts.
     fn flush(&mut self, now: Instant, link: LinkId) {
         let Some(writer) = self.core.writer(link) else { return };
         let Some(socket) = self.sockets.get_mut(&link) else { return };
@@ -186,7 +187,7 @@ impl Pipeline {
     fn dial(&mut self, link: LinkId, address: &str, expect: Expect) -> Result<(), LinkError> {
         let mut untried: VecDeque<SocketAddr> =
             address.to_socket_addrs().map_err(LinkError::Connect)?.collect();
-        // One that is silent is not the first again the next time.
+        // Rotate, so that a silent address is not always tried first.
         let first = link.0 % untried.len().max(1) as u64;
         untried.rotate_left(usize::try_from(first).expect("less than a list's length"));
         let stream = connect(&mut untried)?;
@@ -209,7 +210,7 @@ impl Pipeline {
         self.poll.registry().register(stream, token, interest).map_err(LinkError::Io)
     }
 
-    /// Something happened at a socket, perhaps its end.
+    /// Handles a readiness event.
     fn attend(&mut self, now: Instant, link: LinkId, is_closing: bool) {
         let Some(socket) = self.sockets.get_mut(&link) else { return };
         if socket.state == State::Connecting {
@@ -247,7 +248,7 @@ impl Pipeline {
 }
 
 impl Socket {
-    /// Whether the connection stands; then the hello is queued.
+    /// Whether the connection is established. If so, queues the handshake.
     fn connected(&mut self) -> Result<bool, LinkError> {
         if let Some(error) = self.stream.take_error().map_err(LinkError::Connect)? {
             return Err(LinkError::Connect(error));
@@ -266,7 +267,7 @@ impl Socket {
         Ok(true)
     }
 
-    /// Reads what there is; up to the end, of one that `is_closing`.
+    /// Reads the available input, to the end of the stream if it `is_closing`.
     fn read(
         &mut self,
         scratch: &mut [u8],
@@ -280,8 +281,7 @@ impl Socket {
                     self.reader.feed(&scratch[..count]);
                     self.take_in(take)?;
                     if count < scratch.len() && !is_closing {
-                        // No more is there; when more comes, or the end, there is another event (epoll(7)). An end that had come
-                        // before this read was in the same event.
+                        // The socket is drained. Further data or a later close raises a new event (epoll(7)).
                         return Ok(());
                     }
                 }
@@ -339,7 +339,7 @@ fn write(stream: &mut TcpStream, writer: &mut FrameWriter) -> Result<(), LinkErr
     Ok(())
 }
 
-/// Begins to connect to the first of these that lets us.
+/// Starts connecting to the first usable address.
 fn connect(untried: &mut VecDeque<SocketAddr>) -> Result<TcpStream, LinkError> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
     while let Some(address) = untried.pop_front() {

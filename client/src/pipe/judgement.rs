@@ -1,4 +1,4 @@
-//! What an answer, or the lack of one, means for an operation.
+//! Handles replies, timeouts and lost sessions for pipelined operations.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use crate::course::{Aim, Next, Stop};
 use crate::error::LinkError;
 use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId};
 
-/// Who waits behind others on a link that answers waits for so many times what an attempt gets, and only then asks again.
+/// On a busy but responsive connection, a request waits up to this many attempt timeouts before a retry.
 const BUSY_TIMES: u32 = 4;
 
 impl Core {
-    /// What an answer means.
+    /// Handles the reply to an operation.
     pub(super) fn judge(&mut self, id: OpId, link: LinkId, node: NodeId, reply: Reply) {
         let group = self.ops.expect(id).shard.map(|shard| self.group(Aim::Leader(shard)));
         let op = self.ops.expect(id);
@@ -30,7 +30,7 @@ impl Core {
         }
     }
 
-    /// Refused before anybody may have received it, a write makes a fresh start in another session; else nobody knows.
+    /// Restarts a write in a new session, unless an earlier attempt may have been received.
     fn session_lost(&mut self, id: OpId, node: NodeId, reason: RefusalReason) {
         let op = self.ops.expect(id);
         let (shard, number) = (op.shard, op.number.take());
@@ -43,7 +43,7 @@ impl Core {
         self.next(id, Next::Pause);
     }
 
-    /// Forgets a session; who waited for it looks for another.
+    /// Drops a session and requeues the operations that wait for it.
     fn forget_session(&mut self, shard: ShardId, id: Option<SessionId>) {
         if self.sessions.get(&shard).is_some_and(|session| session.id == id) {
             let session = self.sessions.remove(&shard).expect("looked at just now");
@@ -56,7 +56,7 @@ impl Core {
         let error = LinkError::Timeout(patience);
         let Some(known) = self.links.get(link) else { return };
         if known.heard <= at {
-            // Nothing at all came since then: whoever else waits there waits in vain.
+            // The connection has been silent since, so fail all of its requests.
             return self.broken(self.now, link, &error);
         }
         let address = known.place.address.clone();
@@ -64,13 +64,13 @@ impl Core {
         let op = self.ops.expect(id);
         let until = op.course.deadline.min(known.heard + self.attempt_timeout);
         if known.is_receiving && self.now < until {
-            // It may be this one's answer that is coming, and nobody's comes before it: a second request would have it begin anew.
+            // A large reply is arriving and may be this one. A retry would only restart it.
             op.stage = Stage::Sent { link, at, patience: until - at };
             return;
         }
         let longer = (patience * 2).min(op.course.deadline.saturating_duration_since(at));
         if is_busy && patience < longer && patience < self.attempt_timeout * BUSY_TIMES {
-            // The request is in its queue, where a second one would be behind it and make all others wait for longer.
+            // The request is probably queued at the node, where a duplicate would only add load.
             op.stage = Stage::Sent { link, at, patience: longer };
             return;
         }

@@ -1,4 +1,4 @@
-//! Connections as the core knows them. It numbers them; where there is a socket behind a number is the driver's business.
+//! The core's view of connections. The driver maps their ids to sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -15,19 +15,19 @@ pub(crate) struct LinkId(pub(crate) u64);
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) place: Place,
-    /// Which of the connections to its node.
+    /// Its index among the connections to its node.
     pub(super) lane: usize,
-    /// Who answers there, once it has said so.
+    /// The node, known after the handshake.
     pub(super) node: Option<NodeId>,
     /// When it was dialled, or last heard of.
     pub(super) heard: Instant,
-    /// The beginning of an answer came last, and not its end yet.
+    /// Whether a reply is partly received.
     pub(super) is_receiving: bool,
-    /// Who waits for it to be open.
+    /// Operations waiting for the handshake.
     pub(super) waiting: Vec<OpId>,
     /// Requests that were sent and neither answered nor given up.
     pub(super) unanswered: usize,
-    /// What is to be sent; bounded, as the operations are.
+    /// Queued output, bounded by the number of operations.
     writer: FrameWriter,
     /// Operations with a higher serial number were not given to the socket yet.
     pub(super) handed_out: u64,
@@ -35,7 +35,7 @@ pub(super) struct Link {
     pub(super) retired: bool,
 }
 
-/// All of them.
+/// All connections.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     all: BTreeMap<LinkId, Link>,
@@ -77,14 +77,14 @@ impl Links {
         Some(link)
     }
 
-    /// It leads to this node, and takes requests from now on. Says which other link did so until now.
+    /// Marks a link as open to `node`, and returns the link that it replaces.
     pub(super) fn open(&mut self, id: LinkId, node: NodeId) -> Option<LinkId> {
         let link = self.all.get_mut(&id).expect("a link is opened that was dialled");
         link.node = Some(node);
         self.open.insert((node, link.lane), id)
     }
 
-    /// It takes no more requests. True when nothing is under way there any more.
+    /// Stops using a link for new requests. Returns whether it is idle.
     pub(super) fn retire(&mut self, id: LinkId) -> bool {
         let Some(link) = self.all.get_mut(&id) else { return false };
         link.retired = true;
@@ -105,7 +105,7 @@ impl Links {
         self.open.keys().find(|(_, of)| *of == lane).map(|&(node, _)| node)
     }
 
-    /// A link that is dialled: there, or anywhere.
+    /// A link that is connecting to `address`, or to any address for `None`.
     pub(super) fn dialled(&self, address: Option<&str>, lane: usize) -> Option<LinkId> {
         let matches = |link: &Link| {
             let there = address.is_none_or(|address| link.place.address == address);
@@ -124,13 +124,13 @@ impl Links {
     pub(super) fn push(&mut self, id: LinkId, group: GroupId, request: OpId, epoch: u64, body: &RequestBody) {
         let link = self.all.get_mut(&id).expect("requests go to links that are open");
         link.unanswered += 1;
-        // As a `Request`, which would have to own the body.
+        // Encodes like a `Request`, without owning the body.
         let queued = link.writer.push(Kind::Request, group, &(request.0, epoch, body), usize::MAX);
         assert!(queued, "there is no limit but that of the operations");
         self.dirty.insert(id);
     }
 
-    /// What the link has to send. From now on it counts as received.
+    /// The link's output, which from now on counts as possibly received.
     pub(super) fn writer(&mut self, id: LinkId, serial: u64) -> Option<&mut FrameWriter> {
         self.dirty.remove(&id);
         let link = self.all.get_mut(&id)?;

@@ -1,20 +1,19 @@
-//! Many operations at a time over few connections, from one thread: the client for those who load a cluster.
+//! A pipelined client: many concurrent operations over a few connections, on one thread.
 //!
-//! The rules are those of [`Client`](crate::Client): the same sequence number on every retry, three outcomes kept apart,
-//! hints followed, pauses, a deadline each, late answers dropped. Its writes to one shard share one session, whose window
-//! lets [`SESSION_WINDOW_MAX`](crate::wire::SESSION_WINDOW_MAX) of them be under way; what is more waits its turn here.
+//! Retries and outcomes work as in [`Client`](crate::Client). Writes to a shard share one session, with up to
+//! [`SESSION_WINDOW_MAX`](crate::wire::SESSION_WINDOW_MAX) in flight; further ones wait.
 //!
 //! ```text
-//!   Pipeline     sockets and the clock (mio): moves bytes, decides nothing
-//!     └ Core       all rules, no socket, no clock: time and answers go in, requests and outcomes come out
-//!         ├ Ops       what is under way, found by the id of its last attempt: another id is a late answer's
-//!         ├ Links     connections as the core knows them, and the frame that each collects for the next write
-//!         ├ Session   numbers of one shard's writes: which are given out, which are settled
-//!         └ Router    as of the client that blocks
+//! Pipeline       sockets and the clock (mio)
+//! └ Core         all logic, sans-I/O
+//!   ├ Ops        pending operations
+//!   ├ Links      connections and their output buffers
+//!   ├ Session    one shard's sequence numbers
+//!   └ Router     the routing table
 //! ```
 //!
-//! Order. Operations are sent in the order in which they were submitted, as long as nothing goes wrong. Nothing holds back
-//! those that come after one that must be tried again: who needs an order waits for the answer.
+//! Operations are sent in submission order, but a retry does not hold back later ones. To order two
+//! operations, wait for the first one's reply.
 
 mod core;
 mod driver;

@@ -1,5 +1,5 @@
-//! The operations under way, in slots. Each has a number that changes whenever it is sent or parked, so that whatever
-//! names an older one is out of date: a late answer, a place in a queue that it has left.
+//! The slot table of pending operations. An operation's id changes whenever it is sent or parked, which
+//! invalidates late replies and stale queue entries.
 
 use std::time::{Duration, Instant};
 
@@ -11,94 +11,94 @@ use crate::wire::{
     VALUE_BYTES_MAX, WriteOp,
 };
 
-/// Operations under way at a time, at most: far more than a cluster takes from one client (1,000 a connection).
+/// Maximum pending operations, far above a node's limit of 1,000 per connection.
 pub const OPERATIONS_MAX: usize = 1 << SLOT_BITS;
 
 const SLOT_BITS: u32 = 16;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
-/// What is to be done.
+/// An operation to submit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Read a key.
     Read {
         /// The key.
         key: Vec<u8>,
-        /// How fresh.
+        /// The consistency level.
         level: ReadLevel,
     },
     /// Write a key.
     Write {
         /// The key.
         key: Vec<u8>,
-        /// What to do with it.
+        /// The modification.
         op: WriteOp,
     },
     /// Wait for changes of keys of a shard.
     Watch {
         /// The shard.
         shard: ShardId,
-        /// Of which keys.
+        /// The keys to watch.
         of: Interest,
-        /// Behind there; none: tell what now is.
+        /// Return changes after this position; `None` returns the current position.
         behind: Option<Mark>,
     },
 }
 
-/// What came of an operation.
+/// A completed operation.
 #[derive(Debug)]
 pub struct Done {
-    /// As it was submitted with.
+    /// The token given at submission.
     pub token: u64,
     /// The operation itself, so that its buffers can be used again.
     pub operation: Operation,
-    /// Who answered what, `Value`, `Written`, `CasFailed`, `Txn` or `Changes` as fits the operation; or why nobody did.
+    /// The answering node and its reply, whose type matches the operation; or the error.
     pub outcome: Result<(NodeId, Reply), ClientError>,
 }
 
-/// Number of an operation as of now.
+/// An operation's current id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OpId(pub(super) u64);
 
 impl OpId {
-    /// Grows with every number given out.
+    /// Increases with every id issued.
     pub(super) fn serial(self) -> u64 {
         self.0 >> SLOT_BITS
     }
 
-    /// Its place.
+    /// The slot index.
     pub(super) fn slot(self) -> usize {
         usize::try_from(self.0 & SLOT_MASK).expect("16 bits")
     }
 }
 
-/// On whose behalf.
+/// The origin of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The caller's, who gave it this token.
+    /// Submitted by the caller with this token.
     Submitted(u64),
-    /// Our own: a session of this shard.
+    /// Internal: opens a session for this shard.
     Session(ShardId),
 }
 
-/// Where an operation stands.
+/// The state of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// In a queue: ready to go on, or waiting for a connection or a session.
     Queued,
-    /// An attempt is under way.
+    /// An attempt is in progress.
     Sent { link: LinkId, at: Instant, patience: Duration },
-    /// It rests before the next attempt.
+    /// Backing off before the next attempt.
     Paused { until: Instant },
 }
 
-/// An operation under way.
+/// An operation in progress.
 #[derive(Debug)]
 pub(super) struct Op {
     pub(super) id: OpId,
     pub(super) purpose: Purpose,
     pub(super) body: RequestBody,
-    /// Of its key, once it is known how many there are.
+    /// The key's shard, once the shard count is known.
     pub(super) shard: Option<ShardId>,
     /// Session and sequence number of a write, once it has them: the same on every retry.
     pub(super) number: Option<(SessionId, u64)>,
@@ -106,13 +106,13 @@ pub(super) struct Op {
     pub(super) stage: Stage,
 }
 
-/// All of them.
+/// All pending operations.
 #[derive(Debug, Default)]
 pub(super) struct Ops {
     slots: Vec<Option<Op>>,
     free: Vec<usize>,
     serial: u64,
-    /// How many are the caller's.
+    /// The number of operations submitted by the caller.
     submitted: usize,
 }
 
@@ -121,7 +121,7 @@ impl Ops {
         self.slots.len() - self.free.len()
     }
 
-    /// How many are the caller's.
+    /// The number of operations submitted by the caller.
     pub(super) fn submitted(&self) -> usize {
         self.submitted
     }
@@ -162,7 +162,7 @@ impl Ops {
         self.slots.get(slot)?.as_ref()
     }
 
-    /// Gives it another number and stage.
+    /// Assigns a new id and stage.
     pub(super) fn renew(&mut self, id: OpId, stage: Stage) -> OpId {
         let fresh = self.fresh(id.slot());
         let op = self.expect(id);
@@ -186,7 +186,7 @@ impl Ops {
 }
 
 impl From<Operation> for RequestBody {
-    /// A write has no number yet.
+    /// A write's session and sequence number are filled in later.
     fn from(operation: Operation) -> RequestBody {
         match operation {
             Operation::Read { key, level } => RequestBody::Read { key, level },
@@ -199,7 +199,7 @@ impl From<Operation> for RequestBody {
 }
 
 impl Operation {
-    /// What is too long is a mistake of whoever submits it.
+    /// Asserts the key and value size limits.
     pub(super) fn check(&self) {
         let value_bytes = match self {
             Operation::Read { .. } | Operation::Watch { .. } => 0,
@@ -207,7 +207,7 @@ impl Operation {
                 WriteOp::Put(value) | WriteOp::Append(value) => value.len(),
                 WriteOp::Delete => 0,
                 WriteOp::Cas { expected, new } => expected.as_ref().map_or(0, Vec::len).max(new.len()),
-                // Whoever made the bytes has looked.
+                // Checked when the transaction was encoded.
                 WriteOp::Txn(_) => 0,
             },
         };
@@ -222,7 +222,7 @@ impl Operation {
         );
     }
 
-    /// What was submitted, back from its request.
+    /// Recovers the submitted operation from its request.
     pub(super) fn of(body: RequestBody) -> Operation {
         match body {
             RequestBody::Read { key, level } => Operation::Read { key, level },

@@ -1,8 +1,8 @@
-//! The numbers of one shard's writes.
+//! The sequence number window of one shard's session.
 //!
 //! ```text
-//!   1 ……… settled │ settled + 1 ……… next - 1 │ next …
-//!   over          │ given out; some are over │ not given out yet
+//! 1 ... settled │ settled + 1 ... next - 1 │ next ...
+//! finished      │ issued; some finished    │ not yet issued
 //! ```
 
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ pub(super) struct Session {
     /// `None` while it is being opened.
     pub(super) id: Option<SessionId>,
     settled: u64,
-    /// Whether the numbers from `settled + 1` on that were given out are over. The first is not.
+    /// Whether each issued number from `settled + 1` on has finished. The first has not.
     over: VecDeque<bool>,
     /// Writes that wait for the session to be opened, or for room in its window.
     pub(super) waiting: VecDeque<OpId>,
@@ -36,12 +36,12 @@ impl Session {
         usize::try_from(SESSION_WINDOW_MAX).expect("a window is small") - self.over.len()
     }
 
-    /// All numbers up to this one are over.
+    /// All writes up to this number have finished.
     pub(super) fn settled(&self) -> u64 {
         self.settled
     }
 
-    /// This number will not be used again: it was answered, or given up.
+    /// Marks a write as answered or abandoned.
     pub(super) fn settle(&mut self, sequence: u64) {
         let place = usize::try_from(sequence - self.settled - 1).expect("a number that was given out");
         self.over[place] = true;

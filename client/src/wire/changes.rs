@@ -1,8 +1,8 @@
-//! What is told of the changes of a shard: which of them, from where on, in which order.
+//! Types for watching a shard's changes.
 //!
-//! The versions that the writes of a shard make are ordered, over moves as well. A write may change several keys: those changes have
-//! one version, and are counted. So a [`Mark`] names a place between two changes, and whoever was told all before it goes
-//! on behind it, at whichever node, and is told each change once.
+//! A shard's versions are totally ordered, even across migrations. The changes of one transaction share a
+//! version and are numbered. A [`Mark`] is a position between two changes, from which any node can resume a
+//! watch exactly.
 //!
 //! ```text
 //!   changes    1.41  │  1.42   1.42   1.42  │  1.57           a transaction made three
@@ -16,16 +16,16 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{ShardId, Version, shard_of, shard_of_prefix};
 
-/// An answer to [`RequestBody::Changes`](super::RequestBody::Changes) ends with the change that makes it this long: a quarter of what may
-/// wait for a client to be read before nothing more is read from it.
+/// A reply to [`RequestBody::Changes`](super::RequestBody::Changes) ends once it reaches this size, a quarter
+/// of a client's backpressure threshold.
 pub const CHANGES_BYTES_MAX: usize = 256 << 10;
 
-/// A place in the order of a shard's changes: behind all changes of earlier versions, and behind so many of this one.
+/// A position in a shard's changes: after all earlier versions and after `told` changes of this one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
     /// The version.
     pub version: Version,
-    /// How many of its changes; [`Mark::ALL`]: all that there are.
+    /// The number of its changes, or [`Mark::ALL`].
     pub told: u32,
 }
 
@@ -36,7 +36,7 @@ impl Mark {
     /// Before the first change of a shard.
     pub const BEGINNING: Mark = Mark::behind(Version { epoch: 0, index: 0 });
 
-    /// Behind all changes of this version, and of those before it.
+    /// After all changes of this version, and of those before it.
     #[must_use]
     pub const fn behind(version: Version) -> Mark {
         Mark { version, told: Mark::ALL }
@@ -64,7 +64,7 @@ impl fmt::Debug for Mark {
     }
 }
 
-/// A text that is no mark.
+/// An invalid mark.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no version, expected one like 1.42 or, within a transaction, 1.42+1")]
 pub struct MarkError(pub String);
@@ -72,7 +72,7 @@ pub struct MarkError(pub String);
 impl FromStr for Mark {
     type Err = MarkError;
 
-    /// Reads what [`fmt::Display`] prints.
+    /// Parses the [`fmt::Display`] form.
     fn from_str(text: &str) -> Result<Self, MarkError> {
         let read = || {
             let (version, told) = match text.split_once('+') {
@@ -86,12 +86,12 @@ impl FromStr for Mark {
     }
 }
 
-/// Of which keys the changes are to be told.
+/// The keys to watch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Interest {
-    /// Of this one.
+    /// One key.
     Key(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Of all that begin like this.
+    /// All keys with a prefix.
     Prefix(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
@@ -104,7 +104,7 @@ impl Interest {
         }
     }
 
-    /// Whether it takes in this key.
+    /// Whether `key` matches.
     #[must_use]
     pub fn takes(&self, key: &[u8]) -> bool {
         match self {
@@ -113,7 +113,7 @@ impl Interest {
         }
     }
 
-    /// The shard of all its keys, of so many; `None` where they may be in any.
+    /// The shard of all matching keys, or `None` if they may be in any.
     #[must_use]
     pub fn shard(&self, shards: u32) -> Option<ShardId> {
         match self {
@@ -129,10 +129,10 @@ pub struct Change {
     /// The key.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// The whole value that it has by this change; `None`: it was removed.
+    /// The complete new value; `None` for a deletion.
     #[serde(with = "serde_bytes")]
     pub value: Option<Vec<u8>>,
-    /// The place behind it: its version is that of the write.
+    /// The position after this change, with the write's version.
     pub mark: Mark,
 }
 

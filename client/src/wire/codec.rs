@@ -1,15 +1,15 @@
-//! The encoding of message bodies. This is the only file of the project that names the crate behind it (bincode, pinned
-//! to 2.0.1, as 3.0.0 is an empty tombstone), so that replacing it stays a change of one file.
+//! The encoding of message bodies. Only this file names bincode, so that it is easy to replace. It is pinned
+//! to 2.0.1, because 3.0.0 is an empty tombstone.
 //!
-//! Decoding is for bytes from strangers: it never panics, allocates at most [`DECODE_BYTES_MAX`], and bytes left over
-//! behind the value are an error, so that a field lost on one side cannot go unnoticed on the other.
+//! Decoding treats input as untrusted: it never panics, allocates at most [`DECODE_BYTES_MAX`], and rejects
+//! trailing bytes.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::frame::FRAME_BYTES_MAX;
 
-/// What a decode may allocate: as much as the largest frame could carry.
+/// The allocation limit for decoding, equal to the largest frame.
 pub const DECODE_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// A body that does not decode to the type that its kind names.
@@ -20,7 +20,7 @@ pub enum DecodeError {
     Malformed {
         /// Length of the body.
         bytes: usize,
-        /// What the decoder said.
+        /// The decoder's message.
         reason: String,
     },
     /// A value decoded, but bytes follow it.
@@ -36,13 +36,12 @@ pub enum DecodeError {
 /// Encodes a body.
 ///
 /// # Panics
-/// When the value cannot be encoded at all, which for our own types (no borrowed maps of unknown length, no untagged
-/// enums) is a mistake of ours and no matter of the data.
+/// If the type is unsupported, such as a map of unknown length. The protocol's types never are.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, config()).expect("our message types always encode")
 }
 
-/// As [`encode`], behind what is in `bytes` already.
+/// Like [`encode`], appending to `bytes`.
 ///
 /// # Panics
 /// As [`encode`].
@@ -65,20 +64,20 @@ fn decode_all<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError>
     }
 }
 
-/// Decodes a value at the front of some bytes, which it may borrow from, and gives what follows it.
+/// Decodes a value from the front of `bytes`, possibly borrowing, and returns the rest.
 ///
 /// # Errors
-/// [`DecodeError::Malformed`] when no value of the type stands there.
+/// [`DecodeError::Malformed`] if the value is invalid.
 pub fn decode_front<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), DecodeError> {
     let (value, used) = bincode::serde::borrow_decode_from_slice(bytes, config())
         .map_err(|error| DecodeError::Malformed { bytes: bytes.len(), reason: error.to_string() })?;
     Ok((value, &bytes[used..]))
 }
 
-/// Adds a value behind its length, for bytes that hold many of them: `length u32 | value`, the length little-endian.
+/// Appends a length-prefixed record: `length u32 | value`, little-endian.
 ///
 /// # Panics
-/// As [`encode`], and when the value takes 4 GiB.
+/// As [`encode`], and if the value takes 4 GiB or more.
 pub fn encode_record_into<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) {
     let start = bytes.len();
     bytes.extend_from_slice(&[0; 4]);
@@ -87,8 +86,7 @@ pub fn encode_record_into<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>)
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Decodes what [`encode_record_into`] has put at the front of some bytes, and gives what follows it; `None` when they end before
-/// it does.
+/// Decodes a record written by [`encode_record_into`] and returns the rest, or `None` if it is truncated.
 ///
 /// # Errors
 /// As [`decode`].

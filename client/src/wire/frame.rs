@@ -7,8 +7,9 @@
 //!            |         |<------------------- `length` bytes, covered by the checksum ----------->|
 //! ```
 //!
-//! The checksum covers the length as well, so that a damaged length is a damaged frame and not a wait for bytes that
-//! never come. A frame that is too long, damaged or malformed is a [`FrameError`]: the connection ends, the process never.
+//! The checksum covers the length as well, so that a damaged length is a damaged frame and not a wait for
+//! bytes that never come. A frame that is too long, damaged or malformed is a [`FrameError`]: the connection
+//! ends, the process never.
 
 use super::codec;
 use super::ids::GroupId;
@@ -23,7 +24,7 @@ pub const HEADER_BYTES: usize = 9;
 
 pub(super) const HEAD_BYTES: usize = 8;
 
-/// What a message is. Kinds below 16 belong to the handshake, from 16 to clients, from 32 to peers.
+/// The message type. Kinds below 16 are for the handshake, from 16 for clients, and from 32 for peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 #[expect(
@@ -49,18 +50,18 @@ pub enum Kind {
     TimeoutNow = 40,
     ReadIndex = 42,
     ReadIndexReply = 43,
-    /// Of several groups at once; the group in the header is 0.
+    /// Coalesced heartbeats of several groups. The header's group is 0.
     Heartbeats = 44,
-    /// The answers, likewise.
+    /// Coalesced replies to them.
     HeartbeatReplies = 45,
-    /// Of a whole node, for all its groups at rest; the group in the header is 0.
+    /// A node-level heartbeat for all quiesced groups. The header's group is 0.
     Beat = 46,
-    /// For entries that a disk lost.
+    /// A request for entries lost to corruption.
     Fetch = 47,
     Fetched = 48,
-    /// From the leader of a group to that of another, about a shard on its way; the group in the header is the other one.
+    /// A migration message between group leaders. The header names the target group.
     Move = 49,
-    /// To the leader of the controller, from that of a group.
+    /// A group leader's command to the controller.
     Control = 50,
 }
 
@@ -131,26 +132,26 @@ impl Kind {
     }
 }
 
-/// Bytes that are no frame. Whoever sent them cannot be understood any more: the connection ends.
+/// An invalid frame. The stream cannot be resynchronized, so the connection must close.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Longer than [`FRAME_BYTES_MAX`].
     #[error("frame of {length} bytes, the limit is {FRAME_BYTES_MAX}")]
     TooLong {
-        /// What the head says.
+        /// The length in the header.
         length: usize,
     },
     /// The checksum does not match.
     #[error("frame of {length} bytes is damaged: checksum {found:08x}, expected {expected:08x}")]
     Damaged {
-        /// What the head says.
+        /// The length in the header.
         length: usize,
         /// Checksum in the head.
         found: u32,
-        /// Checksum of what arrived.
+        /// Checksum of the received bytes.
         expected: u32,
     },
-    /// The checksum matches, the messages do not add up.
+    /// A message has an unknown kind.
     #[error("frame holds a message of unknown kind {0}")]
     UnknownKind(u8),
     /// A message reaches beyond its frame, or a frame is empty.
@@ -161,7 +162,7 @@ pub enum FrameError {
 /// One message of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// What the body is.
+    /// The body's type.
     pub kind: Kind,
     /// The Raft group concerned; [`GroupId`] 0 where none is.
     pub group: GroupId,
@@ -236,10 +237,10 @@ impl FrameBuilder {
         self.bytes.len() == HEAD_BYTES
     }
 
-    /// The bytes to send.
+    /// Returns the bytes to send.
     ///
     /// # Panics
-    /// When the frame is empty: an empty frame says nothing and is refused by readers.
+    /// If the frame is empty, which readers would reject.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         assert!(!self.is_empty(), "a frame holds at least one message");
@@ -249,7 +250,7 @@ impl FrameBuilder {
     }
 }
 
-/// What stands before these messages in a frame.
+/// The frame header for `content`.
 pub(super) fn head(content: &[u8]) -> [u8; HEAD_BYTES] {
     let length = u32::try_from(content.len()).expect("bounded by the frame's limit");
     let mut head = [0; HEAD_BYTES];
@@ -258,14 +259,14 @@ pub(super) fn head(content: &[u8]) -> [u8; HEAD_BYTES] {
     head
 }
 
-/// A burst is not remembered for ever in the length of a buffer.
+/// Buffers shrink to this size after a burst.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
-/// Cuts a byte stream into frames. Holds at most one frame and what was read behind it.
+/// Splits a byte stream into frames. Buffers at most one frame plus the rest of the last read.
 #[derive(Debug, Default)]
 pub struct FrameReader {
     bytes: Vec<u8>,
-    /// Everything before this was handed out already.
+    /// The offset of the first unconsumed byte.
     start: usize,
 }
 
@@ -276,14 +277,15 @@ impl FrameReader {
         Self::default()
     }
 
-    /// Adds bytes as they came from the socket. Call [`FrameReader::next_frame`] until it has none before feeding more.
+    /// Adds bytes as they came from the socket. Call [`FrameReader::next_frame`] until it has none before
+    /// feeding more.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.start);
         self.start = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Gives back the memory of long frames, when nothing is left of them. To be called now and then.
+    /// Shrinks the buffer if it is empty. Call it periodically.
     pub fn rest(&mut self) {
         if self.start == self.bytes.len() {
             self.bytes.clear();
@@ -341,10 +343,10 @@ impl FrameReader {
     }
 }
 
-/// One message of a frame, where it was read.
+/// A message that borrows from the reader's buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageRef<'a> {
-    /// What the body is.
+    /// The body's type.
     pub kind: Kind,
     /// The Raft group concerned; [`GroupId`] 0 where none is.
     pub group: GroupId,
@@ -355,7 +357,7 @@ pub struct MessageRef<'a> {
 /// The messages of a whole frame, in their order.
 #[derive(Debug, Clone)]
 pub struct Messages<'a> {
-    /// Looked through already: messages without a fault.
+    /// The remaining messages, already validated.
     left: &'a [u8],
 }
 

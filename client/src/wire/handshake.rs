@@ -1,8 +1,8 @@
-//! The first frame each way: who is there, and is it of our cluster?
+//! The handshake, which checks identity and compatibility.
 //!
-//! The side that dialled sends [`Hello`]; the node answers [`Welcome`], or [`Refusal`] and ends the connection.
-//! Nothing else is read from a connection before that. A peer's connection carries its messages one way only, from the
-//! node that dialled; so a directed link of the network is one connection, which a harness can cut by itself.
+//! The connecting side sends [`Hello`]. The node replies [`Welcome`], or [`Refusal`] and closes. A peer
+//! connection carries messages only from the node that opened it, so a harness can cut each direction
+//! separately.
 
 use std::fmt;
 
@@ -11,26 +11,26 @@ use serde::{Deserialize, Serialize};
 use super::ids::{ClusterId, DirectoryId, GroupId, NodeId};
 use super::shards::Owner;
 
-/// The first bytes of a [`Hello`]: whoever sends something else speaks another protocol.
+/// The first bytes of a [`Hello`], which identify the protocol.
 pub const MAGIC: [u8; 8] = *b"ORDEAL\r\n";
 
 /// The version of everything in [`super`]. Both sides must name the same.
 pub const PROTOCOL_VERSION: u32 = 15;
 
-/// What the dialling side says first.
+/// The connecting side's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// [`MAGIC`].
     pub magic: [u8; 8],
     /// [`PROTOCOL_VERSION`].
     pub version: u32,
-    /// The cluster that is meant; a client that does not know it yet leaves it out.
+    /// The expected cluster. A client may omit it.
     pub cluster: Option<ClusterId>,
-    /// Who dials.
+    /// Client or peer.
     pub role: Role,
-    /// Where a peer is found in turn, as `IP:PORT`: whoever is dialled may not know it yet, and has to answer.
+    /// A peer's own `IP:PORT`, so that a node that does not know it yet can reply.
     pub address: Option<String>,
-    /// With whom a peer's data directory was begun, by ascending id; nobody, where it joined later.
+    /// A peer's initial members, by ascending id; empty if it joined later.
     pub founders: Vec<NodeId>,
 }
 
@@ -42,25 +42,25 @@ impl Hello {
     }
 }
 
-/// Who dials.
+/// The kind of the connecting side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// A client: sends requests, gets replies.
     Client,
     /// A node of the same cluster: sends Raft messages, gets only pongs.
     Peer {
-        /// Who dials.
+        /// The connecting node.
         from: NodeId,
-        /// Who is meant: a forwarded port may lead to somebody else.
+        /// The intended node, since a forwarded port may lead elsewhere.
         to: NodeId,
-        /// The data directory of who dials.
+        /// The connecting node's directory id.
         directory: DirectoryId,
-        /// How the cluster was created, as who dials was told.
+        /// The connecting node's cluster layout.
         layout: Layout,
     },
 }
 
-/// The node takes the connection, and says what a client needs in order to find its way.
+/// Accepts a connection and supplies routing information.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// The cluster.
@@ -71,28 +71,27 @@ pub struct Welcome {
     pub members: Vec<(NodeId, String)>,
     /// How the cluster was created.
     pub layout: Layout,
-    /// Who owns each shard, by ascending shard from 0, as far as this node knows: never empty. Who knows of a later epoch knows
-    /// better.
+    /// Each shard's owner as known to this node; never empty. A later epoch takes precedence.
     pub owners: Vec<Owner>,
     /// The members of each group, the controller's among them, as far as this node knows.
     pub groups: Vec<(GroupId, Vec<NodeId>)>,
 }
 
-/// How a cluster was created: the same for all its nodes, for ever.
+/// The parameters fixed at cluster creation, the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// Data groups at first.
+    /// Initial data groups.
     pub groups: u32,
-    /// Members of each of them at first; `None`: all nodes.
+    /// Initial replicas per group; `None` for all nodes.
     pub replicas: Option<u32>,
     /// Shards.
     pub shards: u32,
-    /// Changes of each shard that are kept for those who watch keys; `None`: what is left for each shard of some 262,144.
+    /// Changes retained per shard for watchers; `None` for an equal share of about 262,144.
     pub kept_changes: Option<u32>,
 }
 
 impl fmt::Display for Layout {
-    /// The flags of `node start` that say so.
+    /// Formats the layout as `node start` flags.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "--groups {}", self.groups)?;
         if let Some(replicas) = self.replicas {
@@ -110,7 +109,7 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The node does not take the connection. It is closed after this.
+/// Why a node rejects a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Another protocol, or another version of ours.
@@ -131,25 +130,25 @@ pub enum Refusal {
         /// The node's id.
         ours: NodeId,
     },
-    /// The cluster was created otherwise: the entries of one would make no sense to the other.
+    /// The layouts differ, so the logs would be incompatible.
     #[error("was started with {ours}")]
     Layout {
-        /// How this node was told.
+        /// The node's layout.
         ours: Layout,
     },
-    /// The peer was met in another data directory: it has lost what it promised.
+    /// The peer's data directory has changed, so its votes and entries are lost.
     #[error("knows this node with another data directory")]
     Directory {
-        /// The highest id that the node ever heard of: whoever takes this one's place has a higher one.
+        /// The highest known node id. A replacement needs a higher one.
         newest: NodeId,
     },
-    /// The peer's data directory was begun with other members: both would begin the same log, each with something else in it.
+    /// The initial members differ, so the two nodes would bootstrap conflicting logs.
     #[error("was begun as one of {}, and this node was not", names(.ours))]
     Founders {
         /// The first members that the node knows.
         ours: Vec<NodeId>,
     },
-    /// As many connections as the node takes.
+    /// The connection limit is reached.
     #[error("has no connection to spare")]
     Full,
 }

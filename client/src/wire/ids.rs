@@ -1,4 +1,4 @@
-//! The names of things. Each is a type of its own and prints short: `n3`, `g1`, `s7`, version `1.42`.
+//! Identifier types and their short forms: `n3`, `g1`, `s7`, version `1.42`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -50,11 +50,11 @@ short_id! {
 }
 
 short_id! {
-    /// A move of a shard: counted by the controller, from 1, so no two are ever the same.
+    /// A shard migration. The controller assigns unique ids from 1.
     MoveId(u64), "m"
 }
 
-/// A text that is no id.
+/// An invalid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is no id, expected one like `{example}`")]
 pub struct IdError {
@@ -88,8 +88,8 @@ impl FromStr for ClusterId {
     }
 }
 
-/// A data directory of a node: drawn once when it is begun, printed as 16 hexadecimal digits. Who lost its data and begins with an
-/// empty directory has another one, whatever it calls itself.
+/// A data directory's id, assigned at creation and printed as 16 hexadecimal digits. It reveals a node that
+/// has lost its data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DirectoryId(pub u64);
 
@@ -122,14 +122,14 @@ impl FromStr for DirectoryId {
     }
 }
 
-/// The time, and for two within a nanosecond the process.
+/// A unique number from the time and the process id.
 fn unlike_any_other() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let nanoseconds = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
     nanoseconds ^ u64::from(std::process::id()).rotate_left(40)
 }
 
-/// A client's session in one shard: the moment of the shard in which it was opened, so no two are ever the same.
+/// A client's session in one shard, identified by the shard's logical time when it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
@@ -146,8 +146,9 @@ impl CommandId {
     }
 }
 
-/// The version of a key: the epoch of its shard, then the log index of the entry that wrote it. Versions of one key
-/// grow strictly, so a write that names the version it made and the one it replaced makes a claim that can be checked.
+/// The version of a key: the epoch of its shard, then the log index of the entry that wrote it. Versions of
+/// one key grow strictly, so a write that names the version it made and the one it replaced makes a claim
+/// that can be checked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// How often the shard has changed its owner, from 1.
@@ -169,7 +170,8 @@ impl fmt::Debug for Version {
 }
 
 /// The shard of a key: CRC-32 of the key, or of what stands between the first `{` and the next `}` so that
-/// `{user7}.name` and `{user7}.age` stay together, modulo the number of shards. The one hash for put, restore and move.
+/// `{user7}.name` and `{user7}.age` stay together, modulo the number of shards. The one hash for put, restore
+/// and move.
 ///
 /// # Panics
 /// When `shards` is 0: a cluster has at least one.
@@ -179,7 +181,7 @@ pub fn shard_of(key: &[u8], shards: u32) -> ShardId {
     ShardId(crc32fast::hash(tag_of(key)) % shards)
 }
 
-/// The shard of all keys that begin like this; `None` where they may be in any. It is one where a whole tag stands in the prefix.
+/// The shard of all keys with this prefix, or `None` unless the prefix contains a complete tag.
 ///
 /// # Panics
 /// As [`shard_of`].

@@ -1,4 +1,4 @@
-//! The public protocol: what travels over a TCP connection to a node, from clients and from peers alike.
+//! The TCP protocol that clients and peers use to talk to a node.
 //!
 //! ```text
 //! connection  :=  frame*                        the first frame each way is the handshake
@@ -7,15 +7,15 @@
 //! body        :=  bincode of the type that `kind` names
 //! ```
 //!
-//! The header before each body is public so that whoever watches the wire can count messages by kind and group without
-//! knowing any body; bodies between peers are private to the node. All integers are little-endian.
+//! Message headers are public, so an observer can count messages by kind and group. The bodies of peer
+//! messages are private to the node. All integers are little-endian.
 //!
-//! * [`ids`]: the names of things (`n3`, `g1`, `s7`, versions).
-//! * [`frame`]: frames, messages and their limits; [`writer`] lays many into one buffer.
-//! * [`codec`]: the encoding of bodies, and the only file that names the crate behind it.
-//! * [`handshake`]: who is there, and is it of our cluster?
-//! * [`protocol`]: requests and replies of clients; [`txn`]: transactions; [`changes`]: what is told to who watches keys.
-//! * [`shards`]: who owns which shard, and what administrators ask of the controller.
+//! * [`ids`]: identifiers (`n3`, `g1`, `s7`) and versions.
+//! * [`frame`] and [`writer`]: framing, limits and batching.
+//! * [`codec`]: the encoding of bodies.
+//! * [`handshake`]: identity and compatibility checks.
+//! * [`protocol`], [`txn`] and [`changes`]: client requests, transactions and watches.
+//! * [`shards`]: the shard map and controller commands.
 
 pub mod changes;
 pub mod codec;

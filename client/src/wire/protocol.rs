@@ -1,7 +1,7 @@
-//! Requests and replies of clients.
+//! Client requests and replies.
 //!
-//! The three outcomes are kept apart on the wire: a reply that answers, a [`RefusalReason`] that promises that the
-//! request had no effect and never will, and [`Reply::Unknown`] (or no reply at all): it may have happened.
+//! There are three outcomes: a result; a [`RefusalReason`], which guarantees that this attempt had no effect;
+//! and [`Reply::Unknown`] or no reply, after which it may have.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +14,8 @@ use super::txn::TxnResult;
 pub const KEY_BYTES_MAX: usize = 4 << 10;
 /// The longest value, in bytes, also of one that grew by appends.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Writes that a session may have under way at a time: `sequence - settled` is at most this. 256 cover 25,000 writes a
-/// second of one client at a commit in 10 ms; what is remembered for one client stays below a frame.
+/// Maximum writes in flight per session (`sequence - settled`). It allows 25,000 writes per second at 10 ms
+/// per commit.
 pub const SESSION_WINDOW_MAX: u64 = 256;
 
 /// A request. Replies carry its `id` and may come in another order.
@@ -23,16 +23,16 @@ pub const SESSION_WINDOW_MAX: u64 = 256;
 pub struct Request {
     /// Chosen by the client, echoed in the reply; unique among its open requests on this connection.
     pub id: u64,
-    /// Epoch of the owner of the shard that it concerns, as the client knows it; 0, where it knows none or it concerns no shard.
+    /// The shard's epoch as known to the client; 0 if unknown or not applicable.
     pub epoch: u64,
-    /// What is asked for.
+    /// The operation.
     pub body: RequestBody,
 }
 
-/// What is asked for.
+/// A client operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestBody {
-    /// How is this node? Answered by any node from its own state, always.
+    /// Get the node's status. Any node answers from its local state.
     Status,
     /// Open a session in a shard, so that writes there are exactly-once. Goes through the log.
     OpenSession {
@@ -47,48 +47,46 @@ pub enum RequestBody {
         /// How fresh the answer must be.
         level: ReadLevel,
     },
-    /// Write a key, exactly once: a write that was applied before under the same session and sequence is answered
-    /// with the reply of that time.
+    /// Write a key exactly once. A retry with the same session and sequence number gets the original reply.
     Write {
         /// A session of the key's shard.
         session: SessionId,
-        /// From 1, growing by 1 a write of this session; the same on every retry.
+        /// Counts the session's writes from 1, and stays the same on a retry.
         sequence: u64,
-        /// Every sequence number up to this one is over for its client, answered or given up: it is never asked for again,
-        /// and its answer may be forgotten. May differ on a retry. At least `sequence - SESSION_WINDOW_MAX`.
+        /// The client will not retry writes up to this number, so their replies may be dropped. At least
+        /// `sequence - SESSION_WINDOW_MAX`; may differ on a retry.
         settled: u64,
         /// The key.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// What to do with it.
+        /// The modification.
         op: WriteOp,
     },
-    /// Change who belongs to a group. Harmless to repeat: ask again until it is done.
+    /// Change a group's membership. Idempotent: repeat until done.
     ChangeMembers {
         /// The group.
         group: GroupId,
-        /// How.
+        /// The change.
         change: MemberChange,
     },
-    /// Hand the leadership of a group over. Harmless to repeat: done when `to` itself answers.
+    /// Transfer a group's leadership. Idempotent: done when `to` itself answers.
     Transfer {
         /// The group.
         group: GroupId,
-        /// To whom; `None`: to whoever is best prepared.
+        /// The transferee; `None` for the most up-to-date voter.
         to: Option<NodeId>,
     },
-    /// Who owns which shard? Linearizable, and answered by whichever node is asked.
+    /// Read the shard map. Linearizable, and served by any node.
     Configuration {
-        /// At this number; `None`: by now.
+        /// The configuration number; `None` for the latest.
         number: Option<u64>,
     },
-    /// Tell me as soon as you know a configuration after this one. Answered by any node, from what it knows; after a second with
-    /// the newest one that it knows, whatever that is: then ask again.
+    /// Long-poll any node for a newer configuration. After a second it returns its latest one.
     Watch {
         /// The number.
         after: u64,
     },
-    /// Change who is to own which shard. Exactly once: the leader of the controller does it.
+    /// Change the shard assignment, exactly once. Served by the controller's leader.
     Admin {
         /// The same on every retry.
         id: CommandId,
@@ -97,14 +95,14 @@ pub enum RequestBody {
         /// The change.
         change: AdminChange,
     },
-    /// Tell me the changes of these keys of a shard behind this mark. Answered by the leader of its owner as soon as there are some;
-    /// after a second with none, and how far that is true.
+    /// Long-poll a shard's leader for changes after a mark. After a second without any, it returns only the
+    /// new position.
     Changes {
-        /// The shard: of a key that is watched, its own.
+        /// The shard, which must contain the key if one is watched.
         shard: ShardId,
-        /// Of which keys.
+        /// The keys to watch.
         of: Interest,
-        /// Up to which change all is known; `None`: up to now, and then the answer comes at once and says what now is.
+        /// The last known position. `None` returns the current position at once.
         behind: Option<Mark>,
     },
 }
@@ -112,23 +110,23 @@ pub enum RequestBody {
 /// A change of a group's members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// One that votes as soon as it has caught up; also another address for one that is there.
+    /// Add a voter once it has caught up, or change a member's address.
     Add {
-        /// Who.
+        /// The node.
         node: NodeId,
-        /// Where it is, as `IP:PORT`.
+        /// Its `IP:PORT`.
         address: String,
     },
-    /// One that receives everything and does not vote.
+    /// Add a non-voting learner.
     AddLearner {
-        /// Who.
+        /// The node.
         node: NodeId,
-        /// Where it is, as `IP:PORT`.
+        /// Its `IP:PORT`.
         address: String,
     },
-    /// One less.
+    /// Remove a member.
     Remove {
-        /// Who.
+        /// The node.
         node: NodeId,
     },
 }
@@ -140,11 +138,11 @@ pub enum ReadLevel {
     Linearizable,
     /// From the local state of whichever node is asked, however old that is.
     Stale,
-    /// As linearizable, but answered by whichever node is asked, which asks the leader only how far it must have come.
+    /// Linearizable, but served by the contacted node, which gets only the read index from the leader.
     Follower,
 }
 
-/// What a write does.
+/// A write operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteOp {
     /// Set the value.
@@ -177,7 +175,7 @@ pub struct Answer {
     pub reply: Reply,
 }
 
-/// What came of a request.
+/// The result of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// To [`RequestBody::Status`].
@@ -201,16 +199,16 @@ pub enum Reply {
     },
     /// Nothing happened and nothing will.
     Refused(RefusalReason),
-    /// The request was taken, and its fate cannot be told any more: it may have happened or may yet happen.
+    /// The request was accepted, but its outcome is unknown.
     Unknown,
-    /// To [`RequestBody::ChangeMembers`]: it is under way or, when `done`, the group is as was wished, for good.
+    /// To [`RequestBody::ChangeMembers`].
     Members {
-        /// Whether it is.
+        /// Whether the change is committed rather than in progress.
         done: bool,
     },
-    /// To [`RequestBody::Transfer`]: leadership is on its way, or there already.
+    /// To [`RequestBody::Transfer`]: the transfer is in progress or complete.
     Transferring {
-        /// To whom.
+        /// The transferee.
         to: NodeId,
     },
     /// To [`RequestBody::Configuration`] and [`RequestBody::Watch`].
@@ -221,29 +219,29 @@ pub enum Reply {
     Txn {
         /// Whether all comparisons held.
         succeeded: bool,
-        /// The version that all its writes made.
+        /// The version of all its writes.
         made: Version,
-        /// What came of each operation of the list that was done.
+        /// The result of each operation in the executed branch.
         results: Vec<TxnResult>,
     },
     /// To [`RequestBody::Changes`].
     Changes {
-        /// All that there are between the mark that was named and `upto`, in order.
+        /// All matching changes from the requested mark to `upto`, in order.
         changes: Vec<Change>,
-        /// Where to go on.
+        /// The position to resume from.
         upto: Mark,
     },
 }
 
-/// Why a request surely has no effect. (A retry is refused only for itself: an earlier try may have had one.)
+/// Why an attempt had no effect. An earlier attempt of the same request may still have had one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RefusalReason {
-    /// Another node leads the group, or nobody.
+    /// This node does not lead the group.
     #[error("{}", not_leader(*group, leader.as_ref()))]
     NotLeader {
         /// The group that owns the shard.
         group: GroupId,
-        /// Who leads it, as far as this node knows, and where to find it.
+        /// The leader and its address, if known.
         leader: Option<(NodeId, String)>,
     },
     /// A queue is full: try again a little later.
@@ -258,7 +256,7 @@ pub enum RefusalReason {
     /// No such session: never opened, or expired. Open another.
     #[error("session unknown or expired")]
     SessionUnknown,
-    /// The sequence number is settled: the client itself said so, with this request or another.
+    /// The client has already settled this sequence number.
     #[error("sequence number is in the past")]
     SequencePast,
     /// A key, a value, or the value that an append would make is too long.
@@ -283,14 +281,14 @@ pub enum RefusalReason {
         /// [`SESSION_WINDOW_MAX`].
         limit: u64,
     },
-    /// Another change of the group's members is under way, or its leader is new, or too few of those who would be left answer: try
-    /// again.
+    /// Another membership change is in progress, the leader is new, or the new configuration has no reachable
+    /// quorum. Retry later.
     #[error("another change of members is under way, or too few of those who would be left answer")]
     MembersBusy,
-    /// The group's members cannot be changed like this, or its leadership not be handed over: the reason.
+    /// The request is invalid, for this reason.
     #[error("{0}")]
     Unfit(String),
-    /// The shard is being handed over to another group: ask again soon.
+    /// The shard is frozen for migration. Retry shortly.
     #[error("shard {shard} is being handed over")]
     Frozen {
         /// The shard of the key.
@@ -301,22 +299,22 @@ pub enum RefusalReason {
     Moved {
         /// The shard of the key.
         shard: ShardId,
-        /// Its epoch there: who knows of a later one knows better.
+        /// Its epoch at that group. A later epoch takes precedence.
         epoch: u64,
         /// The group.
         group: GroupId,
     },
-    /// Changes behind the mark that was named are not kept any more.
+    /// Changes after the requested mark are no longer retained.
     #[error("changes of shard {shard} before {oldest} are not kept any more")]
     Compacted {
         /// The shard.
         shard: ShardId,
-        /// From here on all are.
+        /// The oldest position that can be resumed from.
         oldest: Mark,
     },
 }
 
-/// Who leads nobody may know for a moment, during an election; for longer only where no majority is up.
+/// Formats `NotLeader`. A lasting lack of a leader means that no majority is up.
 fn not_leader(group: GroupId, leader: Option<&(NodeId, String)>) -> String {
     match leader {
         Some(_) => format!("not the leader of {group}"),
@@ -346,7 +344,7 @@ pub(super) mod found {
     }
 }
 
-/// How a node is.
+/// A node's status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     /// The cluster.
@@ -367,20 +365,20 @@ pub struct NodeStatus {
     pub groups: Vec<GroupStatus>,
 }
 
-/// How one group on a node is.
+/// The status of one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
     /// The group.
     pub group: GroupId,
-    /// What this node is in it.
+    /// The replica's role.
     pub role: RoleName,
     /// Current term.
     pub term: u64,
-    /// Who leads, as far as this node knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Whether the group says nothing, because nothing happens in it: nodes beat for all such groups together.
+    /// Whether the group is quiesced.
     pub at_rest: bool,
-    /// Entries whose content this node's disk lost, and that were not fetched from another member yet; a damaged snapshot counts for one.
+    /// Corrupt entries not yet repaired. A corrupt snapshot counts as one.
     pub lost: u64,
     /// Highest index known to be committed.
     pub commit: u64,
@@ -406,26 +404,26 @@ pub struct GroupStatus {
     pub sessions: u64,
     /// The group's members, by ascending id, with their addresses.
     pub members: Vec<(NodeId, String)>,
-    /// Those who vote.
+    /// The voters.
     pub voters: Vec<NodeId>,
-    /// While members change: those who voted before, whose majority counts as well. Else empty.
+    /// The old voters of a joint configuration; otherwise empty.
     pub outgoing: Vec<NodeId>,
-    /// Those who receive everything and do not vote.
+    /// The non-voting members.
     pub learners: Vec<NodeId>,
-    /// On a leader, how the others are, by ascending id; else empty.
+    /// On a leader, each follower's progress by ascending id; otherwise empty.
     pub peers: Vec<PeerStatus>,
-    /// Its shards that are on their way, as its log says, by ascending shard.
+    /// The migrations in progress, by ascending shard.
     pub moves: Vec<MoveStatus>,
 }
 
-/// How one of its two groups sees a move of a shard.
+/// A migration as seen by its donor or recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveStatus {
     /// The shard.
     pub shard: ShardId,
-    /// Which move.
+    /// The migration.
     pub id: MoveId,
-    /// How far it is.
+    /// The stage.
     pub stage: MoveStage,
     /// The other group.
     pub other: GroupId,
@@ -433,15 +431,15 @@ pub struct MoveStatus {
     pub keys: u64,
 }
 
-/// How far a move is, in one of its two groups.
+/// A migration's stage in one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStage {
-    /// The shard is copied from here, where it is served.
+    /// The donor serves and copies the shard.
     Leaving,
-    /// It is complete here, and not served any more.
+    /// The donor has stopped serving the shard.
     Frozen,
-    /// Its copy is coming here.
+    /// The recipient is importing the shard.
     Arriving,
 }
 
@@ -454,9 +452,9 @@ pub struct PeerStatus {
     pub matched: u64,
     /// Next index to send.
     pub next: u64,
-    /// How it is sent to.
+    /// The replication mode.
     pub mode: PeerMode,
-    /// Messages with entries, or parts of a snapshot, under way.
+    /// Appends or snapshot chunks in flight.
     pub in_flight: u64,
     /// Milliseconds since anything was heard of it in this term.
     pub heard_ms: u64,
@@ -465,15 +463,15 @@ pub struct PeerStatus {
 /// How a leader sends to another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PeerMode {
-    /// Where it stands is unknown: one message at a time.
+    /// The match point is unknown: one message at a time.
     Probe,
     /// Messages are pipelined.
     Replicate,
-    /// It needs what the log no longer holds.
+    /// The follower needs compacted entries.
     Snapshot,
 }
 
-/// What a node is in a group (Figure 4 of the paper).
+/// A replica's role (Figure 4 of the Raft paper).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the paper's own names")]
 pub enum RoleName {

@@ -1,8 +1,7 @@
-//! Who owns which shard. The controller, group 0, decides it in numbered configurations: the number grows by one with every
-//! change, and what a number means never changes.
+//! The shard map. The controller (group 0) publishes it as immutable, consecutively numbered configurations.
 //!
-//! A shard has an owner at any time, and an epoch, which grows by one each time that the owner changes. It changes at the
-//! end of a move: of each shard one at most is open.
+//! Every shard has an owner and an epoch, which increases when a migration changes the owner. A shard has at
+//! most one open migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{CommandId, DirectoryId, GroupId, MoveId, NodeId, ShardId};
 
-/// Shards of a cluster: a configuration and each greeting list the owner of all of them, in a few bytes each.
+/// Maximum shards. Every configuration and handshake lists all their owners.
 pub const SHARDS_MAX: u32 = 4_096;
-/// Data groups of a cluster, those that are leaving among them: each costs every node a heartbeat and a file.
+/// Maximum data groups, including leaving ones. Each costs every node a heartbeat and a file.
 pub const GROUPS_MAX: u32 = 64;
-/// Members of a group, learners included: a majority of more than 9 is slow, and makes nothing safer.
+/// Maximum members of a group, including learners.
 pub const MEMBERS_MAX: usize = 15;
 /// The longest address: a name of 253 bytes, a colon, a port.
 pub const ADDRESS_BYTES_MAX: usize = 253 + 1 + 5;
@@ -27,12 +26,12 @@ pub const EPOCH_FIRST: u64 = 1;
 /// The members of a group, with their addresses as `IP:PORT`.
 pub type Members = BTreeMap<NodeId, String>;
 
-/// Who owns which shard, at one number.
+/// One version of the shard map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     /// From [`NUMBER_FIRST`], without a gap.
     pub number: u64,
-    /// What made it.
+    /// The event that created it.
     pub cause: Cause,
     /// The data groups.
     pub groups: BTreeMap<GroupId, GroupInfo>,
@@ -60,9 +59,9 @@ impl Configuration {
 pub struct GroupInfo {
     /// Its members: those that it joined with, then those that its own log names.
     pub members: Members,
-    /// Index in its own log of the entry that made these its members; 0: as it joined.
+    /// The index of this membership in the group's log; 0 if unchanged since it joined.
     pub at: u64,
-    /// Whether it is to own nothing any more. It stays until it does, and no move of it is open.
+    /// Whether the group is being drained. It is removed once it has no shard or migration.
     pub leaving: bool,
 }
 
@@ -76,50 +75,50 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// The one of the later epoch: of one epoch there is one owner.
+    /// The owner with the later epoch. Each epoch has one owner.
     #[must_use]
     pub fn max_epoch(self, other: Owner) -> Owner {
         if other.epoch > self.epoch { other } else { self }
     }
 }
 
-/// A move of a shard, under way.
+/// An open shard migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Its name, which no other move ever has.
+    /// A unique id.
     pub id: MoveId,
-    /// The owner until it ends.
+    /// The donor.
     pub from: GroupId,
-    /// The owner when it ends well.
+    /// The recipient.
     pub to: GroupId,
-    /// Epoch of the shard until it ends; then, if it ends well, the next.
+    /// The shard's epoch at the donor. The recipient's is one higher.
     pub epoch: u64,
-    /// The shard is wanted elsewhere by now: `from` cancels the move if it still can.
+    /// Whether the shard's target has changed, so that the donor should cancel if it still can.
     pub unwanted: bool,
 }
 
-/// How a move ended. The log of the group that was to have the shard has decided it.
+/// A migration's outcome, as decided in the recipient's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveEnd {
     /// The shard has the new owner.
     Adopted,
-    /// It has the old one, and the move is dead for ever.
+    /// The donor keeps the shard, and the migration is permanently over.
     Cancelled,
 }
 
-/// What made a configuration.
+/// The event that created a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// The cluster was created.
     Created,
     /// An administrator asked for it.
     Asked {
-        /// Under this id.
+        /// The command's id.
         command: CommandId,
-        /// For this.
+        /// The requested change.
         change: AdminChange,
     },
-    /// A group said who its members are.
+    /// A group reported its members.
     Members {
         /// The group.
         group: GroupId,
@@ -128,49 +127,49 @@ pub enum Cause {
     },
     /// A move ended.
     MoveEnded {
-        /// Of this shard.
+        /// The shard.
         shard: ShardId,
-        /// Which.
+        /// The migration.
         id: MoveId,
-        /// How.
+        /// The outcome.
         end: MoveEnd,
     },
 }
 
-/// What an administrator may ask of the controller.
+/// An administrator's change to the shard map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminChange {
-    /// These groups come, or come back while they are leaving, and get their share of the shards.
+    /// Add or restore groups, and rebalance.
     Join(BTreeMap<GroupId, Members>),
-    /// These groups go, as soon as others have their shards.
+    /// Drain and remove groups.
     Leave(BTreeSet<GroupId>),
-    /// This shard is to be owned by that group, until the next join or leave shares the shards out anew.
+    /// Assign a shard to a group until the next rebalance.
     Move {
         /// The shard.
         shard: ShardId,
         /// The group.
         to: GroupId,
     },
-    /// This shard, of which a move is open, is to stay where it is. Has the other group adopted it by then, it moves back.
+    /// Cancel a shard's open migration. If it has already been adopted, it moves back.
     CancelMove {
         /// The shard.
         shard: ShardId,
     },
-    /// These groups, which were never there, are made on these nodes, and get their share of the shards.
+    /// Create new groups on these nodes, and rebalance.
     Create {
         /// With their first members.
         groups: BTreeMap<GroupId, Members>,
-        /// The data directory of each of these nodes: no other directory begins the group under that node's name.
+        /// Each node's directory id. No other directory may bootstrap the group as that node.
         directories: BTreeMap<NodeId, DirectoryId>,
     },
 }
 
-/// What came of a command to the controller.
+/// The result of a controller command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// Done, now or under the same id before: the configuration that it made.
+    /// Applied, now or by an earlier attempt with the same id.
     Done {
-        /// Its number.
+        /// The resulting configuration's number.
         number: u64,
     },
     /// Nothing was changed: an administrator's change is newer than the number that this one was based on.
@@ -178,47 +177,47 @@ pub enum Decision {
         /// The newest number.
         current: u64,
     },
-    /// Nothing was changed: the reason.
+    /// Rejected without effect.
     Refused(Objection),
 }
 
-/// Why the controller does not do what it is asked for.
+/// Why the controller rejects a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Objection {
-    /// A join or leave of nobody.
+    /// A join or leave names no group.
     #[error("no group is named")]
     NoGroup,
     /// Group 0 owns no shards.
     #[error("g0 is the controller's own group, data groups are numbered from g1 on")]
     Controller,
-    /// Joins, and is there.
+    /// The group has already joined.
     #[error("{group} has joined already")]
     GroupThere {
-        /// Who.
+        /// The group.
         group: GroupId,
     },
-    /// Is to be made, and was there before: its members still have its log.
+    /// The group cannot be created, because its id was used before.
     #[error("{group} was there before, and comes back as it was: join {group}")]
     GroupWasThere {
-        /// Who.
+        /// The group.
         group: GroupId,
     },
-    /// Is not there.
+    /// The group does not exist.
     #[error("there is no {group}")]
     GroupUnknown {
-        /// Who.
+        /// The group.
         group: GroupId,
     },
-    /// Is about to go.
+    /// The group is leaving.
     #[error("{group} is leaving")]
     GroupLeaving {
-        /// Who.
+        /// The group.
         group: GroupId,
     },
-    /// Nobody would be left to own the shards.
+    /// No group would remain.
     #[error("no group would be left to own the shards")]
     LastGroup,
-    /// More than [`GROUPS_MAX`]. Who makes one counts those that are gone, too: their members keep their logs.
+    /// More than [`GROUPS_MAX`] groups. Creation also counts those that left, since their logs remain.
     #[error("more than {limit} groups")]
     TooManyGroups {
         /// [`GROUPS_MAX`].
@@ -246,24 +245,24 @@ pub enum Objection {
         /// [`ADDRESS_BYTES_MAX`].
         limit: u64,
     },
-    /// A member of a group that is to be made without a data directory, or a directory of somebody else.
+    /// The directories do not match the members of the new groups.
     #[error("data directories are named for other nodes than the members of the groups")]
     Directories,
-    /// A node would be in two places.
+    /// A node has two different addresses.
     #[error("{node} is at {address} for {group}, and at {elsewhere} for {other}")]
     TwoAddresses {
         /// The node.
         node: NodeId,
         /// A group that joins.
         group: GroupId,
-        /// What it says.
+        /// The node's address in that group.
         address: String,
         /// Another group.
         other: GroupId,
-        /// What that one says.
+        /// The node's address in the other group.
         elsewhere: String,
     },
-    /// There are fewer shards.
+    /// The shard does not exist.
     #[error("there is no {shard}, the last one is s{}", shards - 1)]
     ShardUnknown {
         /// The shard.
@@ -277,32 +276,32 @@ pub enum Objection {
         /// The shard.
         shard: ShardId,
     },
-    /// The id of another command, which was done.
+    /// A different command has used this id.
     #[error("configuration {number} was made by another command with the same id")]
     IdTaken {
-        /// What the other one made.
+        /// The configuration that it created.
         number: u64,
     },
-    /// The configurations that are kept for ever fill the space that there is for them.
+    /// The configuration history has reached its size limit.
     #[error("the configurations fill their {limit} bytes: no more changes")]
     HistoryFull {
         /// The limit.
         limit: u64,
     },
-    /// The shard never had such a move.
+    /// The shard never had such a migration.
     #[error("{shard} never had a move {id}")]
     MoveUnknown {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
     },
-    /// A move that ended otherwise than is said now.
+    /// The migration already ended with the other outcome.
     #[error("move {id} has ended otherwise, in configuration {number}")]
     MoveEndedOtherwise {
-        /// The move.
+        /// The migration.
         id: MoveId,
-        /// When.
+        /// The configuration in which it ended.
         number: u64,
     },
     /// Newer members of the group are known.

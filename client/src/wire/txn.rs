@@ -1,8 +1,7 @@
-//! Transactions over keys of one shard: compare, then do one list of operations or the other, as one entry of the log
-//! (etcd's `txn`).
+//! Single-shard transactions, like etcd's `txn`: compare, then run one of two branches as one log entry.
 //!
-//! Operations of a list see what those before them did. No list writes a key twice, so that the version which a transaction
-//! makes names one value of each key.
+//! An operation sees the effects of earlier ones in its branch. A branch may not write a key twice, so that a
+//! version identifies one value of each key.
 
 use std::collections::BTreeSet;
 
@@ -24,27 +23,27 @@ pub const TXN_ANSWER_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 /// A transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Txn {
-    /// All of these must hold; none always do.
+    /// Conditions that must all hold. An empty list always does.
     pub compares: Vec<Compare>,
-    /// Done in order if they do.
+    /// Run in order if the conditions hold.
     pub then: Vec<TxnOp>,
-    /// Done in order if not.
+    /// Run in order otherwise.
     pub otherwise: Vec<TxnOp>,
 }
 
-/// A comparison of what is there with what is given.
+/// A condition on a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     /// The key.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// How the one there must stand to the one given.
+    /// The required relation of the stored to the given operand.
     pub relation: Relation,
-    /// The one given.
+    /// The given operand.
     pub with: Operand,
 }
 
-/// How two things stand to each other. An absent key, its value as well as its version, is less than any other.
+/// A comparison operator. An absent key's value and version are less than any other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "as in arithmetic")]
 pub enum Relation {
@@ -54,7 +53,7 @@ pub enum Relation {
     Greater,
 }
 
-/// What a key is compared with.
+/// The operand of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operand {
     /// A value; `None`: the key is absent.
@@ -86,7 +85,7 @@ pub enum TxnOp {
         /// The key.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// What to add.
+        /// The bytes to append.
         #[serde(with = "serde_bytes")]
         tail: Vec<u8>,
     },
@@ -98,22 +97,22 @@ pub enum TxnOp {
     },
 }
 
-/// What came of an operation of a transaction.
+/// The result of a transaction's operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnResult {
-    /// Of a read: the value and its version, or `None` where the key is absent.
+    /// A read's value and version, or `None` if the key is absent.
     Value(#[serde(with = "super::protocol::found")] Option<(Vec<u8>, Version)>),
-    /// Of a write: the version that it replaced; `None`: the key was absent.
+    /// A completed write.
     Written {
-        /// It.
+        /// The replaced version; `None` if the key was absent.
         replaced: Option<Version>,
     },
 }
 
-/// Why a transaction is none.
+/// Why a transaction is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
-    /// The bytes are no transaction.
+    /// It cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// It names no key.
@@ -122,21 +121,21 @@ pub enum TxnError {
     /// It is too long.
     #[error("{what} of {count}, the limit is {limit}")]
     TooLong {
-        /// What is.
+        /// The oversized part.
         what: &'static str,
         /// How long it is.
         count: usize,
         /// The limit.
         limit: usize,
     },
-    /// Its keys do not stand in one shard.
+    /// Its keys span several shards.
     #[error(
         "its keys are in {one} and {other}: a transaction has one shard, keys with the same {{tag}} share it"
     )]
     Shards {
         /// The shard of a key.
         one: ShardId,
-        /// That of another.
+        /// The shard of another key.
         other: ShardId,
     },
     /// A list writes a key twice.
@@ -197,16 +196,16 @@ impl Txn {
         compared.chain(self.then.iter().chain(&self.otherwise).map(TxnOp::key))
     }
 
-    /// The list that is done.
+    /// The branch to execute.
     #[must_use]
     pub fn branch(&self, succeeded: bool) -> &[TxnOp] {
         if succeeded { &self.then } else { &self.otherwise }
     }
 
-    /// Its bytes, as requests and logs hold them.
+    /// Encodes the transaction for requests and logs.
     ///
     /// # Errors
-    /// [`TxnError`] when it is none for a cluster of any number of shards.
+    /// If it is invalid regardless of the shard count.
     pub fn to_bytes(&self) -> Result<Vec<u8>, TxnError> {
         self.check()?;
         let bytes = encode(self);
@@ -214,10 +213,10 @@ impl Txn {
         Ok(bytes)
     }
 
-    /// Reads what [`Txn::to_bytes`] wrote.
+    /// Decodes the output of [`Txn::to_bytes`].
     ///
     /// # Errors
-    /// [`TxnError`] when it did not.
+    /// If the bytes are not a valid transaction.
     pub fn from_bytes(bytes: &[u8]) -> Result<Txn, TxnError> {
         within("a transaction", bytes.len(), TXN_BYTES_MAX)?;
         let txn: Txn = decode(bytes)?;
@@ -228,7 +227,7 @@ impl Txn {
     /// The shard of all its keys.
     ///
     /// # Errors
-    /// [`TxnError`] when there is no such shard.
+    /// If there are no keys or they span several shards.
     pub fn shard(&self, shards: u32) -> Result<ShardId, TxnError> {
         let mut all = self.keys().map(|key| shard_of(key, shards));
         let one = all.next().ok_or(TxnError::Empty)?;
@@ -239,7 +238,7 @@ impl Txn {
     }
 
     fn check(&self) -> Result<(), TxnError> {
-        // First: whoever names a key in an answer may count on its length.
+        // Check lengths first, because later errors quote a key.
         for key in self.keys() {
             within("a key", key.len(), KEY_BYTES_MAX)?;
         }

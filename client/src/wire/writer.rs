@@ -1,4 +1,4 @@
-//! Messages to frames, one behind the other in one buffer, each written once where it is sent from.
+//! Encodes messages directly into a connection's output buffer, batching them into frames.
 
 use serde::Serialize;
 
@@ -6,20 +6,20 @@ use super::codec;
 use super::frame::{BUFFER_BYTES_KEPT, FRAME_BYTES_MAX, HEAD_BYTES, HEADER_BYTES, Kind, head};
 use super::ids::GroupId;
 
-/// What waits to be sent over one connection: whole frames, and one that still takes messages.
+/// A connection's output: finished frames and possibly one open frame.
 ///
-/// Invariants: `taken` ≤ `open` ≤ length of `bytes`; from `open` on, if there is one, lies a frame without its head.
+/// Invariants: `taken` ≤ `open` ≤ `bytes.len()`. The open frame's header is not yet filled in.
 #[derive(Debug, Default)]
 pub struct FrameWriter {
     bytes: Vec<u8>,
     /// Everything before this was sent.
     taken: usize,
-    /// Where the frame begins that takes messages.
+    /// The offset of the open frame.
     open: Option<usize>,
 }
 
 impl FrameWriter {
-    /// An empty one.
+    /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -58,7 +58,7 @@ impl FrameWriter {
         self.bytes.len() - self.taken
     }
 
-    /// Ends the open frame, and gives all that is to be sent.
+    /// Finishes the open frame and returns all unsent bytes.
     pub fn sealed(&mut self) -> &[u8] {
         self.seal();
         &self.bytes[self.taken..]
@@ -73,13 +73,13 @@ impl FrameWriter {
             self.bytes.shrink_to(BUFFER_BYTES_KEPT);
             self.taken = 0;
         } else if self.open.is_none() && self.taken > self.bytes.len() / 2 {
-            // What is left moves to the front only when it is the smaller part.
+            // Compact only when the remainder is the smaller part.
             self.bytes.drain(..self.taken);
             self.taken = 0;
         }
     }
 
-    /// Lays a message into the open frame, or a new one; false when that is too long then.
+    /// Appends a message to the open frame or a new one. Returns false if the frame becomes too long.
     fn lay<T: Serialize + ?Sized>(&mut self, kind: Kind, group: GroupId, body: &T) -> bool {
         let open = *self.open.get_or_insert_with(|| {
             let open = self.bytes.len();

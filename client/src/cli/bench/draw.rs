@@ -1,4 +1,4 @@
-//! Which operation is next: drawn from a seed, so that two benches with the same flags ask for the same things.
+//! Generates benchmark operations from a seed, so that runs with the same flags are comparable.
 
 use std::io::Write;
 
@@ -14,13 +14,13 @@ pub(super) enum Kind {
     Write,
 }
 
-/// Makes `key` the one with this number.
+/// Writes the name of key `number` into `key`.
 pub(super) fn key_into(number: u32, key: &mut Vec<u8>) {
     key.clear();
     write!(key, "bench-{number}").expect("a vector grows");
 }
 
-/// The operations of one client, one after the other.
+/// One client's operation generator.
 #[derive(Debug)]
 pub(super) struct Draw {
     chance: Pcg32,
@@ -30,7 +30,7 @@ pub(super) struct Draw {
 }
 
 impl Draw {
-    /// One draw a client; their seeds are drawn from that of the bench.
+    /// One generator per client, seeded from the benchmark's seed.
     pub(super) fn all(args: &BenchArgs) -> Vec<Draw> {
         let mut seeds = Pcg32::seed_from_u64(args.seed);
         let zipf = match args.distribution {
@@ -46,7 +46,7 @@ impl Draw {
         (0..args.clients).map(one).collect()
     }
 
-    /// The next operation: what, and on which key.
+    /// The next operation's kind and key.
     pub(super) fn operation(&mut self) -> (Kind, u32) {
         let kind = if self.chance.random_bool(self.reads) { Kind::Read } else { Kind::Write };
         let key = match self.zipf {
@@ -56,21 +56,23 @@ impl Draw {
         (kind, key)
     }
 
-    /// A value of so many bytes.
+    /// A value of `bytes` bytes.
     pub(super) fn value(&mut self, bytes: usize) -> Vec<u8> {
         (0..bytes).map(|_| self.chance.random()).collect()
     }
 }
 
-/// Zipf's law on 0..count, by rejection-inversion (Hörmann and Derflinger, 1996): no table, about one draw a number.
+/// Zipf's law on 0..count, by rejection-inversion (Hörmann and Derflinger, 1996): no table, about one draw a
+/// number.
 ///
-/// The area under x^-s is inverted in place of the sum; what lies between the curve and the steps is drawn again.
+/// The area under x^-s is inverted in place of the sum; what lies between the curve and the steps is drawn
+/// again.
 #[derive(Debug, Clone, Copy)]
 struct Zipf {
     count: f64,
     area_first: f64,
     area_last: f64,
-    /// So close below a number, no comparison is needed.
+    /// A sample this close to an integer is accepted without the full test.
     shortcut: f64,
 }
 

@@ -1,4 +1,4 @@
-//! The load: clients at work over one pipeline, and notes of what came of it.
+//! Drives the benchmark's clients over one pipeline and records the results.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +16,7 @@ use crate::error::ClientError;
 use crate::pipe::{Done, Operation, Pipeline};
 use crate::wire::{ReadLevel, Reply, WriteOp};
 
-/// How often progress is told.
+/// Interval between progress lines.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// Latencies are exact to three digits, which takes 4 KiB for each doubling: some 50 KiB up to 1 s.
 const DIGITS: u8 = 3;
@@ -24,33 +24,33 @@ const DIGITS: u8 = 3;
 /// Latencies beyond an hour count as an hour; no deadline is that long.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
-/// What was measured of reads, or of writes.
+/// Statistics of the reads or of the writes.
 #[derive(Debug, Clone)]
 pub(super) struct Side {
-    /// Of what was answered, in microseconds.
+    /// Latency of the successful operations.
     pub(super) latency_us: Histogram<u32>,
-    /// Surely not done.
+    /// Definite failures.
     pub(super) failed: u64,
-    /// They may have happened.
+    /// Unknown outcomes.
     pub(super) unknown: u64,
-    /// Of those that were answered: reads that found nothing.
+    /// Successful reads of absent keys.
     pub(super) absent: u64,
 }
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Debug, Clone)]
 pub(super) struct Sheet {
     pub(super) reads: Side,
     pub(super) writes: Side,
     /// From the end of the warm-up until the last answer.
     pub(super) time: Duration,
-    /// Why one of the others was not answered.
+    /// A sample error.
     pub(super) error: Option<String>,
-    /// Operations that were due in this time, and for which no client was free until its end.
+    /// Operations that were due but never started, because no client was free.
     pub(super) never_begun: u64,
 }
 
-/// One operation of a client, begun.
+/// A pending operation.
 #[derive(Debug, Clone, Copy)]
 struct Seat {
     begun: Instant,
@@ -58,24 +58,24 @@ struct Seat {
     is_measured: bool,
 }
 
-/// Clients at work.
+/// The running clients.
 #[derive(Debug)]
 pub(super) struct Load<'a> {
     args: &'a BenchArgs,
     pipeline: Pipeline,
-    /// One a client.
+    /// One generator per client.
     draws: Vec<Draw>,
-    /// What each client has under way, `depth` for each: the token of an operation is its place here.
+    /// `depth` slots per client. An operation's token is its slot index.
     seats: Vec<Seat>,
-    /// Places that are free, in the order in which they became so.
+    /// Free slots, oldest first.
     idle: VecDeque<usize>,
     /// Operations that are over, whose buffers are used again.
     spare_reads: Vec<Operation>,
     spare_writes: Vec<Operation>,
     value: Vec<u8>,
-    /// Operations that are still to be measured, for those who count.
+    /// With `--operations`: how many remain.
     tickets: Option<u64>,
-    /// When the next operation is due, for those who pace; and whether it was due before a place was free.
+    /// With `--rate`: when the next operation is due, and whether it waited for a slot.
     due: Instant,
     is_late: bool,
     sheet: Sheet,
@@ -84,7 +84,7 @@ pub(super) struct Load<'a> {
     unanswered: u64,
 }
 
-/// When a bench begins to measure, and when nothing new is due.
+/// The start and end of the measurement.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
     from: Instant,
@@ -114,10 +114,10 @@ impl Load<'_> {
         })
     }
 
-    /// Lets all clients loose, and waits for their last answers. Once `stop` is set they begin nothing new.
+    /// Runs all clients and waits for their last replies. Once `stop` is set, no new operation starts.
     ///
     /// # Errors
-    /// When the event queue fails.
+    /// If polling fails.
     pub(super) fn run(
         mut self,
         mut progress: Option<&mut Printer<'_>>,
@@ -159,7 +159,7 @@ impl Load<'_> {
         Ok(self.sheet)
     }
 
-    /// Begins what may be begun now. Says how long until more may be, at most; `None` when nothing more ever will.
+    /// Starts the operations that are due. Returns the time until the next, or `None` at the end.
     fn begin_all(&mut self, schedule: Schedule) -> Option<Duration> {
         loop {
             let now = Instant::now();
@@ -187,7 +187,7 @@ impl Load<'_> {
         }
     }
 
-    /// The time is over, and all clients wait: counts what was due until then and is not begun any more.
+    /// At the end, counts the due operations that never started.
     fn give_up(&mut self, schedule: Schedule) {
         let Some(rate) = self.args.rate else { return };
         let time = schedule.end - self.due.max(schedule.from);
@@ -196,7 +196,7 @@ impl Load<'_> {
         self.due = schedule.end;
     }
 
-    /// Begins an operation that was due then, and is measured if that was in the time to measure.
+    /// Starts an operation, which is measured if it was due within the measurement.
     fn begin(&mut self, place: usize, due: Instant, begun: Instant, schedule: Schedule) {
         let (kind, number) = self.draws[place / self.args.depth].operation();
         let is_measured = due >= schedule.from;
@@ -244,7 +244,7 @@ impl Load<'_> {
     }
 }
 
-/// From one operation that is due to the next.
+/// The interval between operations at `rate`.
 fn interval(rate: u64) -> Duration {
     Duration::from_secs(1).div_f64(rate as f64)
 }
@@ -283,7 +283,7 @@ impl Side {
     /// Notes an answer.
     pub(super) fn record(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(LATENCY_US_MAX);
-        // `saturating_record` would not grow, and so take all that is long for 2 ms.
+        // `saturating_record` would not resize the histogram, and so would cap latencies at 2 ms.
         self.latency_us.record(us).expect("a histogram without bounds grows");
     }
 

@@ -1,10 +1,9 @@
-//! `ordeal kv bench`: how fast a cluster answers, seen from outside. One thread carries all clients over few connections
-//! ([`Pipeline`](crate::Pipeline)), so that the load takes little of the machine that it measures.
+//! `ordeal kv bench`: measures throughput and latency. One thread runs all clients over a
+//! [`Pipeline`](crate::Pipeline), to use little CPU.
 //!
-//! A closed loop, unless `--rate` is given: each client keeps `--depth` operations under way, and sends the next when one
-//! is answered. A stall is therefore one long latency for each of those, not one for each operation that it kept from being
-//! sent: look at `max` too. With `--rate` operations are due at their times, and late ones are measured from then; those for
-//! which no client was free until the end are counted as never begun.
+//! By default the load is a closed loop with `--depth` operations per client. That suffers from coordinated
+//! omission, so check `max` too. With `--rate`, latency is measured from each operation's scheduled time, and
+//! operations that never found a free client are counted separately.
 
 mod draw;
 mod load;
@@ -26,23 +25,23 @@ use crate::pipe::OPERATIONS_MAX;
 use crate::wire::{ReadLevel, SESSION_WINDOW_MAX, VALUE_BYTES_MAX};
 use load::Load;
 
-/// Clients at a time: a place in a table each.
+/// Maximum concurrent clients.
 const CLIENTS_MAX: usize = 10_000;
-/// Connections to one node: it takes 400 of all its clients.
+/// Maximum connections per node, which accepts 400 in total.
 const CONNECTIONS_MAX: usize = 64;
-/// Connections unless asked otherwise: fewer carry more a packet.
+/// Default connections per node. Fewer connections batch more per packet.
 const CONNECTIONS_DEFAULT: usize = 4;
-/// But more where there is so much under way: a node lets a thousand wait on each.
+/// Pending operations per connection before another is added. A node allows 1,000.
 const UNDER_WAY_A_CONNECTION: usize = 900;
-/// Operations under way of all clients together.
+/// Operations in progress of all clients together.
 const UNDER_WAY_MAX: usize = OPERATIONS_MAX / 2;
-/// Different keys: their names alone are 0.1 GB in every node.
+/// Maximum distinct keys. Their names alone take 100 MB per node.
 const KEYS_MAX: u32 = 10_000_000;
-/// Operations of a bench that counts them, and a second of one that paces them.
+/// Upper bound of `--operations` and `--rate`.
 const OPERATIONS_COUNT_MAX: u64 = 1_000_000_000;
-/// Shorter says nothing: a hundred commits of a slow disk take 1 s.
+/// The shortest meaningful measurement.
 const TIME_MS_MIN: u64 = 100;
-/// One hour, also for those who count operations: nobody waits longer.
+/// The longest measurement, also with `--operations`.
 const TIME_MS_MAX: u64 = 3_600_000;
 
 pub(super) const EXAMPLES: &str = "\
@@ -61,25 +60,26 @@ Exit codes:
   2  usage
   5  nothing was answered";
 
-/// What `ordeal kv bench` is told.
+/// Flags of `ordeal kv bench`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub(super) struct BenchArgs {
-    /// Clients at a time (1 to 10000)
+    /// Concurrent clients (1 to 10000)
     #[arg(long, default_value = "16", value_parser = parse_clients, value_name = "N")]
     clients: usize,
-    /// Connections to a node, shared by all clients (1 to 64) [default: as many as clients, at most 4, and one for each 900 operations under way]
+    /// Connections to a node, shared by all clients (1 to 64) [default: as many as clients, at most 4, and
+    /// one for each 900 operations in progress]
     #[arg(long, value_parser = parse_connections, value_name = "N")]
     connections: Option<usize>,
-    /// Operations that a client keeps under way (1 to 256)
+    /// Pending operations per client (1 to 256)
     #[arg(long, default_value = "1", value_parser = parse_depth, value_name = "N")]
     depth: usize,
-    /// Operations a second of all clients together, due at their times whatever is answered [default: as they come]
+    /// Total operations per second, scheduled regardless of replies [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=OPERATIONS_COUNT_MAX), value_name = "N")]
     rate: Option<u64>,
     /// How long to measure, like 500ms, 5s or 1h (100ms to 1h) [default: 5s]
     #[arg(long, value_parser = parse_time, conflicts_with = "operations")]
     time: Option<Duration>,
-    /// Measure so many operations of all clients together instead, for at most an hour
+    /// Measure this many operations instead, for at most an hour
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=OPERATIONS_COUNT_MAX), value_name = "N")]
     operations: Option<u64>,
     /// Length of the values written (0 to 1048576)
@@ -88,30 +88,31 @@ pub(super) struct BenchArgs {
     /// Share of reads among the operations, from 0.0 (writes only) to 1.0 (reads only)
     #[arg(long, default_value = "0.5", value_parser = parse_share, value_name = "SHARE")]
     reads: f64,
-    /// How many different keys (1 to 10000000)
+    /// Number of distinct keys (1 to 10000000)
     #[arg(long, default_value = "10000", value_parser = clap::value_parser!(u32).range(1..=i64::from(KEYS_MAX)), value_name = "N")]
     keys: u32,
-    /// How often which key is drawn
+    /// Key distribution
     #[arg(long, value_enum, default_value = "uniform")]
     distribution: Distribution,
-    /// Seed of the operations: the same one draws the same again
+    /// Seed for the operations
     #[arg(long, default_value = "1")]
     seed: u64,
-    /// How long to work before measuring (0ms to 1h)
+    /// Warm-up time before measuring (0ms to 1h)
     #[arg(long, default_value = "500ms", value_parser = parse_warm_up)]
     warm_up: Duration,
 }
 
-/// How often which key is drawn.
+/// The key distribution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Distribution {
-    /// Each as often as the others
+    /// All keys are equally likely
     Uniform,
     /// The n-th in proportion to n^-0.99: few are hot, most are rare
     Zipf,
 }
 
-/// Measures, and tells. `deadline` is that of one operation; `progress` wants a line a second on stderr.
+/// Runs the benchmark and prints the report. `deadline` is per operation; `progress` prints a line per second
+/// to stderr.
 pub(super) fn bench(
     endpoints: Vec<String>,
     deadline: Duration,
@@ -150,13 +151,13 @@ pub(super) fn bench(
     }
 }
 
-/// Ctrl-C ends the measurement, and what was measured until then is told; a second one ends the process.
+/// Makes Ctrl-C end the measurement and print the results. A second one ends the process.
 fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> io::Result<()> {
     signal_hook::flag::register_conditional_shutdown(SIGINT, 130, Arc::clone(stop))?;
     signal_hook::flag::register(SIGINT, Arc::clone(stop)).map(drop)
 }
 
-/// One read before all else, so that a cluster that is not there costs one deadline and not the whole time.
+/// Tries one read first, so that an unreachable cluster fails quickly.
 fn knock(config: &ClientConfig) -> Result<(), ClientError> {
     let mut key = Vec::new();
     draw::key_into(0, &mut key);
@@ -171,7 +172,7 @@ impl BenchArgs {
         self.connections.unwrap_or(enough).min(under_way)
     }
 
-    /// When a bench ends whose measuring begins at `from`.
+    /// The end of a measurement that starts at `from`.
     fn end(&self, from: Instant) -> Instant {
         const TIME_DEFAULT: Duration = Duration::from_secs(5);
         let counted = self.operations.map(|_| Duration::from_millis(TIME_MS_MAX));

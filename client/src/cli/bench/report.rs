@@ -1,4 +1,4 @@
-//! What a bench measured, told as a table or, with `--json`, as one object of version 1.
+//! Prints benchmark results as a table or as a JSON object (version 1).
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const QUANTILE_NAMES: [&str; 4] = ["p50_us", "p99_us", "p99_9_us", "max_us"];
 
 const HINT: &str = "`ordeal kv status` with the same endpoints shows who answers";
 
-/// Tells what was measured. Done when anything was answered at all.
+/// Prints the results. Succeeds if any operation did.
 pub(super) fn report(args: &BenchArgs, sheet: &Sheet, printer: &mut Printer<'_>) -> Exit {
     let mut all = sheet.reads.clone();
     all.add(&sheet.writes);
@@ -43,7 +43,7 @@ pub(super) fn report(args: &BenchArgs, sheet: &Sheet, printer: &mut Printer<'_>)
     }
 }
 
-/// Tells that not even the first read was answered.
+/// Reports that the first read failed.
 pub(super) fn nobody(error: &ClientError, printer: &mut Printer<'_>) -> Exit {
     if printer.json {
         let mut line = beginning(Exit::NotDone);
@@ -54,7 +54,7 @@ pub(super) fn nobody(error: &ClientError, printer: &mut Printer<'_>) -> Exit {
     printer.say(&words, Exit::NotDone)
 }
 
-/// How many that is in a second.
+/// The rate per second.
 pub(super) fn per_second(count: u64, time: Duration) -> f64 {
     if time.is_zero() { 0.0 } else { count as f64 / time.as_secs_f64() }
 }
@@ -101,7 +101,7 @@ fn row(name: &str, side: &Side, time: Duration) -> [String; HEADINGS.len()] {
     [name.to_owned(), side.done().to_string(), per_second, p50, p99, p99_9, max, failed, unknown]
 }
 
-/// Of what was answered, so that without an answer there are none.
+/// Latency quantiles of the successful operations, if there were any.
 fn quantiles_us(side: &Side) -> [Option<u64>; 4] {
     QUANTILES.map(|quantile| (side.done() > 0).then(|| side.latency_us.value_at_quantile(quantile)))
 }
