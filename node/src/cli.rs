@@ -1,5 +1,5 @@
-//! `ordeal node start`: flags to a configuration, errors to one clear line, a hint and an exit code. `ordeal node inspect`
-//! only finds the room.
+//! The `ordeal node` commands. Builds a configuration from flags, and reports an error as one line with a
+//! hint and an exit code.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -23,7 +23,7 @@ use crate::storage::{Acquaintances, StorageError};
 
 /// The node failed while it ran: a failed sync, a failed event loop.
 const EXIT_FAILED: u8 = 1;
-/// The flags make no sense.
+/// Invalid flags.
 const EXIT_USAGE: u8 = 2;
 /// The node could not be set up: port in use, directory of another node, no free disk, damaged log.
 const EXIT_SET_UP: u8 = 13;
@@ -40,7 +40,7 @@ pub struct NodeArgs {
 enum NodeCommand {
     /// Run one node in the foreground until SIGTERM or SIGINT.
     Start(Box<StartArgs>),
-    /// Look into a node's files, whether it runs or not.
+    /// Inspect the files of a running or stopped node.
     Inspect(InspectArgs),
 }
 
@@ -53,7 +53,7 @@ struct InspectArgs {
 
 #[derive(Debug, Subcommand)]
 enum InspectCommand {
-    /// Show what the log holds: segments, groups, damage, the last frames with their entries in words.
+    /// Show the WAL's segments, groups, corruption and last entries.
     Wal(inspect::WalArgs),
 }
 
@@ -84,58 +84,60 @@ struct StartArgs {
     /// This node, such as n1.
     #[arg(long, value_name = "NODE")]
     id: NodeId,
-    /// The cluster: 16 hexadecimal digits, the same on all its nodes, drawn once.
+    /// Cluster id: 16 random hexadecimal digits, the same on all nodes.
     #[arg(long, value_name = "HEX")]
     cluster: ClusterId,
-    /// Data directory, made if it is missing.
+    /// Data directory, created if missing.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Where to listen; port 0 takes any free one.
     #[arg(long, value_name = "IP:PORT", value_parser = address)]
     listen: SocketAddr,
-    /// A member and its advertised address, this node's own among them. Give one for each; to --join, its own is enough.
+    /// A member and its advertised address. Repeat for every member, including this node. With --join, this
+    /// node alone is enough.
     #[arg(long = "member", value_name = "NODE=IP:PORT", value_parser = node_address, required = true)]
     members: Vec<(NodeId, SocketAddr)>,
-    /// Join a cluster that there is: start empty, and wait until `ordeal kv member add` makes this node a member. Take an id
-    /// that no node of it ever had: who lost its data must not vote again under its old one.
+    /// Join an existing cluster: start empty and wait for `ordeal kv member add`. Use a new id; a node that
+    /// lost its data must never vote under its old one.
     #[arg(long)]
     join: bool,
-    /// Dial a member elsewhere than where it is advertised: through a proxy or a forwarded port.
+    /// Connect to a member at this address instead of its advertised one, such as through a proxy.
     #[arg(long = "dial", value_name = "NODE=IP:PORT", value_parser = node_address)]
     dial: Vec<(NodeId, SocketAddr)>,
     /// Data groups of the cluster, the same on all its nodes.
     #[arg(long, default_value_t = 1)]
     groups: u32,
-    /// So many nodes belong to each data group at first, the same on all nodes; the groups follow one another around them. All,
-    /// unless said.
+    /// Initial replicas per data group, placed round-robin; the same on all nodes [default: all nodes]
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
     /// Shards of the cluster, the same on all its nodes.
     #[arg(long, default_value_t = 64)]
     shards: u32,
-    /// So many changes of each shard are kept for those who watch keys, the same on all nodes: after a break they miss nothing
-    /// that is kept. Snapshots hold them. An even share of 262,144, unless said, and at most 8,192.
+    /// Changes retained per shard so that watchers can resume; the same on all nodes. Snapshots include them
+    /// [default: 262144 / shards, at most 8192]
     #[arg(long, value_name = "N")]
     kept_changes: Option<u32>,
-    /// How often a leader says that it is there.
+    /// Heartbeat interval.
     #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = duration::parse)]
     heartbeat: Duration,
-    /// How long a follower waits for a leader before it campaigns; up to a quarter as long again by chance. With `--reads lease`
-    /// the shortest of all nodes bounds the leases; when it is shortened, or leases are given up, wait for as long as the old one before the start.
+    /// Minimum election timeout; up to a quarter is added at random. With `--reads lease`, the shortest
+    /// timeout of all nodes bounds the lease. After shortening it or disabling leases, wait for the old
+    /// timeout before restarting.
     #[arg(long, value_name = "TIME", default_value = "250ms", value_parser = duration::parse)]
     election_timeout: Duration,
-    /// A group takes a snapshot after so many entries.
+    /// Take a snapshot after this many entries.
     #[arg(long, value_name = "N", default_value_t = SNAPSHOT_ENTRIES)]
     snapshot_entries: u64,
-    /// A group takes a snapshot, too, when its log has grown by more bytes than this, or by a quarter of its state
-    /// if that is more; about as much of the log is kept behind it, and four times as much for who is being brought up to date.
+    /// Also take a snapshot when the log grows by this many bytes, or by a quarter of the state if that is
+    /// more. Up to this much log is kept after compaction, and four times as much for a follower that is
+    /// catching up.
     #[arg(long, value_name = "BYTES", default_value_t = SNAPSHOT_BYTES)]
     snapshot_bytes: u64,
-    /// Whether writes wait for the disk. `never` survives the death of the process, not that of the machine.
+    /// Whether writes are synced. With `never`, data survives a process crash but not a power failure.
     #[arg(long, value_name = "WHEN", default_value = "always")]
     sync: SyncWhen,
-    /// How a leader makes sure that it still leads before it answers a read. `lease` is quicker where all nodes are started with
-    /// it, and right as long as no node's clock runs more than a tenth faster than another's, and no machine is suspended.
+    /// How a leader confirms its leadership before a read. `lease` is faster if all nodes use it, and is safe
+    /// only if clock rates differ by at most 10% and no machine is suspended.
     #[arg(long, value_name = "HOW", default_value = "quorum")]
     reads: Reads,
     /// Seed of the random timeouts.
@@ -149,7 +151,7 @@ struct StartArgs {
 enum Reads {
     /// A majority answers a round of heartbeats first
     Quorum,
-    /// A majority that was heard lately keeps from electing anybody else
+    /// A recently acknowledged heartbeat rules out another leader
     Lease,
 }
 
@@ -159,7 +161,7 @@ enum SyncWhen {
     Never,
 }
 
-/// Runs the command to its end.
+/// Executes the command.
 #[must_use]
 pub fn run(args: NodeArgs) -> ExitCode {
     match args.command {
@@ -237,8 +239,8 @@ impl StartArgs {
     }
 }
 
-/// How a member that may have forgotten something is replaced, in commands to paste: as a new one with a directory of its own, and
-/// an id that is higher than any that was heard of. Who has another's id would be taken for that one, at a new address.
+/// Returns the commands that replace a member that may have lost state. The new id is higher than any known
+/// one, since a reused id would be mistaken for that node at a new address.
 fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     let NodeConfig { node, cluster, listen, members, .. } = config;
     let layout = config.layout();
@@ -248,10 +250,10 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
         return "nobody else has what it held, unless nodes were added later: restore the last copy of its directory"
             .to_owned();
     }
-    // One that joined knows no others by its flags.
+    // A joined node's flags list no other members.
     let endpoints = if others.is_empty() { "$ORDEAL_ENDPOINTS".to_owned() } else { others.join(",") };
     let last = members.keys().copied().max().unwrap_or(*node).max(newest);
-    // Of two that are replaced at the same time each gets another: by its place among all.
+    // Offset by position, so that nodes replaced at the same time get different ids.
     let place = u32::try_from(members.range(..node).count()).unwrap_or(0);
     let (new, address) = (NodeId(last.0 + 1 + place), members.get(node).unwrap_or(listen));
     let dir = format!("{}-{new}", config.dir.display());
@@ -271,7 +273,7 @@ fn with_signals(mut server: Server) -> Result<Server, ServerError> {
     Ok(server)
 }
 
-/// The one line that whoever started us waits for. If nobody reads it any more, nobody misses it.
+/// Prints the ready line. A closed stdout is ignored.
 fn announce(id: NodeId, address: SocketAddr) {
     tracing::info!(node = %id, %address, "ready");
     let mut stdout = std::io::stdout().lock();
@@ -284,7 +286,7 @@ fn fail(error: &str, hint: &str, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// A broken promise of ours ends the process at once, in whichever thread it was found, with nothing more written.
+/// Makes a panic on any thread abort the process before anything else is written.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -293,8 +295,8 @@ fn abort_on_panic() {
     }));
 }
 
-/// The system clears fresh memory when it is touched first, for large pages 2 MiB at once: 1 to 4 ms in the middle of a turn, for
-/// which all clients wait. What is read at the start comes faster with them.
+/// Disables transparent huge pages after recovery, which benefits from them. Zeroing a 2 MiB page would stall
+/// the event loop for 1 to 4 ms.
 fn take_memory_in_small_pages() {
     if let Err(errno) = nix::sys::prctl::set_thp_disable(true) {
         warn!(%errno, "large pages stay allowed: now and then a client will wait for one");
@@ -312,7 +314,7 @@ fn unique(flag: &str, pairs: Vec<(NodeId, SocketAddr)>) -> Result<BTreeMap<NodeI
 }
 
 fn address(text: &str) -> Result<SocketAddr, String> {
-    // A name is not looked up here: it would stop the loop for as long as the name server likes.
+    // Host names are not resolved, because a DNS lookup would block the event loop.
     text.parse().map_err(|_| format!("`{text}` is no address, expected an IP and a port like 127.0.0.1:7101"))
 }
 

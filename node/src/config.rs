@@ -1,4 +1,4 @@
-//! What a node is told once, checked before anything is touched.
+//! A node's settings, validated before any file or socket is opened.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,13 +14,13 @@ use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::raft::{self, lease_ticks};
 use crate::storage::{self, Identity};
 
-/// One tick of the clock: a fifth of a heartbeat by default, so that timeouts are fine enough to differ by chance.
+/// The tick length: a fifth of the default heartbeat, fine enough to randomize timeouts.
 pub const TICK: Duration = Duration::from_millis(10);
 
 /// Members of a cluster.
 pub const MEMBERS_MAX: usize = raft::MEMBERS_MAX;
 
-/// Changes that a shard may keep for those who watch keys.
+/// Upper limit on the changes retained per shard for watchers.
 pub const KEPT_CHANGES_MAX: u32 = 1 << 18;
 
 /// Settings of a node.
@@ -34,38 +34,38 @@ pub struct NodeConfig {
     pub dir: PathBuf,
     /// Where it listens; port 0 takes any free one.
     pub listen: SocketAddr,
-    /// Members with their advertised addresses, this one among them. All voters of a cluster that begins; afterwards the log
-    /// says who belongs to it.
+    /// Members and their advertised addresses, including this node. They are the voters at bootstrap;
+    /// afterwards the log defines membership.
     pub members: BTreeMap<NodeId, SocketAddr>,
-    /// Whether this node joins a cluster that there is: it waits to be added.
+    /// Whether this node waits to be added to an existing cluster.
     pub join: bool,
-    /// Where this node dials some of the others instead: a proxy, a forwarded port.
+    /// Overrides of peers' addresses, for proxies and forwarded ports.
     pub dial: BTreeMap<NodeId, SocketAddr>,
     /// Number of data groups, g1 and so on.
     pub groups: u32,
-    /// So many nodes belong to each of them at first; `None`: all.
+    /// Initial replicas per data group; `None` for all nodes.
     pub replicas: Option<u32>,
     /// Number of shards of the cluster.
     pub shards: u32,
-    /// Changes of each shard that are kept for those who watch keys; `None`: an even share of what a node can keep.
+    /// Changes retained per shard for watchers; `None` for an equal share of the node's limit.
     pub kept_changes: Option<u32>,
-    /// A leader's heartbeat goes out so often.
+    /// Heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower campaigns when it heard no leader for so long, and up to a quarter as long again by chance.
+    /// Minimum election timeout; up to a quarter is added at random.
     pub election_timeout: Duration,
-    /// A group takes a snapshot after so many entries.
+    /// Entries between snapshots.
     pub snapshot_entries: u64,
-    /// A group takes a snapshot, too, after so many bytes of entries.
+    /// Bytes of entries between snapshots.
     pub snapshot_bytes: u64,
     /// Whether a sync reaches the disk.
     pub sync: SyncMode,
-    /// Whether leaders answer reads under a lease, without asking a majority each time. Only while all voters promise it.
+    /// Whether leaders serve reads under a lease. Effective only if all voters enable it.
     pub leases: bool,
     /// Seed of the random timeouts; nodes draw differently from the same one.
     pub seed: u64,
 }
 
-/// Settings that make no sense.
+/// Invalid settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The node is not among the members.
@@ -77,17 +77,17 @@ pub enum ConfigError {
     /// An address for the node itself.
     #[error("--dial names {node} itself")]
     Dial {
-        /// Who is named.
+        /// The node.
         node: NodeId,
     },
     /// A number is out of its range.
     #[error("{what} is {found}, expected {expected}")]
     Range {
-        /// Which number.
+        /// The setting.
         what: &'static str,
-        /// What it is.
+        /// Its value.
         found: String,
-        /// What it may be.
+        /// The allowed range.
         expected: String,
     },
 }
@@ -123,15 +123,15 @@ impl NodeConfig {
         }
     }
 
-    /// Whether the settings make sense together.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// [`ConfigError`] for the first that does not.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !self.members.contains_key(&self.node) {
             return Err(ConfigError::NoMember { node: self.node });
         }
-        // Others may be named that are no members yet.
+        // Nodes that are not yet members are allowed.
         if self.dial.contains_key(&self.node) {
             return Err(ConfigError::Dial { node: self.node });
         }
@@ -145,7 +145,7 @@ impl NodeConfig {
         range("--groups", u64::from(self.groups), 1, u64::from(GROUPS_MAX))?;
         range("--shards", u64::from(self.shards), 1, u64::from(SHARDS_MAX))?;
         if let Some(replicas) = self.replicas {
-            // Who joins knows of itself alone.
+            // A joining node may list only itself.
             let most = if self.join { MEMBERS_MAX as u64 } else { self.members.len() as u64 };
             range("--replicas", u64::from(replicas), 1, most)?;
         }
@@ -156,24 +156,24 @@ impl NodeConfig {
         range("--snapshot-bytes", self.snapshot_bytes, 1, u64::MAX)?;
         let (heartbeat, election) = (ticks(self.heartbeat), ticks(self.election_timeout));
         range("--heartbeat in ticks of 10 ms", u64::from(heartbeat), 1, 1_000)?;
-        // 3 × heartbeat, so that one lost beat is no election.
+        // Three heartbeats, so that one lost heartbeat causes no election.
         let least = 3 * u64::from(heartbeat);
         range("--election-timeout in ticks of 10 ms", u64::from(election), least, 10_000)?;
         if self.leases {
-            // A beat must be answered before the lease from the one before is over.
+            // A heartbeat must be able to renew the lease before it expires.
             let lease = lease_ticks(election).unwrap_or(0);
             range("the lease in ticks of 10 ms", u64::from(lease), u64::from(heartbeat) + 1, u64::MAX)?;
         }
         Ok(())
     }
 
-    /// Whose data directory it is.
+    /// The identity to store in the data directory.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity { cluster: self.cluster, node: self.node, layout: self.layout() }
     }
 
-    /// With whom a new data directory is begun: nobody, when the node joins.
+    /// The initial members for a new data directory. Empty when joining.
     #[must_use]
     pub fn first_members(&self) -> BTreeMap<NodeId, String> {
         if self.join { BTreeMap::new() } else { self.advertised() }
@@ -183,7 +183,7 @@ impl NodeConfig {
         self.members.iter().map(|(&node, address)| (node, address.to_string())).collect()
     }
 
-    /// What the engine is told, given with whom the data directory was begun.
+    /// The engine's settings, given the data directory's initial members.
     #[must_use]
     pub fn engine(&self, first: BTreeMap<NodeId, String>) -> EngineConfig {
         let now = self.advertised();
@@ -212,7 +212,7 @@ impl NodeConfig {
         Layout { groups, replicas, shards, kept_changes }
     }
 
-    /// What the storage is told.
+    /// The storage settings.
     #[must_use]
     pub fn storage(&self) -> storage::Options {
         storage::Options { sync: self.sync, ..storage::Options::default() }

@@ -1,4 +1,5 @@
-//! The server: one OS process that hosts Raft groups over one event loop, one connection a peer and one log.
+//! The server: one process that hosts many Raft groups on one event loop, one connection per peer and one
+//! WAL.
 //!
 //! ```text
 //!   cli, config ─▶ server ─────────▶ storage ─────▶ wal
@@ -9,9 +10,9 @@
 //!                     └────▶ shard ──▶ kv
 //! ```
 //!
-//! Pure rooms (`raft`, `kv`, `shard`, `controller`, `mover`, `engine`) read no clock, open no file or socket, start no thread and draw no
-//! randomness but from a seeded generator handed in: the same inputs give the same outputs, byte for byte. The rooms with
-//! hands are `storage` (disk), `server` (network, time, signals) and `inspect` (a look at the disk). tests/tidy.rs of the workspace holds these edges.
+//! `raft`, `kv`, `shard`, `controller`, `mover` and `engine` are sans-I/O and deterministic: they use no
+//! clock, file, socket or thread, and only seeded randomness. `storage`, `server` and `inspect` perform the
+//! I/O. The workspace's `tests/tidy.rs` enforces these dependencies.
 
 pub mod cli;
 pub mod config;

@@ -1,5 +1,4 @@
-//! The node's log for people: lines on stderr, for which nobody waits. Where nobody reads them, as of a pipe that a script forgot or a terminal
-//! that stands still, lines are lost, and not the node's time.
+//! Non-blocking logging to stderr. If the reader stalls, lines are dropped rather than blocking the node.
 
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -7,10 +6,10 @@ use std::os::fd::AsFd;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tracing_subscriber::EnvFilter;
 
-/// What a pipe that says that it takes something takes at once: a page.
+/// Bytes that a writable pipe accepts without blocking.
 const AT_ONCE: usize = 4096;
 
-/// Logs what ORDEAL_LOG asks for from here on.
+/// Starts logging at the level in `ORDEAL_LOG`.
 pub(crate) fn log() {
     let filter = EnvFilter::try_from_env("ORDEAL_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -18,13 +17,13 @@ pub(crate) fn log() {
         .with_env_filter(filter)
         .with_writer(|| Unawaited(io::stderr().lock()))
         .with_ansi(colour)
-        // It would say on stderr that stderr takes nothing, and panic: on a full disk that was the end of the node.
+        // Reporting a failed write to stderr on stderr would panic, as on a full disk.
         .log_internal_errors(false);
-    // Whoever embeds us may have set one up already; then that one is used.
+    // An embedding program may already have installed a subscriber.
     let _set_up_already = log.try_init();
 }
 
-/// Takes all that it is given at once, and drops what would have to wait.
+/// A writer that drops data instead of blocking.
 struct Unawaited<W>(W);
 
 impl<W: Write + AsFd> Write for Unawaited<W> {

@@ -1,21 +1,20 @@
-//! How shards are shared out: as many for each group as for any other, or one more; and of all the ways to do so, one that
-//! changes the fewest targets.
+//! Rebalances shards so that groups differ by at most one, changing as few targets as possible.
 //!
-//! Targets say where a shard is to be, which is where it is but for the moves that are open. Where the number of changed targets
-//! leaves a choice, it is for what spares a move: a shard whose data has not come yet is given away first, and to its owner
-//! if that group needs one. What is left to choose falls to the smaller number.
+//! A shard's *target* is its intended owner, and differs from the owner only during a migration. Ties are
+//! broken to save migrations: a shard whose data has not yet arrived is reassigned first, preferably to its
+//! owner. Remaining ties go to the smaller id.
 //!
-//! Another way to choose is another [`super::COMMAND_VERSION`].
+//! Any change to this algorithm needs a new [`super::COMMAND_VERSION`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{GroupId, Owner};
 
-/// Shares all shards out among the groups that stay. `targets` and `owners` are by shard.
+/// Distributes all shards over the `staying` groups. `targets` and `owners` are indexed by shard.
 ///
 /// # Panics
-/// When no group stays.
+/// If `staying` is empty.
 pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTreeSet<GroupId>) {
     assert!(targets.len() == owners.len(), "each shard has a target and an owner");
     let quotas = quotas(targets, owners, staying);
@@ -55,8 +54,8 @@ pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTree
     assert!(taken == free.len(), "the quotas are all shards, so that each finds a group");
 }
 
-/// How many shards each group is to have. The groups with more than an equal share keep one more than it, as far as that goes:
-/// each of those that keeps it saves a move.
+/// Each group's shard quota. The remainder goes to groups already above the equal share, which saves
+/// migrations.
 fn quotas(targets: &[GroupId], owners: &[Owner], staying: &BTreeSet<GroupId>) -> BTreeMap<GroupId, usize> {
     assert!(!staying.is_empty(), "somebody owns the shards");
     let wanted = count(targets.iter().copied());

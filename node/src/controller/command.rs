@@ -1,11 +1,10 @@
-//! What stands in the log of group 0: a closed set of commands.
+//! The commands in the controller's log.
 //!
 //! ```text
 //!   command  :=  version u8 | which command, and what it holds, by the codec of the wire
 //! ```
 //!
-//! The version is that of what commands *do*, too: replicas of two builds must share the shards out alike, so another way
-//! of doing it is another version.
+//! The version covers semantics as well as encoding, because all replicas must rebalance identically.
 
 use std::sync::Arc;
 
@@ -18,68 +17,67 @@ use serde::{Deserialize, Serialize};
 /// Version of the encoding, and of the effect: the first byte of every command.
 pub const COMMAND_VERSION: u8 = 1;
 
-/// The longest command: all groups that there may be are made, each member with a number and a length of up to 9 bytes beside its
-/// address, and a number and a directory beside that. Some 280 KB.
+/// Size of the largest command, about 280 KB: creating the maximum number of groups with the maximum number
+/// of members.
 pub const COMMAND_BYTES_MAX: usize = 64 + GROUPS_MAX as usize * (16 + MEMBERS_MAX * (ADDRESS_BYTES_MAX + 36));
 
 /// A change of the controller's state. New variants go to the end, as the encoding numbers them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// An administrator's, exactly once: done only if no administrator's change is newer than `base`.
+    /// An idempotent admin command. It applies only if no admin change is newer than `base`.
     Admin {
         /// The same on every retry.
         id: CommandId,
         /// Number of the configuration that the administrator had seen.
         base: u64,
-        /// What to do.
+        /// The requested change.
         change: AdminChange,
     },
-    /// What the leader of a group says of its members. Harmless to repeat.
+    /// A leader's report of its group's members. Idempotent.
     GroupMembers {
         /// The group.
         group: GroupId,
-        /// Index in the group's log of the entry that says so.
+        /// Index of the configuration in the group's log.
         at: u64,
-        /// Who they are.
+        /// The members.
         members: Members,
     },
-    /// A move has ended: the group that was to have the shard has decided so. Harmless to repeat.
+    /// The recipient has decided a migration. Idempotent.
     MoveEnd {
-        /// Of this shard.
+        /// The shard.
         shard: ShardId,
-        /// Which.
+        /// The migration.
         id: MoveId,
-        /// How.
+        /// The outcome.
         end: MoveEnd,
     },
 }
 
-/// Bytes that are no command of this build.
+/// Why a command cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Of another build.
+    /// Unsupported format version.
     #[error("command of version {found}, this build reads {COMMAND_VERSION}")]
     Version {
         /// Its first byte.
         found: u8,
     },
-    /// Not even a version.
+    /// The command is empty.
     #[error("command without a byte")]
     Empty,
-    /// Longer than any.
+    /// The command exceeds [`COMMAND_BYTES_MAX`].
     #[error("command of {bytes} bytes, the limit is {COMMAND_BYTES_MAX}")]
     TooLong {
         /// Its length.
         bytes: usize,
     },
-    /// What follows the version does not decode.
+    /// The body is invalid.
     #[error(transparent)]
     Body(#[from] DecodeError),
 }
 
 impl Command {
-    /// The bytes for the log. Longer than [`COMMAND_BYTES_MAX`] only if the command breaks a limit of [`wire`]; then they do
-    /// not decode.
+    /// Encodes the command. If it violates a limit of [`wire`], the result may be too long to decode.
     #[must_use]
     pub fn encode(&self) -> Arc<[u8]> {
         let mut bytes = vec![COMMAND_VERSION];
@@ -87,10 +85,10 @@ impl Command {
         bytes.into()
     }
 
-    /// Reads what [`Command::encode`] wrote.
+    /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
-    /// [`CommandError`] when it did not.
+    /// If the bytes are not a valid command.
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
         let (&version, body) = bytes.split_first().ok_or(CommandError::Empty)?;
         if version != COMMAND_VERSION {

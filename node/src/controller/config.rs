@@ -1,11 +1,12 @@
-//! The state at one number, and the step to the next number, which is the only thing that changes it.
+//! The controller's state at one configuration number, and the step to the next.
 //!
-//! Invariants, see [`State::flaw`]
-//! * every shard has an owner and a target; owners are groups that are there, targets are groups that stay
-//! * a shard without an open move is where it is to be
-//! * an open move leads from the owner of its epoch to another group that is there; it is unwanted when that is not the target
-//! * one group at least stays; one that is leaving owns something or has an open move, else it is gone
-//! * epochs never fall, and rise by one at a time; ids of moves are counted, and never used twice
+//! Invariants, checked by [`State::flaw`]:
+//! * Every shard's owner is an existing group, and its target is a group that is not leaving.
+//! * A shard without an open migration is at its target.
+//! * An open migration leads from the owner to another existing group. It is *unwanted* if that is not the
+//!   target.
+//! * At least one group stays. A leaving group is removed once it has no shard or migration.
+//! * Epochs increase by one at a time, and migration ids are never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +16,15 @@ use ordeal_client::wire::{
 };
 use serde::{Deserialize, Serialize};
 
-/// All that is decided at one number.
+/// The state at one configuration number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct State {
     pub(super) configuration: Configuration,
-    /// Who is to own each shard, by its number.
+    /// The intended owner of each shard.
     pub(super) targets: Vec<GroupId>,
-    /// The last number that an administrator made.
+    /// The number of the last admin change.
     pub(super) asked: u64,
-    /// The next move's.
+    /// The next migration id.
     pub(super) next_move: MoveId,
 }
 
@@ -35,11 +36,11 @@ pub(super) struct ShardState {
     pub(super) open: Option<Move>,
 }
 
-/// What one number changes.
+/// The difference between two consecutive configurations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Step {
     pub(super) cause: Cause,
-    /// Groups that come or change; `None`: that go.
+    /// Added or changed groups; `None` removes one.
     pub(super) groups: BTreeMap<GroupId, Option<GroupInfo>>,
     /// Shards that change.
     pub(super) shards: BTreeMap<ShardId, ShardState>,
@@ -52,7 +53,7 @@ impl Step {
 }
 
 impl ShardState {
-    /// Opens a move if the shard is to be elsewhere; if one is open, notes whether it still leads there.
+    /// Opens a migration if the shard is not at its target, or updates whether the open one is wanted.
     pub(super) fn settle(mut self, next_move: &mut MoveId) -> Self {
         match &mut self.open {
             Some(open) => open.unwanted = open.to != self.target,
@@ -67,14 +68,15 @@ impl ShardState {
         self
     }
 
-    /// Whether the shard is of any concern to a group: owned by it, or moving to it. (A move *from* it is of its shard.)
+    /// Whether `group` owns the shard or is receiving it.
     pub(super) fn concerns(&self, group: GroupId) -> bool {
         self.owner.group == group || self.open.is_some_and(|open| open.to == group)
     }
 }
 
 impl State {
-    /// The first number: shard `s` belongs to the group at place `s mod groups`. Groups may have no members yet.
+    /// The initial state: shard `s` belongs to the group at position `s mod groups`. Groups may have no
+    /// members yet.
     pub(super) fn first(shards: u32, groups: &BTreeMap<GroupId, Members>) -> Self {
         assert!((1..=SHARDS_MAX).contains(&shards), "a cluster has 1 to {SHARDS_MAX} shards, not {shards}");
         let ids: Vec<GroupId> = groups.keys().copied().collect();
@@ -91,14 +93,14 @@ impl State {
         State { configuration, targets, asked: NUMBER_FIRST, next_move: MoveId(1) }
     }
 
-    /// A shard as it is; `None` where there is no such shard.
+    /// A shard's state, if it exists.
     pub(super) fn shard(&self, shard: ShardId) -> Option<ShardState> {
         let owner = self.configuration.owner(shard)?;
         let open = self.configuration.moves.get(&shard).copied();
         Some(ShardState { owner, target: self.targets[shard.0 as usize], open })
     }
 
-    /// The groups that own shards, and go on doing so.
+    /// The groups that are not leaving.
     pub(super) fn staying(&self) -> BTreeSet<GroupId> {
         let groups = self.configuration.groups.iter();
         groups.filter(|(_, info)| !info.leaving).map(|(&group, _)| group).collect()
@@ -132,8 +134,8 @@ impl State {
         }
     }
 
-    /// Whether a step leads on from here: its shards exist; another owner is the one that the open move leads to, with the
-    /// next epoch, and else the epoch stays; moves that it opens have the next ids.
+    /// Whether `step` is a valid successor: its shards exist, owners and epochs change only by an open
+    /// migration, and new migrations have the next ids.
     pub(super) fn leads_on(&self, step: &Step) -> bool {
         let mut next_move = self.next_move;
         step.shards.iter().all(|(&shard, after)| {
@@ -149,12 +151,12 @@ impl State {
         })
     }
 
-    /// What is wrong with this state; `None`: nothing. Looks at all of it.
+    /// Returns the first violated invariant, if any.
     pub(super) fn flaw(&self) -> Option<&'static str> {
         let Configuration { groups, owners, moves, .. } = &self.configuration;
         let staying = self.staying();
         let all: Vec<ShardState> = (0..).map(ShardId).map_while(|shard| self.shard(shard)).collect();
-        // Who began with the cluster says who its members are as soon as it has a leader.
+        // An initial group reports its members once it has a leader.
         let sound = |info: &GroupInfo| match info.members.len() {
             0 => info.at == 0,
             members => members <= MEMBERS_MAX,

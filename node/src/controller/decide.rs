@@ -1,4 +1,4 @@
-//! The step that a command leads to, or the objection to it. Nothing here changes anything: what is refused has no effect.
+//! Validates a command and computes its step. These functions are pure, so a rejected command has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::balance::balance;
 use super::config::{ShardState, State, Step};
 
 impl State {
-    /// What an administrator asks for.
+    /// The step for an admin command.
     pub(super) fn admin(&self, id: CommandId, change: &AdminChange) -> Result<Step, Objection> {
         let mut step = Step::new(Cause::Asked { command: id, change: change.clone() });
         let mut targets = self.targets.clone();
@@ -54,7 +54,7 @@ impl State {
         Ok(step)
     }
 
-    /// What a group says of its members.
+    /// The step for a membership report.
     pub(super) fn members(&self, group: GroupId, at: u64, members: &Members) -> Result<Step, Objection> {
         let known = self.group(group)?;
         if at <= known.at {
@@ -66,7 +66,7 @@ impl State {
         Ok(step)
     }
 
-    /// A move has ended. `None`: it is not open.
+    /// The step that ends a migration, or `None` if it is not open.
     pub(super) fn move_end(&self, shard: ShardId, id: MoveId, end: MoveEnd) -> Option<Step> {
         let mut now = self.shard(shard)?;
         let ended = now.open.take().filter(|open| open.id == id)?;
@@ -114,7 +114,7 @@ impl State {
                 return Err(bad_address(group, node, 0));
             }
         }
-        // Those that come back are told by their new members alone.
+        // For a rejoining group, only the new members count.
         let there = groups.iter().filter(|(group, _)| !joining.contains_key(group));
         let there = there.map(|(&group, info)| (group, &info.members));
         let all: Vec<(GroupId, &Members)> =
@@ -125,7 +125,7 @@ impl State {
         for (&group, members) in joining {
             all.iter().try_for_each(|&(other, others)| one_address(group, members, other, others))?;
         }
-        // What a group that comes back said of itself before counts no more: it may have been set up anew.
+        // A rejoining group may have been recreated, so its earlier reports are void.
         let info = |members: &Members| GroupInfo { members: members.clone(), at: 0, leaving: false };
         Ok(joining.iter().map(|(&group, members)| (group, Some(info(members)))).collect())
     }
@@ -157,7 +157,7 @@ impl State {
         balance(targets, &self.configuration.owners, &staying);
     }
 
-    /// Groups that are leaving, and have nothing left after this step, go with it.
+    /// Removes leaving groups that have nothing left after this step.
     fn dismiss(&self, step: &mut Step) {
         let now = &self.configuration;
         let leaving = |(&group, info): (&GroupId, &GroupInfo)| {
@@ -176,7 +176,7 @@ impl State {
     }
 }
 
-/// Whether these can be a group's members. An address may be empty as far as a group itself says so: its log may be that old.
+/// Validates a group's members. A group's own report may have empty addresses, from an old log.
 fn fit(group: GroupId, members: &Members) -> Result<(), Objection> {
     if !(1..=MEMBERS_MAX).contains(&members.len()) || members.contains_key(&NodeId(0)) {
         let members = members.len() as u64;
@@ -190,7 +190,7 @@ fn bad_address(group: GroupId, node: NodeId, bytes: usize) -> Objection {
     Objection::Address { group, node, bytes: bytes as u64, limit: ADDRESS_BYTES_MAX as u64 }
 }
 
-/// A node that belongs to two groups is one process, in one place.
+/// Checks that a node in two groups has the same address in both.
 fn one_address(group: GroupId, members: &Members, other: GroupId, others: &Members) -> Result<(), Objection> {
     for (&node, address) in members {
         if let Some(elsewhere) = others.get(&node).filter(|elsewhere| *elsewhere != address) {

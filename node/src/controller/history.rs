@@ -1,7 +1,7 @@
-//! All numbers, for ever: the state at some of them, and the steps between. So a number costs what it changes, and is
-//! found again by taking as many steps as an era has.
+//! Every past configuration, stored as *eras*: a checkpoint and the steps after it. A query replays at most
+//! one era.
 //!
-//! A copy shares all eras; the last one is copied when the next step is added to it.
+//! Clones share the eras, and the last one is copied on write.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use ordeal_client::wire::{Cause, Configuration, GroupInfo, NUMBER_FIRST};
 
 use super::config::{State, Step};
 
-/// What all steps may take, encoded: more than a million ends of moves. Administrators are refused afterwards; moves end all the
-/// same.
+/// Limit on the encoded size of all steps, over a million migrations. Beyond it, admin commands are rejected
+/// but migrations still finish.
 pub const HISTORY_BYTES_MAX: usize = 64 << 20;
 
-/// All numbers.
+/// All configurations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct History {
-    /// By ascending number; there is one at least.
+    /// In ascending order; never empty.
     eras: Vec<Arc<Era>>,
     /// Length of all steps, encoded.
     bytes: usize,
@@ -27,8 +27,8 @@ struct Era {
     first: State,
     /// Each leads to the next number.
     steps: Vec<Step>,
-    /// Shards, groups and members that may change yet before the era ends: as many as its first state has. So that state takes no
-    /// more room than the steps, and a number is found with no more changes than that.
+    /// Changes left before the next checkpoint. It starts at the checkpoint's size, which bounds both space
+    /// and replay time.
     left: usize,
 }
 
@@ -49,12 +49,12 @@ impl History {
         }
     }
 
-    /// Whether no administrator's change finds room any more.
+    /// Whether [`HISTORY_BYTES_MAX`] is reached.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= HISTORY_BYTES_MAX
     }
 
-    /// The configuration of a number; `None` where there is none yet.
+    /// The configuration with this number, if it exists.
     pub(super) fn query(&self, number: u64) -> Option<Configuration> {
         let after = self.eras.partition_point(|era| era.first() <= number);
         let era = self.eras[..after].last()?;
@@ -64,7 +64,7 @@ impl History {
         Some(state.configuration)
     }
 
-    /// What `of` finds in a cause, the newest first, and the number that the cause made.
+    /// Searches the causes, newest first, and returns the match with its configuration number.
     pub(super) fn find_map<'a, T>(&'a self, of: impl Fn(&'a Cause) -> Option<T>) -> Option<(u64, T)> {
         let mut causes = self.eras.iter().rev().flat_map(|era| {
             let steps = era.steps.iter().enumerate().rev();
@@ -78,7 +78,7 @@ impl History {
         self.eras.iter().flat_map(|era| &era.steps)
     }
 
-    /// What the first number was made of.
+    /// The initial configuration.
     pub(super) fn first(&self) -> &Configuration {
         let first = &self.eras[0].first.configuration;
         assert!(first.number == NUMBER_FIRST, "the first era begins at the beginning");
@@ -104,7 +104,7 @@ fn things(info: &GroupInfo) -> usize {
 
 #[cfg(test)]
 impl History {
-    /// As if its steps were that long.
+    /// Pretends that the steps take `bytes`.
     pub(super) fn fill(&mut self, bytes: usize) {
         self.bytes = bytes;
     }

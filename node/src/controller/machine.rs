@@ -1,10 +1,9 @@
-//! The controller's state, and what a command does to it.
+//! The controller's state machine.
 //!
-//! Invariants
-//! * `applied` and the effect change together: the state is that of exactly the entries up to `applied`
-//! * entries are applied by index without a gap, each once
-//! * what a number means never changes; a command that is not [`Decision::Done`] changes nothing but `applied`
-//! * an administrator's command is done once: whenever it comes again, it is told the number that it made
+//! Invariants:
+//! * The state reflects exactly the entries through `applied`, each applied once and in order.
+//! * A numbered configuration never changes. Only a [`Decision::Done`] command changes more than `applied`.
+//! * Admin commands are idempotent: a retry returns the original configuration number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +21,19 @@ use crate::mutant::mutant;
 
 /// The replicated state machine of group 0.
 ///
-/// A copy costs as much as the newest configuration; it shares all others.
+/// A clone copies the latest configuration and shares the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: u64,
     pub(super) state: State,
     pub(super) history: History,
-    /// Checksum of the first number and all steps, each over those before.
+    /// Chained checksum of the initial configuration and all steps.
     chain: u64,
-    /// The groups that were made since the first number, as the steps say.
+    /// The groups created after bootstrap, derived from the steps.
     created: Arc<BTreeMap<GroupId, Created>>,
 }
 
-/// How a group was made that did not begin with the cluster. Of each number there is one such group, for ever.
+/// A group created after bootstrap. Its id is never reused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
     /// Its first members.
@@ -44,10 +43,11 @@ pub struct Created {
 }
 
 impl Machine {
-    /// The state before the first entry: number 1, in which shard `s` belongs to the group at place `s mod groups`.
+    /// Creates configuration 1, in which shard `s` belongs to the group at position `s mod groups`.
     ///
     /// # Panics
-    /// When these are no groups and shards of a cluster: see [`wire::SHARDS_MAX`], [`wire::GROUPS_MAX`], [`wire::MEMBERS_MAX`].
+    /// If the arguments are empty or exceed [`wire::SHARDS_MAX`], [`wire::GROUPS_MAX`] or
+    /// [`wire::MEMBERS_MAX`].
     #[must_use]
     pub fn new(shards: u32, groups: &BTreeMap<GroupId, Members>) -> Self {
         let machine = Self::begin(State::first(shards, groups));
@@ -56,18 +56,18 @@ impl Machine {
         machine
     }
 
-    /// As [`Machine::new`], from a state that may make no sense.
+    /// Like [`Machine::new`], without validation.
     pub(super) fn begin(first: State) -> Self {
         let chain = digest::hash(&wire::encode(&first));
         let created = Arc::default();
         Machine { applied: 0, history: History::new(first.clone()), state: first, chain, created }
     }
 
-    /// Applies the command at `index`; the decision is for whoever waits for it, and the same on every replica.
+    /// Applies the command at `index`. The decision is the same on every replica.
     ///
     /// # Panics
-    /// When the index is not the next one, or the bytes are no command: both were checked when it was proposed, so
-    /// a replica that finds this must not go on.
+    /// If `index` is not the next one, or the command is invalid. Commands are validated before they are
+    /// proposed.
     pub fn apply(&mut self, index: u64, bytes: &[u8]) -> Decision {
         let command = Command::decode(bytes)
             .unwrap_or_else(|error| panic!("entry {index} was validated before it was proposed: {error}"));
@@ -100,19 +100,19 @@ impl Machine {
         &self.state.configuration
     }
 
-    /// The configuration of a number, the same for ever; `None` where there is none yet.
+    /// The configuration with this number, if it exists.
     #[must_use]
     pub fn query(&self, number: u64) -> Option<Configuration> {
         self.history.query(number)
     }
 
-    /// The groups that were made since the first number, whether they are there by now or have left.
+    /// The groups created after bootstrap, including those that have left.
     #[must_use]
     pub fn created(&self) -> &BTreeMap<GroupId, Created> {
         &self.created
     }
 
-    /// Which group is to own each shard, by its number. Where that is not the owner, a move is open.
+    /// Which group is to own each shard, by its number. Where that is not the owner, a migration is open.
     #[must_use]
     pub fn targets(&self) -> &[GroupId] {
         &self.state.targets
@@ -144,8 +144,7 @@ impl Machine {
         self.state.admin(id, change).map_err(Decision::Refused)
     }
 
-    /// Whether the groups that this makes, if it makes any, were never there. A number is given once: two beginnings of a group
-    /// could have majorities that know nothing of each other.
+    /// Rejects the reuse of a group id, since two bootstraps of one group could have disjoint quorums.
     pub(super) fn are_new(&self, change: &AdminChange) -> Result<(), Objection> {
         let AdminChange::Create { groups, .. } = change else { return Ok(()) };
         let first = &self.history.first().groups;
@@ -195,7 +194,7 @@ impl Machine {
         })
     }
 
-    /// Takes a step, and gives the number that it leads to.
+    /// Applies a step and returns the new configuration number.
     pub(super) fn take(&mut self, step: Step) -> u64 {
         let bytes = wire::encode(&step);
         self.chain = digest::mix(&[self.chain, digest::hash(&bytes)]);

@@ -1,4 +1,4 @@
-//! The replicated state machine of group 0, the controller: who owns which shard, in numbered configurations.
+//! The shard controller: group 0's state machine, which maps shards to groups in numbered configurations.
 //!
 //! ```text
 //!   join, leave, move ──▶ targets: the owner that each shard is to have
@@ -7,17 +7,16 @@
 //!                         open moves ──▶ the two groups move the shard ──▶ MoveEnd: owner and epoch
 //! ```
 //!
-//! Every change makes the next number, and all numbers can be asked for, for ever. Never done here: waiting for a move,
-//! asking a group, deciding by time who owns a shard, failing on one replica only. Commands that make no sense are answers,
-//! which change nothing.
+//! Every change creates a configuration, and all of them stay queryable. The controller is deterministic: it
+//! never waits, contacts a group or uses time. An invalid command is rejected without effect.
 //!
-//! * [`command`]: what stands in the log, and its encoding.
-//! * `config`: the state at one number, and the step to the next: the only thing that changes it.
-//! * `balance`: how shards are shared out among groups.
-//! * `decide`: the step that a command leads to, or the objection to it.
-//! * `history`: all numbers.
-//! * [`machine`]: all of it, driven by the log.
-//! * [`snapshot`]: the whole state as bytes, and back.
+//! * [`command`]: log commands and their encoding.
+//! * `config`: one configuration and the step to the next.
+//! * `balance`: rebalancing.
+//! * `decide`: validation of commands.
+//! * `history`: past configurations.
+//! * [`machine`]: the state machine.
+//! * [`snapshot`]: serialization.
 
 mod balance;
 pub mod command;

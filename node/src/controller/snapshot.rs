@@ -1,13 +1,12 @@
-//! The whole state as bytes, and back.
+//! Serializes and restores the controller's state.
 //!
 //! ```text
 //! snapshot := version u32 | record+                the last record is the end, nothing follows it
 //! record   := length u32 | bincode of Record
 //! ```
 //!
-//! A snapshot holds what the first number was made of, and each step from there: all numbers come back, and so does what was
-//! answered to every command. Its end holds the digest of the state that it was taken from, which the restored state must have as
-//! well, and a checksum of all bytes before it.
+//! A snapshot holds the initial configuration and every step, which restores all configurations and command
+//! results. It ends with the state's digest and a checksum of the preceding bytes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,16 +21,16 @@ use crate::kv::digest;
 /// Version of the format: the first four bytes.
 pub const SNAPSHOT_VERSION: u32 = 1;
 
-/// Bytes that are no snapshot of this build.
+/// Why a snapshot cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// Of another build.
+    /// Unsupported format version.
     #[error("snapshot of version {found}, this build reads {SNAPSHOT_VERSION}")]
     Version {
         /// Its version.
         found: u32,
     },
-    /// It ends before its end.
+    /// The snapshot is truncated.
     #[error("snapshot of {bytes} bytes is cut short")]
     CutShort {
         /// Its length.
@@ -40,23 +39,23 @@ pub enum SnapshotError {
     /// A record does not decode.
     #[error("snapshot holds a damaged record: {0}")]
     Record(#[from] DecodeError),
-    /// The records do not make a state.
+    /// The records are inconsistent.
     #[error("snapshot makes no sense: {0}")]
     Nonsense(&'static str),
 }
 
 #[derive(Serialize, Deserialize)]
 enum Record<'a> {
-    /// What the first number was made of.
+    /// The initial configuration.
     Head { applied: u64, shards: u32, groups: BTreeMap<GroupId, Cow<'a, Members>> },
-    /// What the next number changed.
+    /// The step to the next configuration.
     Step(Cow<'a, Step>),
     /// The checksum is that of all bytes before this record.
     End { digest: u64, checksum: u32 },
 }
 
 impl Machine {
-    /// The whole state.
+    /// Serializes the whole state.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         let mut bytes = SNAPSHOT_VERSION.to_le_bytes().to_vec();
@@ -73,7 +72,7 @@ impl Machine {
         bytes
     }
 
-    /// Whether a step leads on from here, and makes no group again.
+    /// Whether a step is a valid successor and reuses no group id.
     fn may_take(&self, step: &Step) -> bool {
         let makes_again = match &step.cause {
             Cause::Asked { change, .. } => self.are_new(change).is_err(),
@@ -82,11 +81,10 @@ impl Machine {
         !makes_again && self.state.leads_on(step)
     }
 
-    /// The state that a snapshot was taken from.
+    /// Restores a state from untrusted bytes.
     ///
     /// # Errors
-    /// [`SnapshotError`] when the bytes are not exactly one snapshot of this version. They come from a disk or a
-    /// leader; nothing of them is taken on trust.
+    /// If `bytes` is not exactly one valid snapshot of this version.
     pub fn restore(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let cut_short = SnapshotError::CutShort { bytes: bytes.len() };
         let (version, mut rest) = bytes.split_first_chunk::<4>().ok_or(cut_short)?;

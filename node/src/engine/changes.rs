@@ -1,12 +1,8 @@
-//! Who watches keys waits here until one of them changes, for a second at most: then it is told how far nothing did, and asks again.
+//! Key watches, served by long polling. A request waits until a watched key changes, or for one second, after
+//! which the reply only advances the watcher's position.
 //!
-//! ```text
-//!   Request ──▶ Watches, by group ──an entry was applied──▶ shard::Machine::changes ──▶ Reply
-//!                   ▲     │ └──────the group is not led here any more──────────────▶ NotLeader
-//!                   └─────┴────────nothing that concerns it: from its new mark on
-//! ```
-//!
-//! The leader answers, from what it has applied: a watcher of a leader that is none any more is told less, and nothing wrong.
+//! The leader answers from its applied state. A deposed leader may report fewer changes, but never wrong
+//! ones.
 
 use ordeal_client::wire::{
     CHANGES_BYTES_MAX, GroupId, Interest, KEY_BYTES_MAX, Mark, RefusalReason, Reply, ShardId, shard_of,
@@ -20,17 +16,16 @@ use super::waiters::{Awaited, Waiter};
 use crate::raft::{Index, Role};
 use crate::shard::Told;
 
-/// Watchers of one shard each that may wait on one node: 64 clients that watch all of 64 shards. Each looks at every change of its
-/// shard, and takes the place of one of 10,000 requests.
+/// Maximum pending watches per node, each for one shard. They also count as pending requests.
 pub const WATCHES_MAX: usize = 4_096;
 
-/// Who waits is told after so many ticks how far nothing has happened: a second.
+/// Long-poll duration: one second.
 const WATCH_TICKS: u64 = 100;
 
-/// Bytes of changes that are told in one tick of 10 ms. Who comes too late for them is told in the next.
+/// Bytes of changes sent per tick. Remaining watchers wait for the next tick.
 const TICK_BYTES_MAX: usize = 16 << 20;
 
-/// Who watches.
+/// A pending watch.
 #[derive(Debug)]
 struct Watch {
     token: u64,
@@ -40,25 +35,25 @@ struct Watch {
     behind: Option<Mark>,
 }
 
-/// Those who watch shards of a group.
+/// The watches on one group's shards.
 #[derive(Debug, Default)]
 pub(super) struct OfGroup {
-    /// In the order in which they came.
+    /// In arrival order.
     watches: Vec<Watch>,
-    /// The last entry that was applied when they were looked at; `None`: somebody was not looked at yet.
+    /// The applied index at the last check; `None` if a watch is unchecked.
     looked: Option<Index>,
 }
 
-/// All who watch keys on this node.
+/// Node-wide watch accounting.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     count: usize,
-    /// Bytes told since the last tick.
+    /// Bytes sent since the last tick.
     told_bytes: usize,
 }
 
 impl Engine {
-    /// Waits for changes of these keys of a shard, behind a mark.
+    /// Registers a watch for changes after a mark.
     pub(super) fn watch_changes(
         &mut self,
         client: ClientKey,
@@ -97,7 +92,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Tells those who watch what was applied since they were looked at. True if anybody was told anything.
+    /// Sends newly applied changes to watchers. Returns whether it sent any.
     pub(super) fn tell_watchers(&mut self) -> bool {
         let mut any = false;
         for place in 0..self.groups.len() {
@@ -109,7 +104,7 @@ impl Engine {
         any
     }
 
-    /// Time passes: who has waited for long enough, or whose group is led elsewhere, is told so.
+    /// Answers watches that timed out or whose group is now led elsewhere.
     pub(super) fn tick_watches(&mut self) {
         self.watches.told_bytes = 0;
         for place in 0..self.groups.len() {
@@ -124,7 +119,7 @@ impl Engine {
         let mut watches = std::mem::take(&mut self.groups[group].watchers.watches);
         let (before, refusal) = (watches.len(), self.not_led(group));
         watches.retain_mut(|watch| {
-            // Those who are gone.
+            // The client has disconnected.
             if !self.waiters.is_waiting(watch.token) {
                 return false;
             }
@@ -140,7 +135,7 @@ impl Engine {
         gone > 0
     }
 
-    /// What there is to tell one who watches; nothing, if it is to wait.
+    /// The reply to a watch, or `None` if it keeps waiting.
     fn look_at_watch(&mut self, group: GroupId, watch: &mut Watch, is_tick: bool) -> Option<Reply> {
         if self.watches.told_bytes >= TICK_BYTES_MAX {
             return None;
@@ -160,7 +155,7 @@ impl Engine {
         }
     }
 
-    /// What to say where this node does not lead the group.
+    /// The refusal to send if this node does not lead the group.
     fn not_led(&self, group: GroupId) -> Option<Reply> {
         let Some(member) = self.groups.get(group) else { return Some(self.moves.elsewhere(group)) };
         let status = member.raft.status();

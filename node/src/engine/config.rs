@@ -1,4 +1,4 @@
-//! What an engine is told once.
+//! The engine's settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,20 @@ use super::state::StateError;
 use crate::kv::{Kept, digest};
 use crate::raft::{self, Membership};
 
-/// A snapshot is due after so many entries, unless a node is told otherwise. It holds the last 262,144 changes, however few keys there
-/// are: much more often, and snapshots would take more of the disk than the log does. A restart applies so many in a third of a second.
+/// Default entries between snapshots. A snapshot includes up to 262,144 retained changes, so more frequent
+/// ones would write more than the log does. Replaying this many entries takes about a third of a second.
 pub const SNAPSHOT_ENTRIES: u64 = 200_000;
-/// Or after so many bytes of them: about as many, where values have 256 bytes.
+/// Default bytes of entries between snapshots. Equivalent to [`SNAPSHOT_ENTRIES`] for 256-byte values.
 pub const SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The controller's group.
 pub const CONTROLLER: GroupId = GroupId(0);
 
-/// Of the first members so many vote in the controller: two may be lost, and each change waits for three. The others learn.
+/// Initial voters of the controller. The other nodes are learners.
 const CONTROLLER_VOTERS: usize = 5;
 
-/// For followers that are being brought up to date a log may hold so many times the bytes that make a snapshot due. A snapshot of
-/// hundreds of megabytes takes seconds to send, to store and to load, and meanwhile some 30 MB a second are written.
+/// Log retained for a catching-up follower, as a multiple of `snapshot_bytes`. Writes continue during the
+/// seconds that a large snapshot takes to transfer and load.
 const CATCHING_UP_TIMES: u64 = 4;
 
 /// Settings of a node. [`EngineConfig::new`] fills in the defaults for ticks of 10 ms.
@@ -31,60 +31,61 @@ pub struct EngineConfig {
     pub node: NodeId,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its data directory: another one whenever it was begun anew.
+    /// Id of the data directory, which changes when the directory is recreated.
     pub directory: DirectoryId,
-    /// The first members of every group with their addresses, as the data directory was begun with them: all voters, this
-    /// node among them. None of them for a node that joins: it waits until a leader tells it who belongs to its groups.
+    /// The initial members and their addresses at bootstrap, including this node. Empty for a joining node,
+    /// which learns the members from a leader.
     pub members: BTreeMap<NodeId, String>,
-    /// First members that are elsewhere by now: where they were said to be at first, and where they are. Holds as long as
-    /// the log says nothing newer.
+    /// The (initial, current) address of each initial member that has moved. A newer address in the log takes
+    /// precedence.
     pub moved: BTreeMap<NodeId, (String, String)>,
-    /// The data groups that the cluster began with, from g1 on; group 0 is the controller's. At first shard s belongs to
-    /// `groups[s % len]`.
+    /// The data groups that the cluster began with, from g1 on; group 0 is the controller's. At first shard s
+    /// belongs to `groups[s % len]`.
     pub groups: Vec<GroupId>,
-    /// So many of the first members belong to each data group; `None`: all of them.
+    /// Initial replicas per data group; `None` for all nodes.
     pub replicas: Option<u32>,
     /// Shards of the whole cluster.
     pub shards: u32,
-    /// Changes of each shard that are kept for those who watch keys; `None`: as many as [`Kept::of`] so many shards says.
+    /// Changes retained per shard for watchers; `None` for the default of [`Kept::of`].
     pub kept_changes: Option<u32>,
-    /// Seed of the generators behind random timeouts; nodes and groups draw differently from the same seed.
+    /// Seed for the randomized timeouts. Each node and group derives its own stream.
     pub seed: u64,
-    /// Length of a tick, for `status` alone: nothing else here knows of milliseconds.
+    /// Length of a tick, used only in status output.
     pub tick_ms: u64,
-    /// A leader's heartbeat goes out every so many ticks.
+    /// Heartbeat interval.
     pub heartbeat_ticks: u32,
-    /// A follower waits longer than this without a leader, and up to a quarter as long again by chance, before it campaigns.
+    /// Minimum election timeout; up to a quarter is added at random.
     pub election_ticks: u32,
-    /// A group in which nothing happened for so many ticks goes to rest; never, when there is no such number.
+    /// Idle time after which a group quiesces; `None` for never.
     pub rest_after_ticks: Option<u32>,
     /// A group takes a snapshot when it has applied more entries than this since the last one.
     pub snapshot_entries: u64,
     /// A group takes a snapshot, too, when the entries applied since the last one hold more bytes than this.
     pub snapshot_bytes: u64,
-    /// A snapshot that is not longer than this stays in memory, for a follower that needs it. For longer ones another is taken
-    /// then: they would take as much memory as the state once more, and as much time to write there as to the disk.
+    /// Snapshots up to this size stay in memory for followers. Larger ones are taken again on demand, to
+    /// avoid doubling memory use.
     pub held_bytes: u64,
-    /// Entries kept in the log behind a snapshot.
+    /// Entries kept after compaction.
     pub trailing_entries: u64,
-    /// Whether leaders answer reads under a lease: see [`raft::lease_ticks`] for what clocks must promise then.
+    /// Whether leaders serve reads under a lease; see [`raft::lease_ticks`].
     pub leases: bool,
-    /// Another number each time this node starts, as good as surely.
+    /// A number that differs at every start.
     pub incarnation: u64,
-    /// Parts of a snapshot hold so many bytes.
+    /// Size of a snapshot chunk.
     pub chunk_bytes: usize,
-    /// Entries of one message hold at most so many bytes (but always at least one entry).
+    /// Maximum bytes of entries per message. At least one entry is always sent.
     pub append_bytes_max: usize,
-    /// In one turn all groups apply about so many bytes of entries at most (but each at least one entry).
+    /// Approximate limit on bytes applied per turn by all groups. Each applies at least one entry.
     pub apply_bytes_max: usize,
-    /// On a full disk so many bytes of commands are still taken from leaders, of all groups together.
+    /// Bytes of commands, over all groups, still accepted from leaders when the disk is full.
     pub full_append_bytes: usize,
     /// Version of the build, for `status`.
     pub version: String,
 }
 
 impl EngineConfig {
-    /// One data group g1 and the default tunables. The directory has the number of the node: who keeps one names it.
+    /// Creates the defaults, with one data group. The directory id is a placeholder that a persistent node
+    /// must replace.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -128,9 +129,9 @@ impl EngineConfig {
         self.groups[shard.0 as usize % self.groups.len()]
     }
 
-    /// The first members of a group. Data groups follow one another around the nodes; to the controller belong all nodes, so that
-    /// each is told who owns what, and the first few vote. Nobody, for a node that was not among the first members of the group:
-    /// its member waits until a leader tells it. Nobody, for a group that was made later: its own log says who they are.
+    /// Returns a group's initial configuration. Data groups are placed round-robin. Every node is in the
+    /// controller group, so that it learns the shard map. The result is empty if this node is not an initial
+    /// member, or if the group was created later.
     #[must_use]
     pub fn first_members(&self, group: GroupId) -> Membership {
         let nodes: Vec<NodeId> = self.members.keys().copied().collect();
@@ -166,7 +167,7 @@ impl EngineConfig {
         self.kept_changes.map_or_else(|| Kept::of(self.shards), Kept::changes)
     }
 
-    /// Where a member is, given what the log says.
+    /// A member's current address, given the one in the log.
     pub(super) fn address<'a>(&'a self, node: NodeId, logged: &'a str) -> &'a str {
         match self.moved.get(&node) {
             Some((first, now)) if first == logged => now,
@@ -185,12 +186,12 @@ impl EngineConfig {
         assert!(self.replicas != Some(0), "a group has at least one member");
     }
 
-    /// Into how many portions it divides what a node may apply in a turn: one for each group.
+    /// The number of shares of the per-turn apply limit: one per group.
     pub(super) fn portions(&self) -> usize {
         1 + self.groups.len()
     }
 
-    /// Of a member that begins so many ticks after its node.
+    /// Raft settings for a replica that starts `ticks_before` ticks after its node.
     pub(super) fn raft(&self, group: GroupId, ticks_before: u64) -> raft::Config {
         let seed = digest::mix(&[self.seed, u64::from(self.node.0), u64::from(group.0)]);
         let defaults = raft::Config::new(self.node, self.first_members(group), seed);
@@ -210,14 +211,14 @@ impl EngineConfig {
             append_bytes_max: self.append_bytes_max,
             apply_bytes_max: (self.apply_bytes_max / self.portions()).max(1),
             catching_up_bytes_max: self.snapshot_bytes.saturating_mul(CATCHING_UP_TIMES),
-            // What stays behind a snapshot is no longer than what made it due.
+            // Keep no more log than triggers a snapshot.
             trailing_bytes: self.snapshot_bytes.min(defaults.trailing_bytes),
             ..defaults
         }
     }
 }
 
-/// What the disk remembered does not fit this node.
+/// The recovered state is unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// A snapshot cannot be read.
@@ -227,7 +228,7 @@ pub enum EngineError {
         group: GroupId,
         /// The last entry that it covers.
         last: raft::LogId,
-        /// Why.
+        /// The cause.
         error: StateError,
     },
 }

@@ -1,24 +1,18 @@
-//! Groups that are made while the cluster runs.
+//! Creates groups while the cluster runs.
 //!
-//! ```text
-//!   kv groups join g3=n4,n5,n6 ──▶ controller: Create, in its log for ever ──▶ every node applies it
-//!                                                                                 │
-//!      a first member, in the directory that was named: a member of g3 that begins with entry 1@1
-//!      a first member in another directory:             no member of g3, for ever
-//!      any other node:                                  a member of g3 that waits, empty, until a leader tells it something
-//! ```
+//! `kv groups join g3=n4,n5,n6` commits a `Create` command to the controller, which keeps it forever. Every
+//! node that applies it, however late, does one of three things:
 //!
-//! Who the first members are stands in the controller's state, and stays there when the group leaves: so whoever applies its log or
-//! takes over its snapshot, however late, makes the same group. A number is given to one group, once. What the member does with that
-//! is safe by `raft/beginning.rs`, if each is begun once. That is known by two things:
+//! * An initial member with the data directory named in the command bootstraps its replica with entry `1@1`.
+//! * An initial member with a different directory never joins the group, because it may have voted there and
+//!   lost its state. It must return under a new id (`kv member add`).
+//! * Any other node creates an empty replica, which waits for a leader.
 //!
-//! * A member that began has an entry in its log, which this node made durable before it said anything in the group. It begins only
-//!   where there is none.
-//! * A log that is empty although the member began is that of a directory which was lost. The administrator's command names the
-//!   data directory of each first member, as the node itself said when it was asked: one that was begun later has another id. It
-//!   drops what is said in the group, as it may have voted there; who lost its data comes back under a new id (`kv member add`).
+//! `raft/bootstrap.rs` requires that each replica bootstraps at most once. A replica bootstraps only with an
+//! empty log, and persists the entry before it sends anything; the directory id covers the case of a lost
+//! log.
 //!
-//! What the other nodes say in a group that this one has not yet is dropped, and said again.
+//! Messages for a group that does not exist here yet are dropped and later retransmitted.
 
 use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply};
 
@@ -29,7 +23,8 @@ use crate::mutant::mutant;
 use crate::raft::{Membership, Recovered, Role};
 
 impl Engine {
-    /// Makes the groups that the controller's state names and this node has not, and begins those that it is a first member of.
+    /// Creates the groups that the controller lists and this node lacks, and bootstraps those of which it is
+    /// an initial member.
     pub(super) fn make_groups(&mut self) {
         let controller = self.groups[CONTROLLER].state.controller().expect("the controller's");
         let mut to_begin: Vec<(GroupId, Option<Membership>)> = Vec::new();
@@ -62,8 +57,8 @@ impl Engine {
         self.share_space();
     }
 
-    /// Whether an administrator's wish is for nodes and groups that there are, as the controller's leader knows. Its log decides all
-    /// else. Who follows refuses in any case, and says who leads.
+    /// On the controller's leader, checks that an admin command names existing nodes and groups. Everything
+    /// else is validated when it is applied.
     pub(super) fn check_places(&self, change: &AdminChange) -> Result<(), Reply> {
         let unfit = |words: String| Err(Reply::Refused(RefusalReason::Unfit(words)));
         let controller = &self.groups[CONTROLLER];

@@ -1,5 +1,5 @@
-//! What happens to a group's state, and to those who wait for it: entries are applied, reads answered, roles noted. This is the node's
-//! own work, and comes behind what it has for others: disks and members work meanwhile (thesis §10.2.1).
+//! Processes a group's Raft events: applies entries, serves reads and handles role changes. This runs after
+//! messages and writes are issued, so that it overlaps with the network and the disks (thesis §10.2.1).
 
 use std::collections::VecDeque;
 
@@ -14,26 +14,26 @@ use super::waiters::{Awaited, Waiter, Waiters};
 use crate::mutant::mutant;
 use crate::raft::{Entry, Event, Payload, Role};
 
-/// What an entry counts for beside its command, so that empty ones count as well: its head in the log.
+/// Per-entry overhead in the WAL, so that empty entries also count towards a snapshot.
 const ENTRY_BYTES: u64 = 64;
 
-/// So many entries are looked at together before they are applied: what they touch, some 1 KiB each, fits into a core's own
-/// cache. With fewer than the second there is nothing to gain.
+/// Entries prefetched together. Each touches about 1 KiB, so a batch fits a core's cache. Batches below
+/// `AHEAD_MIN` gain nothing.
 const AHEAD: usize = 64;
 const AHEAD_MIN: usize = 8;
 
-/// What of a node the events of its groups concern.
+/// The parts of the engine that event processing needs.
 pub(super) struct Concerned<'a> {
     pub(super) config: &'a EngineConfig,
     pub(super) waiters: &'a mut Waiters,
     pub(super) turn: &'a mut Turn,
     pub(super) outputs: &'a mut VecDeque<Output>,
-    /// Answers to those who waited.
+    /// Replies to waiting clients.
     pub(super) replies: &'a mut VecDeque<(GroupId, Waiter, Reply)>,
 }
 
 impl Group {
-    /// Lets the events happen that its member has told of, in order.
+    /// Processes the pending Raft events in order.
     pub(super) fn happen(&mut self, node: &mut Concerned<'_>) {
         let mut events = std::mem::take(&mut self.ready.events);
         for some in events.chunks(AHEAD) {
@@ -50,7 +50,7 @@ impl Group {
     fn happened(&mut self, event: &Event, node: &mut Concerned<'_>) {
         match *event {
             Event::Apply(ref entry) => self.apply(entry, node),
-            // The one that this node started from.
+            // The snapshot that was loaded at start-up.
             Event::Install(ref snapshot) if snapshot.last == self.applied => {
                 self.raft.installed(snapshot.last);
             }
@@ -79,7 +79,7 @@ impl Group {
         }
     }
 
-    /// Looks at what the entries among these events will touch.
+    /// Prefetches the memory that these entries will touch.
     fn look_ahead(&self, events: &[Event]) {
         let Some(machine) = self.state.data().filter(|_| events.len() >= AHEAD_MIN) else { return };
         let commands = events.iter().filter_map(|event| match event {
@@ -93,7 +93,7 @@ impl Group {
         std::hint::black_box(machine.look_ahead(commands));
     }
 
-    /// What a read sees that may be answered now.
+    /// Serves a confirmed read.
     fn read(&self, awaited: &Awaited) -> Reply {
         match (awaited, &self.state) {
             (Awaited::Read { key }, State::Data(machine)) => machine.read(key),

@@ -1,5 +1,5 @@
-//! Who asks for a shard while it is handed over waits here, for the few moments until its new owner is known: asking again and again
-//! takes longer, and answers nothing sooner. What is held here had no effect: it was refused when it was applied or read.
+//! Holds refusals for a frozen shard until its new owner is known, which is faster than letting clients poll.
+//! The held requests had no effect.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
 use crate::shard::moving::Stage;
 
-/// For so many ticks: a tenth of a second, in which a shard is handed over ten times, and less than a client's first patience.
+/// Maximum hold: 100 ms, about ten handovers and less than a client's first attempt timeout.
 const HELD_TICKS: u64 = 10;
 
-/// Those who wait, by shard, each with the tick until which it does.
+/// Held requests by shard, each with its deadline.
 #[derive(Debug, Default)]
 pub(super) struct Frozen(BTreeMap<(GroupId, ShardId), Vec<(u64, u64)>>);
 
 impl Engine {
-    /// Answers, unless it is better to wait.
+    /// Sends a reply, or holds it if the shard is frozen.
     pub(super) fn answer(&mut self, group: GroupId, waiter: &Waiter, reply: Reply) {
         let &Waiter { client, request, awaited: _ } = waiter;
         match reply {
@@ -30,7 +30,7 @@ impl Engine {
         }
     }
 
-    /// Answers those who have waited long enough: as soon as the new owner is known, or it is clear that there is none.
+    /// Answers held requests once the handover is decided or their deadline passes.
     pub(super) fn thaw(&mut self) {
         if self.frozen.0.is_empty() {
             return;
@@ -54,12 +54,12 @@ impl Engine {
         }
     }
 
-    /// What to say of a shard that was frozen; `None` as long as nobody knows.
+    /// The refusal for a shard that was frozen, or `None` while the handover is undecided.
     fn handed_over(&self, group: GroupId, shard: ShardId) -> Option<RefusalReason> {
         let member = &self.groups[group];
         match member.state.data()?.stage(shard) {
             Stage::Frozen { epoch, id, to } => {
-                // Its recipient serves it before this log has the end of the move.
+                // The recipient serves the shard before our log records the end of the migration.
                 let taken = member.mover.as_ref().is_some_and(|(_, mover)| mover.is_taken(shard, id));
                 taken.then_some(RefusalReason::Moved { shard, epoch: epoch + 1, group: to })
             }

@@ -1,5 +1,5 @@
-//! One group on this node: its Raft member, its state machine, and the messages held back until the disk has what they
-//! promise.
+//! One group on this node: its Raft replica, its state machine, and the messages that wait for a durable
+//! write.
 
 use std::collections::VecDeque;
 
@@ -23,11 +23,11 @@ use crate::raft::{
 use crate::shard::Machine;
 use crate::shard::moving::Stage;
 
-/// A member of a group and all that belongs to it.
+/// A group's replica and related state.
 ///
-/// Invariants
-/// * `state` is what it is after exactly the entries up to `applied`
-/// * `held` is ordered by ticket; none of its tickets is durable
+/// Invariants:
+/// * `state` reflects exactly the entries through `applied`.
+/// * `held` is ordered by ticket, and none of its tickets is durable.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) id: GroupId,
@@ -40,36 +40,36 @@ pub(super) struct Group {
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries applied since.
     pub(super) bytes_since: u64,
-    /// Where its log ended when it started.
+    /// The last log index at start-up.
     pub(super) recovered: Index,
     /// Whether a snapshot is being taken.
     pub(super) taking: bool,
     /// Whether the next one is due already.
     pub(super) is_late: bool,
-    /// Until one that found no space is tried again for a follower's sake.
+    /// Backoff after a snapshot for a follower failed for lack of space.
     pub(super) no_space: Pause,
-    /// Ticks for which its log may grow as while shards arrive.
+    /// Remaining ticks of the raised snapshot threshold that applies during imports.
     pub(super) settling: u32,
-    /// A snapshot of the leader that is being turned into a state.
+    /// The received snapshot that is being decoded.
     pub(super) restoring: Option<LogId>,
     /// Ticket of the newest write given out, and of the newest known to be durable.
     issued: Ticket,
     durable: Ticket,
     writes: Writes,
-    /// Whether it wished nothing when it was last asked, and nothing has happened since but what `raft` knows of.
+    /// Whether the last poll produced nothing, and nothing outside `raft` has changed since.
     pub(super) is_quiet: bool,
     held: VecDeque<(Ticket, NodeId, Message)>,
-    /// What its member said last: empty, but for events that are still to happen.
+    /// The last `Ready`, drained except for unprocessed events.
     pub(super) ready: Ready,
-    /// Drives the moves of its shards while it leads: in this term.
+    /// The leader's migration driver, with the term that it belongs to.
     pub(super) mover: Option<(Term, Mover)>,
-    /// Whether the mover is to look how things stand.
+    /// Whether the mover should re-examine the state.
     pub(super) look: bool,
     pub(super) watchers: OfGroup,
 }
 
 impl Group {
-    /// A member as the disk remembered it, so many ticks after its node started.
+    /// Creates a group from recovered state, `ticks` after the node started.
     pub(super) fn new(
         config: &EngineConfig,
         id: GroupId,
@@ -114,7 +114,7 @@ impl Group {
         })
     }
 
-    /// Time passes, for all but the member: that has a clock of its own.
+    /// Advances all timers except Raft's, which is ticked separately.
     pub(super) fn tick(&mut self) {
         self.tick_snapshots();
         if let Some((_, mover)) = &mut self.mover {
@@ -132,13 +132,13 @@ impl Group {
         self.raft.persisted(ticket);
     }
 
-    /// Whether it has to be asked what it wishes.
+    /// Whether the group may have output.
     pub(super) fn may_wish(&self) -> bool {
         !self.is_quiet || self.raft.is_touched()
     }
 
-    /// Gives out what is work for others: for members, for the disk, for other threads. Events stay for [`Group::happen`]. False when
-    /// there is nothing of either.
+    /// Emits messages, writes and background jobs, leaving events for [`Group::happen`]. Returns false if
+    /// there was neither output nor an event.
     pub(super) fn give_out(
         &mut self,
         config: &EngineConfig,
@@ -169,7 +169,7 @@ impl Group {
         any
     }
 
-    /// All that its member has said, but the events.
+    /// Drains everything except the events from `ready`.
     fn take_ready(&mut self, outputs: &mut VecDeque<Output>) {
         for (to, message) in self.ready.send_now.drain(..) {
             outputs.push_back(Output::Send { to, group: self.id, message });
@@ -185,7 +185,7 @@ impl Group {
         self.release(outputs);
     }
 
-    /// Refuses what only a leader may do, and says who leads.
+    /// Builds a `NotLeader` refusal with a leader hint.
     pub(super) fn not_leader(&self, config: &EngineConfig, leader: Option<NodeId>) -> Reply {
         let known = self.raft.membership().addresses();
         let address =
@@ -193,7 +193,7 @@ impl Group {
         Reply::Refused(RefusalReason::NotLeader { group: self.id, leader: leader.and_then(address) })
     }
 
-    /// Whether it has a state, be it old: not while its first snapshot, or one in the place of a damaged one, is on its way here.
+    /// Whether there is any state to read. False while waiting for a first or a replacement snapshot.
     pub(super) fn has_state(&self) -> bool {
         self.applied.index > 0 || self.raft.status().first == 1
     }
@@ -252,7 +252,8 @@ impl Group {
         role == Role::Leader && self.applied.term == term
     }
 
-    /// Sees to it that there is a mover of this term: one that knows nothing of what others did in terms before.
+    /// Ensures that the mover belongs to the current term, so that no soft state survives from an earlier
+    /// one.
     pub(super) fn mover(&mut self) {
         let (term, ..) = self.raft.standing();
         if self.mover.as_ref().is_none_or(|&(of, _)| of != term) {
@@ -283,8 +284,7 @@ impl Group {
         self.writes.stored(last);
     }
 
-    /// A snapshot of the leader is a state now: it takes the place of ours. Those who still wait for what it holds hear
-    /// that nothing is known.
+    /// Installs a decoded snapshot. Returns the waiters for entries that it covers, whose outcome is unknown.
     pub(super) fn restored(&mut self, restored: Restored, waiters: &mut Waiters) -> Vec<Waiter> {
         let Restored { group: _, last, bytes, state } = restored;
         assert!(

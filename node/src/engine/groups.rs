@@ -1,4 +1,4 @@
-//! The groups of a node, side by side: they are few, none ever goes, and each turn walks through them several times.
+//! A node's groups in a sorted vector. They are few, never removed, and iterated several times per turn.
 
 use std::ops::{Index, IndexMut};
 
@@ -6,16 +6,16 @@ use ordeal_client::wire::GroupId;
 
 use super::group::Group;
 
-/// Groups by ascending id, each once. Indexing is for those that are known to be there.
+/// Groups by ascending id. Indexing with an unknown id panics.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// Of `members`, place for place: a search touches none of those.
+    /// The ids of `members`, kept separately for a cache-friendly search.
     ids: Vec<GroupId>,
     members: Vec<Group>,
 }
 
 impl Groups {
-    /// Adds one that is not there.
+    /// Adds a new group.
     pub(super) fn insert(&mut self, group: Group) {
         let place = self.ids.binary_search(&group.id).expect_err("a group is made once");
         self.ids.insert(place, group.id);
@@ -43,7 +43,7 @@ impl Groups {
         self.members.iter_mut()
     }
 
-    /// The one at a place below [`Groups::len`], for who needs all of the node between one and the next.
+    /// The group at a position below [`Groups::len`], for loops that cannot hold an iterator.
     pub(super) fn at(&mut self, place: usize) -> &mut Group {
         &mut self.members[place]
     }

@@ -1,4 +1,4 @@
-//! What goes into an engine and what comes out of it.
+//! The engine's inputs and outputs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,155 +18,155 @@ pub struct ClientKey(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchTicket(pub u64);
 
-/// What happened in the world.
+/// An external event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// A tick of time passed.
+    /// Advances time by one tick.
     Tick,
-    /// More time has passed than the ticks say: those that are missing never come.
+    /// Time has passed for which no ticks will be delivered.
     TicksLost,
-    /// A member of a group said something.
+    /// A Raft message.
     Peer {
-        /// Who.
+        /// The sender.
         from: NodeId,
-        /// In which group.
+        /// The group.
         group: GroupId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The leader of another group says something to that of a group here.
+    /// A migration message from another group's leader.
     Letter {
-        /// From this node.
+        /// The sender.
         from: NodeId,
-        /// For this group.
+        /// The target group.
         group: GroupId,
-        /// It.
+        /// The message.
         letter: Box<Letter>,
     },
-    /// The leader of a group tells the controller something: a command, which is looked at before it is believed.
+    /// A controller command from a group's leader. It is validated before use.
     Control(Arc<[u8]>),
-    /// A node is there: it says so for all groups at rest together.
+    /// A node-level heartbeat, for all quiesced groups.
     Beat(NodeId),
-    /// A long message is on its way from this node to us, or from us to it, and nothing else can pass it.
+    /// A large message to or from this peer is in transit and blocks the connection.
     LongMessage(NodeId),
     /// The connection from or to a member was closed: a hint that it may be dead, and no proof.
     PeerClosed(NodeId),
-    /// What this node says reaches this member from now on: a connection to it was made.
+    /// A connection to this peer was established.
     PeerUp(NodeId),
-    /// A client asks for something.
+    /// A client request.
     Request {
-        /// On which connection.
+        /// The client's connection.
         from: ClientKey,
-        /// What.
+        /// The request.
         request: Request,
     },
-    /// A client's connection ended: nobody waits for its answers any more.
+    /// A client disconnected.
     ClientGone(ClientKey),
     /// A batch is durable, and with it all batches before it.
     Persisted(BatchTicket),
-    /// This node is about to stop: it hands over what it leads, as far as there is somebody.
+    /// The node is about to stop and should transfer its leaderships.
     HandOver,
     /// The disk has no space for more entries, but still some for votes.
     DiskFull,
-    /// It has again.
+    /// The disk has space again.
     DiskHasRoom,
-    /// A snapshot that was asked for is done.
+    /// A [`SnapshotJob`] has finished.
     SnapshotTaken(TakenSnapshot),
-    /// A snapshot of this group that was asked for found no space: the log stays as long as it is.
+    /// The group's [`SnapshotJob`] ran out of space, so its log is not compacted.
     SnapshotGivenUp(GroupId),
-    /// The file of a snapshot of a leader is durable.
+    /// A [`StoreJob`] has finished.
     SnapshotStored(StoredSnapshot),
-    /// A snapshot of a leader is a state now.
+    /// A [`RestoreJob`] has finished.
     SnapshotRestored(Restored),
 }
 
-/// What the world should do. Outputs of one turn are given in order: a `Send` that stands before a `Persist` may leave
-/// before it; what promises something about the disk comes out only after `Input::Persisted`.
+/// An action for the driver. A `Send` need not wait for any `Persist`: messages that depend on a write are
+/// emitted only after `Input::Persisted`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Tell a member.
+    /// Send a Raft message.
     Send {
-        /// Whom.
+        /// The recipient.
         to: NodeId,
-        /// In which group.
+        /// The group.
         group: GroupId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Tell the leader of another group.
+    /// Send a migration message to another group's leader.
     Letter {
-        /// This node: it leads that group, or knows who does.
+        /// A node that leads the group or may know its leader.
         to: NodeId,
-        /// That group.
+        /// The target group.
         group: GroupId,
-        /// What.
+        /// The message.
         letter: Box<Letter>,
     },
-    /// Tell the controller.
+    /// Send a command to the controller.
     Control {
-        /// This node leads it.
+        /// The controller's leader.
         to: NodeId,
-        /// What.
+        /// The encoded command.
         command: Arc<[u8]>,
     },
-    /// [`Engine::welcome`](super::Engine::welcome) says something else from now on.
+    /// [`Engine::welcome`](super::Engine::welcome) has changed.
     Welcome,
     /// Drop this, on any thread: it may be large.
     Discard(Leftover),
-    /// Tell a node that this one is there.
+    /// Send a node-level heartbeat.
     Beat {
-        /// Whom.
+        /// The recipient.
         to: NodeId,
     },
-    /// These belong to the groups of this node from now on, and are there: links to them, and to nobody else.
+    /// The members of this node's groups have changed; keep connections to these.
     Members(BTreeMap<NodeId, String>),
     /// Make durable, in order, with one sync for all groups.
     Persist(Batch),
     /// Turn a state into a snapshot, on any thread, and give it back as `Input::SnapshotTaken`.
     TakeSnapshot(SnapshotJob),
-    /// Write a snapshot of a leader aside, on any thread, and say when it is durable by `Input::SnapshotStored`. A batch names
-    /// it afterwards.
+    /// Store a received snapshot, on any thread, and report `Input::SnapshotStored`. A later batch refers to
+    /// it.
     StoreSnapshot(StoreJob),
-    /// Turn a snapshot of a leader into a state, on any thread, and give it back as `Input::SnapshotRestored`.
+    /// Turn a snapshot of a leader into a state, on any thread, and give it back as
+    /// `Input::SnapshotRestored`.
     RestoreSnapshot(RestoreJob),
     /// Answer a client.
     Reply {
-        /// On which connection.
+        /// The client's connection.
         to: ClientKey,
-        /// What.
+        /// The reply.
         answer: Answer,
     },
 }
 
-/// A group's state as it was at an entry, to be turned into a snapshot while the group goes on. A group has one such job
-/// at a time.
+/// A copy of a group's state, to be serialized in the background. A group has one such job at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotJob {
     pub(super) group: GroupId,
     pub(super) last: LogId,
     pub(super) membership: Arc<Membership>,
-    /// Aside, as all outputs and inputs are as large as the largest.
+    /// Boxed to keep the input and output enums small.
     pub(super) state: Box<State>,
-    /// Length of the last snapshot with what was written since.
+    /// Size estimate: the last snapshot plus the entries since.
     pub(super) about_bytes: u64,
-    /// Whether only the disk is to have it.
+    /// Whether the snapshot is too large to keep in memory.
     pub(super) is_long: bool,
 }
 
-/// What came of a [`SnapshotJob`].
+/// The result of a [`SnapshotJob`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakenSnapshot {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
-    /// It.
+    /// The snapshot.
     pub snapshot: Snapshot,
     /// Length of its state.
     pub bytes: u64,
 }
 
 impl SnapshotJob {
-    /// Does it, in memory. Takes a time that grows with the state. Whoever has a disk may write it aside before it is given back, so
-    /// that its turn in the log costs no more than a mark.
+    /// Serializes the state in memory. The caller may store the file before returning the result, which keeps
+    /// that write off the WAL's thread.
     #[must_use]
     pub fn run(self) -> TakenSnapshot {
         let data = self.state.snapshot(usize::try_from(self.about_bytes).unwrap_or(0));
@@ -174,47 +174,46 @@ impl SnapshotJob {
         TakenSnapshot { snapshot: Snapshot { data: Some(data.into()), ..self.head() }, ..self.written(bytes) }
     }
 
-    /// Whether the state is so long that only the disk should have it: then it is to be written there before it is given back.
+    /// Whether the snapshot is too large for memory, and must be streamed to disk before it is reported.
     #[must_use]
     pub fn is_long(&self) -> bool {
         self.is_long
     }
 
-    /// Whose it is.
+    /// The job's group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// All but the state.
+    /// The snapshot without its data.
     #[must_use]
     pub fn head(&self) -> Snapshot {
         Snapshot { last: self.last, membership: Arc::clone(&self.membership), data: None }
     }
 
-    /// Gives the state away, a little at a time.
+    /// Streams the serialized state to `take`.
     pub fn give_state(&self, take: &mut dyn FnMut(&[u8])) {
         self.state.snapshot_in_pieces(take);
     }
 
-    /// So many bytes of state are on the disk.
+    /// The result after `bytes` of state were streamed to disk.
     #[must_use]
     pub fn written(&self, bytes: u64) -> TakenSnapshot {
         TakenSnapshot { group: self.group, snapshot: self.head(), bytes }
     }
 }
 
-/// A snapshot that came from a group's leader, to be made durable while other groups go on. A group has one such job at a
-/// time.
+/// A received snapshot, to be made durable in the background. A group has one such job at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreJob {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
-    /// It.
+    /// The snapshot.
     pub snapshot: Snapshot,
 }
 
-/// What came of a [`StoreJob`].
+/// The result of a [`StoreJob`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredSnapshot {
     pub(super) group: GroupId,
@@ -222,22 +221,21 @@ pub struct StoredSnapshot {
 }
 
 impl StoreJob {
-    /// It is durable.
+    /// The result to report once the snapshot is durable.
     #[must_use]
     pub fn done(&self) -> StoredSnapshot {
         StoredSnapshot { group: self.group, last: self.snapshot.last }
     }
 }
 
-/// A snapshot that came from a group's leader and is durable, to be turned into a state while the group goes on. A group
-/// has one such job at a time.
+/// A durable received snapshot, to be decoded in the background. A group has one such job at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreJob {
     pub(super) group: GroupId,
     pub(super) snapshot: Snapshot,
 }
 
-/// What came of a [`RestoreJob`].
+/// The result of a [`RestoreJob`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     pub(super) group: GroupId,
@@ -248,10 +246,10 @@ pub struct Restored {
 }
 
 impl RestoreJob {
-    /// Does it. Takes a time that grows with the state.
+    /// Decodes the snapshot.
     ///
     /// # Panics
-    /// When the bytes are no snapshot. They are durable, and this node can go on neither with them nor without.
+    /// If it is invalid. It has already replaced the log, so the node cannot continue.
     #[must_use]
     pub fn run(self) -> Restored {
         let RestoreJob { group, snapshot } = self;

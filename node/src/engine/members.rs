@@ -1,7 +1,7 @@
-//! Who belongs to this node's groups and where they are: what the server links to, and what clients are told. How that
-//! changes on request, and leadership handed over.
+//! Tracks the members and addresses of this node's groups, and handles requests for membership changes and
+//! leadership transfers.
 //!
-//! Groups change one by one, so that for a while their members differ: what counts here is all of them together.
+//! Groups change one at a time, so connections and client handshakes use the union of their members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
 use crate::raft::{Change, ChangeError, Changing, Membership, Raft, TransferError};
 
-/// All members of all groups, as last told.
+/// The union of all groups' members, as last reported.
 #[derive(Debug)]
 pub(super) struct Members {
     addresses: BTreeMap<NodeId, String>,
-    /// The memberships that these are of, by ascending group.
+    /// The source configurations, by ascending group.
     of: Vec<Arc<Membership>>,
 }
 
@@ -31,7 +31,7 @@ impl Members {
         Members { addresses, of }
     }
 
-    /// Whether nothing has changed: asked after every turn, and so by looking whether they are the same values in memory.
+    /// Whether no configuration has changed. Compares pointers, since it runs every turn.
     fn are_current(&self, groups: &Groups) -> bool {
         let mut pairs = self.of.iter().zip(groups.iter());
         self.of.len() == groups.len()
@@ -46,13 +46,13 @@ impl Engine {
         &self.members.addresses
     }
 
-    /// Whether leadership is on its way from here to another: not for longer than an election timeout.
+    /// Whether a leadership transfer is in progress. One lasts at most an election timeout.
     #[must_use]
     pub fn hands_over(&self) -> bool {
         self.groups.iter().any(|group| group.raft.is_handing_over())
     }
 
-    /// Says who the members are, if that is news. True if it was.
+    /// Reports the members if they changed, and returns whether they did.
     pub(super) fn tell_members(&mut self) -> bool {
         if self.members.are_current(&self.groups) {
             return false;
@@ -66,15 +66,15 @@ impl Engine {
         news
     }
 
-    /// Whatever is led here is handed over, to whoever is best prepared.
+    /// Transfers each leadership to the most up-to-date voter.
     pub(super) fn hand_over(&mut self) {
         for group in self.groups.iter_mut() {
-            // Who follows has nothing to hand over, and who has no heir keeps it to the end.
+            // Fails on a follower or without a transferee; either is fine.
             let _not_mine = group.raft.transfer(None);
         }
     }
 
-    /// That it is done is said when others have confirmed that this node leads: one that was cut off knows old members.
+    /// Completion is reported only after a read quorum, because a deposed leader has a stale configuration.
     pub(super) fn change_members(
         &mut self,
         client: ClientKey,

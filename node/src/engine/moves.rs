@@ -1,14 +1,8 @@
-//! Who owns which shard, as far as this node knows; and the movers of the groups that are led here, with what they say to the
-//! leaders of other groups and to the controller.
+//! Routes requests by the local shard map, and connects the movers of locally led groups to other leaders and
+//! to the controller.
 //!
-//! The configuration is that of this node's own member of the controller's group: it is behind at times, and never wrong about the
-//! past. Who serves a shard is decided when a command is applied; here is only guessed whom to ask.
-//!
-//! ```text
-//!   controller's group ──▶ configuration ──▶ movers ──▶ Letter   to the leader of another group
-//!   entries applied, letters, ticks ───────▶        ──▶ Control  to the leader of the controller
-//!                                                   ──▶ a step for the group's own log
-//! ```
+//! The map comes from the local controller replica and may be stale. It is only a routing hint: ownership is
+//! checked when a command is applied.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,30 +19,27 @@ use crate::controller::{self, Command};
 use crate::mover::{EXPORTS_MAX, Letter, Message, PARCELS_MAX, Wish};
 use crate::raft::Role;
 
-/// Who waits for a newer configuration is told the newest one after so many ticks: a second, and then asks again, perhaps another
-/// node.
+/// Long-poll duration for configuration watches: one second.
 const WATCH_TICKS: u64 = 100;
 
-/// A group says so often who its members are, as long as the controller does not know.
+/// Interval at which a group repeats its membership report until the controller has it.
 const MEMBERS_TICKS: u64 = 10;
 
-/// Who wrote for a group is taken for its leader for so many ticks: while a shard moves it writes far more often, and an election takes
-/// half as long.
+/// How long the sender of a migration message is assumed to lead its group: about two elections.
 const LEADER_TICKS: u64 = 50;
 
-/// Letters to groups of this node in one turn: of each of 64 groups 4 shards on their way, of each shard 16 parts. As each may hold
-/// such a part they are 160 MiB at most.
+/// Limit on local migration messages per turn: full windows for all exports of all groups, at most 160 MiB.
 const LETTERS_MAX: usize = GROUPS_MAX as usize * EXPORTS_MAX * PARCELS_MAX;
 
-/// What is known of owners, and of leaders elsewhere.
+/// The shard map and the known leaders of other groups.
 #[derive(Debug)]
 pub(super) struct Moves {
     configuration: Arc<Configuration>,
-    /// Who wrote for a group last, and when: then it led it.
+    /// The last sender for each group, and when it sent.
     leaders: BTreeMap<GroupId, (NodeId, u64)>,
-    /// Letters to groups of this very node.
+    /// Migration messages between groups on this node.
     letters: VecDeque<(GroupId, Letter)>,
-    /// Who waits for a newer configuration, and until which tick.
+    /// Configuration watches and their deadlines.
     watchers: VecDeque<(u64, u64)>,
     ticks: u64,
 }
@@ -74,7 +65,7 @@ impl Moves {
         self.ticks
     }
 
-    /// Refuses what is another node's, and says whom to ask.
+    /// Refuses a request for a group that is not here, with a hint.
     pub(super) fn elsewhere(&self, group: GroupId) -> Reply {
         let members = self.configuration.groups.get(&group).map(|info| &info.members);
         let leader = self
@@ -84,8 +75,7 @@ impl Moves {
         Reply::Refused(RefusalReason::NotLeader { group, leader })
     }
 
-    /// Somebody who leads that group, or may know who does: each member in turn, as long as nobody wrote a moment ago. Who led it
-    /// then may be gone for ever, and the next leader need not know of anything to write about.
+    /// The destination for a group's messages: the recent sender, or else its members round-robin.
     fn whom_to_write(&self, group: GroupId) -> Option<NodeId> {
         let members = &self.configuration.groups.get(&group)?.members;
         let lately =
@@ -103,7 +93,8 @@ impl Engine {
         &self.moves.configuration
     }
 
-    /// The epoch in which a group owns a shard, as far as this node has applied its log; `None` where it does not.
+    /// The epoch in which a group owns a shard, as far as this node has applied its log; `None` where it does
+    /// not.
     #[must_use]
     pub fn epoch(&self, group: GroupId, shard: ShardId) -> Option<u64> {
         self.groups.get(group)?.epoch(shard)
@@ -116,7 +107,7 @@ impl Engine {
         owners.map(|(shard, owner)| self.newest_owner(shard, owner)).collect()
     }
 
-    /// Where each group is, as far as this node knows.
+    /// The known members of each group.
     pub(super) fn places(&self) -> Vec<(GroupId, Vec<NodeId>)> {
         let mut places: BTreeMap<GroupId, Vec<NodeId>> = BTreeMap::new();
         for (&group, info) in &self.moves.configuration.groups {
@@ -131,7 +122,8 @@ impl Engine {
         places.into_iter().collect()
     }
 
-    /// The group to ask for a shard: of those here that own it, the one of the latest epoch, unless the controller knows better.
+    /// The group to try for a shard: the local owner with the latest epoch, unless the controller knows a
+    /// later one.
     pub(super) fn serving(&self, shard: ShardId) -> GroupId {
         self.owner(shard).group
     }
@@ -161,7 +153,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Time passes for the movers.
+    /// Ticks the movers.
     pub(super) fn tick_moves(&mut self) {
         self.moves.ticks += 1;
         self.groups.iter_mut().for_each(Group::tick);
@@ -179,7 +171,7 @@ impl Engine {
         }
     }
 
-    /// Looks where something has changed. True if there was something to do.
+    /// Runs the movers whose inputs changed. Returns whether any did work.
     pub(super) fn drive_moves(&mut self) -> bool {
         let mut any = self.follow_controller();
         for place in 0..self.groups.len() {
@@ -211,7 +203,7 @@ impl Engine {
         true
     }
 
-    /// Lets the mover of a group look how things stand, while this node leads it.
+    /// Runs a group's mover if this node leads the group.
     fn look(&mut self, group: GroupId) -> bool {
         let member = &mut self.groups[group];
         if !member.leads() {
@@ -232,7 +224,7 @@ impl Engine {
         self.do_wishes(group) || told
     }
 
-    /// The leader of another group says something, to the leader of one of ours. Who does not lead passes it on, once.
+    /// Handles a migration message. A follower forwards it to its leader, at most once.
     pub(super) fn letter(&mut self, from: NodeId, group: GroupId, letter: Letter) {
         if self.moves.configuration.groups.contains_key(&letter.from) {
             self.moves.leaders.insert(letter.from, (letter.writer, self.moves.ticks));
@@ -248,7 +240,7 @@ impl Engine {
     }
 
     fn take_letter(&mut self, group: GroupId, letter: Letter) {
-        // What is too much is said again.
+        // A dropped message is retransmitted.
         if self.moves.letters.len() < LETTERS_MAX {
             self.moves.letters.push_back((group, letter));
         }
@@ -263,7 +255,7 @@ impl Engine {
         let (_, mover) = member.mover.as_mut().expect("made just now");
         let machine = member.state.data().expect("of a data group");
         mover.hear(machine, letter.from, letter.message);
-        // What was heard may be what the next look was waiting for.
+        // The message may have enabled the next step.
         mover.look(machine, &self.moves.configuration);
         self.do_wishes(group);
     }
@@ -278,7 +270,7 @@ impl Engine {
                 Wish::Propose(command) => {
                     if self.has_room_for(group, &command) {
                         let member = &mut self.groups[group];
-                        // What finds no room now is proposed again.
+                        // A refused step is proposed again later.
                         let _busy = member.raft.propose(command);
                     }
                 }
@@ -303,7 +295,7 @@ impl Engine {
         }
     }
 
-    /// Says who the members of a group are, every so often, as long as the controller knows something else.
+    /// Periodically reports a group's members while the controller's record differs.
     fn tell_of_members(&mut self, group: GroupId) -> bool {
         if self.moves.ticks % MEMBERS_TICKS != u64::from(group.0) % MEMBERS_TICKS {
             return false;
@@ -334,7 +326,7 @@ impl Engine {
         }
     }
 
-    /// The leader of a group tells the controller something. What is no news, or makes no sense, comes to nothing.
+    /// Proposes a leader's command to the controller, unless it is invalid or redundant.
     pub(super) fn control(&mut self, command: &Arc<[u8]>) {
         let now = &self.moves.configuration;
         let news = match controller::Command::decode(command) {
@@ -349,7 +341,7 @@ impl Engine {
         let has_room = self.has_room_for(CONTROLLER, command);
         let controller = &mut self.groups[CONTROLLER];
         if news && has_room && controller.leads() {
-            // What finds no room now is said again.
+            // The sender repeats a refused command.
             let _busy = controller.raft.propose(Arc::clone(command));
         }
     }

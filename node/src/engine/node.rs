@@ -1,4 +1,4 @@
-//! The engine: inputs to the groups they concern, the groups' wishes to one ordered stream of outputs.
+//! Dispatches inputs to groups and merges their output into one ordered stream.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::waiters::{Waiter, Waiters};
 use crate::mutant::mutant;
 use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
 
-/// So many events take some 20 µs, longer than it takes to send what was said before them.
+/// This many events take about 20 µs, longer than flushing the messages queued before them.
 const EVENTS_MANY: usize = 16;
 
-/// A node without a world.
+/// A whole node, sans-I/O.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) config: EngineConfig,
@@ -36,9 +36,9 @@ pub struct Engine {
     pub(super) outputs: VecDeque<Output>,
     pub(super) space: Space,
     pub(super) turn: Turn,
-    /// Answers of groups, on their way to `outputs`.
+    /// Replies from groups, not yet moved to `outputs`.
     replies: VecDeque<(GroupId, Waiter, Reply)>,
-    /// Whether the groups have given out their wishes, and their events are next.
+    /// Whether the groups' output has been collected, so that their events come next.
     is_gathered: bool,
     /// Whether the last turn left something over.
     has_more: bool,
@@ -51,14 +51,14 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// A node as its disk remembered it; groups that the cluster began with and the disk does not know start empty. Those that it
-    /// knows beyond were made later, and say themselves who belongs to them.
+    /// Creates a node from recovered state. Initial groups without state start empty; any other recovered
+    /// group was created later.
     ///
     /// # Errors
-    /// [`EngineError`] when what the disk remembered does not fit the configuration or this build.
+    /// If the recovered state does not fit the configuration or this build.
     ///
     /// # Panics
-    /// When the configuration makes no sense: a node that is no member, no shards, no groups.
+    /// If the node is not a member, or there are no shards or groups.
     pub fn new(
         config: EngineConfig,
         mut recovered: BTreeMap<GroupId, Recovered>,
@@ -93,10 +93,10 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Takes what happened. Nothing comes of it before [`Engine::poll`].
+    /// Handles an input. Its effects appear in [`Engine::poll`].
     ///
     /// # Panics
-    /// When a batch is reported durable that was never given out, or a status is asked for (see [`Engine::status`]).
+    /// If an unissued batch is reported durable, or on a status request (use [`Engine::status`]).
     pub fn handle(&mut self, input: Input) {
         match input {
             Input::Tick => self.tick(),
@@ -161,7 +161,8 @@ impl Engine {
         self.outputs.pop_front()
     }
 
-    /// Whether the next [`Engine::poll`] takes its time, as there is much to apply: what was said so far had better leave before.
+    /// Whether the next [`Engine::poll`] will apply many entries, so that queued messages should be flushed
+    /// first.
     #[must_use]
     pub fn applies_much_next(&self) -> bool {
         self.outputs.is_empty()
@@ -174,13 +175,13 @@ impl Engine {
         self.has_more
     }
 
-    /// Whether a snapshot is being taken so slowly that its group's next one is due already: a restart applies all that is behind.
+    /// Whether a group's next snapshot is due before its current one has finished.
     #[must_use]
     pub fn hurries_snapshots(&self) -> bool {
         self.groups.iter().any(|group| group.is_late)
     }
 
-    /// What to tell those who connect.
+    /// The handshake reply for new connections.
     #[must_use]
     pub fn welcome(&self) -> Welcome {
         Welcome {
@@ -193,7 +194,8 @@ impl Engine {
         }
     }
 
-    /// How this node is, for [`RequestBody::Status`](ordeal_client::wire::RequestBody::Status): the caller knows the clock and the disk.
+    /// The reply to [`RequestBody::Status`](ordeal_client::wire::RequestBody::Status). The caller supplies
+    /// the figures that need I/O.
     #[must_use]
     pub fn status(&self, uptime_ms: u64, log_disk_bytes: u64) -> NodeStatus {
         NodeStatus {
@@ -208,13 +210,13 @@ impl Engine {
         }
     }
 
-    /// How this node's member of a group is.
+    /// The status of the local replica of a group.
     #[must_use]
     pub fn member(&self, group: GroupId) -> Option<raft::Status> {
         self.groups.get(group).map(|group| group.raft.status())
     }
 
-    /// Who leads each group, as far as this node knows, and in which term.
+    /// Each group's term and known leader.
     pub fn leaders(&self) -> impl Iterator<Item = (GroupId, Term, Option<NodeId>)> {
         let of = |member: &Group| {
             let status = member.raft.status();
@@ -223,32 +225,32 @@ impl Engine {
         self.groups.iter().map(of)
     }
 
-    /// Term, role, commit index and applied index of this node's member of a group: cheap, for whoever looks after every turn.
+    /// Term, role, commit index and applied index of the local replica. Cheap enough to call every turn.
     #[must_use]
     #[inline]
     pub fn standing(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
         self.groups.get(group).map(|group| group.raft.standing())
     }
 
-    /// Who belongs to a group, as far as this node's log says.
+    /// The latest configuration in the local replica's log.
     #[must_use]
     pub fn membership(&self, group: GroupId) -> Option<&Arc<Membership>> {
         self.groups.get(group).map(|group| group.raft.membership())
     }
 
-    /// Term of an entry of a group's log, as this node holds it in memory: its disk may be behind.
+    /// Term of an entry of a group's log, as this node holds it in memory: its disk may be after.
     #[must_use]
     pub fn term_at(&self, group: GroupId, index: Index) -> Option<Term> {
         self.groups.get(group)?.raft.term_at(index)
     }
 
-    /// Checksum of the state of a group after all that was applied of it.
+    /// Digest of a group's applied state.
     #[must_use]
     pub fn digest(&self, group: GroupId) -> Option<u64> {
         self.groups.get(group).map(|group| group.state.digest())
     }
 
-    /// Time passes for all groups, and for those at rest a beat goes to each node that counts on us.
+    /// Ticks all groups, and sends node heartbeats for the quiesced ones.
     fn tick(&mut self) {
         self.ticks += 1;
         let writing = self.groups.iter().map(|group| group.raft.writing()).sum();
@@ -268,8 +270,8 @@ impl Engine {
         }
     }
 
-    /// Of any node of this cluster, which the server's handshake has made sure of: it may be a member and we not know it
-    /// yet. Groups that we have not are dropped.
+    /// Delivers a peer's message, unless the group is unknown here. The handshake has verified the sender's
+    /// cluster.
     fn peer(&mut self, from: NodeId, group: GroupId, message: Message) {
         if let Some(group) = self.groups.get_mut(group) {
             group.raft.step(from, message);
@@ -283,12 +285,12 @@ impl Engine {
         }
     }
 
-    /// The next step of a turn: what is work for others, when that is given out our own, and at last what follows from it. False
-    /// when nothing is left.
+    /// Runs the next phase of a turn: collect output, process events, then follow up. Returns false when
+    /// done.
     fn go_on(&mut self) -> bool {
         if std::mem::take(&mut self.is_gathered) {
             self.happen();
-            // After each portion: a whole turn may make more changes than a shard keeps.
+            // After each batch, because a whole turn may produce more changes than a shard retains.
             self.tell_watchers();
             if self.turn.is_over {
                 self.follow_up();
@@ -302,7 +304,7 @@ impl Engine {
         self.is_gathered || self.follow_up()
     }
 
-    /// Asks every group once, and queues what they wish: sends, one batch. False when they wish nothing.
+    /// Collects each group's messages, and their writes as one batch. Returns false if there was nothing.
     fn gather(&mut self) -> bool {
         let mut writes: Vec<(GroupId, Persist)> = Vec::new();
         let mut any = self.tell_members();
@@ -318,7 +320,7 @@ impl Engine {
         any
     }
 
-    /// Lets the events of all groups happen, and answers who waited for them.
+    /// Processes all groups' events and replies to the waiters.
     fn happen(&mut self) {
         let Engine { config, waiters, turn, outputs, replies, groups, .. } = self;
         let mut node = Concerned { config, waiters, turn, outputs, replies };
@@ -330,7 +332,7 @@ impl Engine {
         }
     }
 
-    /// Sees to watchers and moves. False when there was nothing to do.
+    /// Notifies watchers and drives migrations. Returns false if there was nothing to do.
     fn follow_up(&mut self) -> bool {
         let mut any = self.tell_watchers();
         any |= self.drive_moves();

@@ -1,4 +1,4 @@
-//! What had no success is tried again later, and each time later still.
+//! Capped exponential backoff, measured in ticks.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,7 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// A tick of time passed.
+    /// Advances time by one tick.
     pub(super) fn tick(&mut self) {
         self.left = self.left.saturating_sub(1);
     }
@@ -20,13 +20,13 @@ impl Pause {
         self.left == 0
     }
 
-    /// Another try, perhaps in vain: as many ticks as the range begins with until the next, twice as many each time, up to its end.
+    /// Starts a delay twice as long as the last one, clamped to `ticks`.
     pub(super) fn begin(&mut self, ticks: RangeInclusive<u32>) {
         self.last = self.last.saturating_mul(2).clamp(*ticks.start(), *ticks.end());
         self.left = self.last;
     }
 
-    /// It had success: the next one is as short as the first.
+    /// Resets the backoff after a success.
     pub(super) fn forget(&mut self) {
         self.last = 0;
     }

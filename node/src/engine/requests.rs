@@ -1,4 +1,5 @@
-//! What clients ask for: checked, and given to the group that it concerns. `Err` holds an answer that can be given at once.
+//! Validates client requests and routes them to their group. In this module, `Err` carries an immediate
+//! reply.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ impl Engine {
         };
         match (reply, shard) {
             (Ok(()), _) => {}
-            // Who knows of an older owner only is told which one is newer, wherever that leads.
+            // A client with a stale epoch is sent the newer owner.
             (Err(Reply::Refused(RefusalReason::NotLeader { .. })), Some(shard))
                 if self.owner(shard).epoch > epoch && epoch > 0 =>
             {
@@ -49,7 +50,7 @@ impl Engine {
         }
     }
 
-    /// The shard that a request concerns, if it is one that there is.
+    /// The request's shard, if it has a valid one.
     fn shard_of(&self, body: &RequestBody) -> Option<ShardId> {
         match body {
             RequestBody::OpenSession { shard } | RequestBody::Changes { shard, .. } => {
@@ -107,7 +108,7 @@ impl Engine {
     ) -> Result<(), Reply> {
         self.check_places(&change)?;
         let command = controller::Command::Admin { id, base, change }.encode();
-        // What is in the log must be applied everywhere: what nobody could read never gets there.
+        // Every replica must apply every entry, so an undecodable command must not enter the log.
         controller::Command::decode(&command)
             .map_err(|error| Reply::Refused(RefusalReason::Unfit(error.to_string())))?;
         self.propose_to(CONTROLLER, client, request, command)
@@ -183,7 +184,7 @@ impl Engine {
         })
     }
 
-    /// Why a group takes nothing here.
+    /// Converts a Raft refusal into a reply.
     fn not_proposed(&self, group: GroupId, error: ProposeError) -> Reply {
         match error {
             ProposeError::Busy => Reply::Refused(RefusalReason::Busy),
@@ -199,7 +200,7 @@ impl Engine {
     }
 }
 
-/// Whether these are a transaction of one shard, whose first key this is: what is applied must be right.
+/// Checks that `bytes` encode a single-shard transaction whose first key is `key`.
 fn check_txn(bytes: &[u8], key: &[u8], shards: u32) -> Result<(), Reply> {
     let unfit = |words: String| Reply::Refused(RefusalReason::Unfit(words));
     let txn = Txn::from_bytes(bytes).map_err(|error| unfit(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! When a group takes a snapshot of its state, and what is noted of the newest.
+//! Decides when a group takes a snapshot.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -9,32 +9,29 @@ use super::io::{SnapshotJob, TakenSnapshot};
 use super::pause::Pause;
 use crate::shard::Machine;
 
-/// A group at rest takes a snapshot when the entries behind the last one hold more than this (a restart applies them in some
-/// ten milliseconds), and more than this part of the state, so that writing it is worth it.
+/// A quiesced group takes a snapshot when its log exceeds both this size and 1/`REST_SHARE` of the state.
 const REST_BYTES: u64 = 4 << 20;
 const REST_SHARE: u64 = 16;
 
-/// And one that is at work when they hold more than this part of the state. Of a large state a put is then written five
-/// times, once into the log and four times into snapshots; half of the state were three times, and twice the log to apply at
-/// a restart, which three nodes do not do in a second.
+/// A busy group waits until its log reaches 1/`BUSY_SHARE` of the state, for a write amplification of five. A
+/// value of 2 would give three, but double the replay at a restart.
 const BUSY_SHARE: u64 = 4;
 
-/// While shards arrive the log may grow by so many times as much as else. All of them were snapshots of a shard that is not whole yet,
-/// each of them longer than the one before, while the disk is busy with what comes.
+/// Multiplies the thresholds during an import, to avoid repeated snapshots of a growing, incomplete shard.
 const ARRIVING_TIMES: u64 = 8;
 
-/// And for so many ticks after the last has arrived, three seconds: who writes to a shard waits while it is handed over, and longer
-/// while its new owners write a snapshot, of it or of one that came before. Of many that come one after the other there is one.
+/// The raised thresholds last 3 s beyond the last import, so that a snapshot does not delay the next shard's
+/// handover.
 const SETTLING_TICKS: u32 = 300;
 
-/// A snapshot that a follower needs, and for which there was no space, is tried again after so many ticks: 5 s, and up to 5 minutes. Each
-/// try fills the disk for a moment.
+/// Backoff, from 5 s to 5 min, for a follower's snapshot that ran out of space. Each attempt briefly fills
+/// the disk.
 const NO_SPACE_TICKS: RangeInclusive<u32> = 500..=30_000;
 
 impl Group {
-    /// Time passes for those who wait with a snapshot.
+    /// Advances the snapshot timers.
     pub(super) fn tick_snapshots(&mut self) {
-        // What they wait for may be over now.
+        // A timer may expire in this tick.
         self.is_quiet &= self.no_space.is_over() && self.settling == 0;
         self.no_space.tick();
         let arriving = self.state.data().is_some_and(Machine::has_arrivals);
@@ -46,12 +43,11 @@ impl Group {
         let entries = self.applied.index - self.snapshot.index;
         let long = entries > config.snapshot_entries.saturating_mul(times)
             || self.bytes_since > config.snapshot_bytes.saturating_mul(times);
-        // A snapshot costs its length; it waits until the log has grown by a part of that, so that a large state is not
-        // written over and over for a few entries. The log stays bounded: by the limits, or that part of the state, and by
-        // what comes while a snapshot is taken.
+        // Wait until the log has grown in proportion to the state, so that a large state is not rewritten for
+        // a few entries. The log stays bounded.
         let due = long && self.bytes_since >= self.snapshot_bytes / BUSY_SHARE;
         self.is_late = self.taking && due;
-        // Who has nothing else to do takes one sooner, for a restart applies what is behind the snapshot.
+        // An idle group takes a snapshot earlier, to shorten a restart.
         let idle =
             self.raft.is_at_rest() && self.bytes_since > REST_BYTES.max(self.snapshot_bytes / REST_SHARE);
         let needed = self.raft.needs_state() && self.no_space.is_over();
@@ -73,7 +69,7 @@ impl Group {
         Some(SnapshotJob { group, last, membership, state, about_bytes, is_long })
     }
 
-    /// A snapshot is done. If one of the leader has overtaken it, it counts for nothing.
+    /// Handles a finished snapshot. It has no effect if a received snapshot has superseded it.
     pub(super) fn snapshot_taken(&mut self, taken: TakenSnapshot) {
         let TakenSnapshot { group: _, snapshot, bytes } = taken;
         assert!(self.taking, "{}: a snapshot was asked for before it is taken", self.id);
@@ -85,7 +81,8 @@ impl Group {
         self.raft.compact(snapshot.last, snapshot.data);
     }
 
-    /// There was no space for a snapshot: another one is tried when as many entries have come again, or for a follower after a while.
+    /// Handles a snapshot that ran out of space. It is retried at the next threshold, or after a backoff if a
+    /// follower needs it.
     pub(super) fn snapshot_given_up(&mut self) {
         assert!(self.taking, "{}: a snapshot was asked for before it is given up", self.id);
         (self.taking, self.is_quiet) = (false, false);

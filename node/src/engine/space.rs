@@ -1,10 +1,5 @@
-//! A full disk. The node takes no more entries, of clients or of leaders, and says so to clients; it goes on voting, beating and
-//! answering reads, which takes little space or none, and for which some was kept. What it leads it hands over, for somebody
-//! else may have a disk with space.
-//!
-//! ```text
-//!   DiskFull ──▶ writes refused, leaders' entries dropped, leadership handed over ──▶ DiskHasRoom ──▶ as before
-//! ```
+//! Behaviour on a full disk. The node refuses client writes, drops leaders' entries and transfers its
+//! leaderships. It still votes, sends heartbeats and serves reads, using reserved space.
 
 use std::ops::RangeInclusive;
 
@@ -14,15 +9,15 @@ use super::node::Engine;
 use super::pause::Pause;
 use crate::raft::{Raft, Role};
 
-/// What is led in spite of a full disk is handed over again after so many ticks: 30 s, and twice as long each time, up to an
-/// hour. Rare, as each time costs a term and what is left of the space, and where all disks are full nobody is better.
+/// Backoff between leadership transfers on a full disk, from 30 s to an hour. Each costs a term and reserved
+/// space, and is useless if all disks are full.
 const HAND_OVER_TICKS: RangeInclusive<u32> = 3_000..=360_000;
 
-/// Steps of moves that are longer than this carry a part of a shard: they wait where the disk is full. All others take little, and may be
-/// what a frozen shard waits for.
+/// Larger migration steps carry shard data and wait for space. Smaller ones may be needed to unfreeze a
+/// shard.
 const STEP_BYTES_MAX: usize = 1 << 10;
 
-/// How the disk is.
+/// The disk-full state.
 #[derive(Debug, Default)]
 pub(super) struct Space {
     is_full: bool,
@@ -38,11 +33,11 @@ impl Engine {
         self.hand_over_when_full();
     }
 
-    /// All groups are told what little they may write, if the disk is full and they do not know.
+    /// On a full disk, gives each group its share of the remaining space.
     pub(super) fn share_space(&mut self) {
         if self.space.is_full {
-            // A little more is taken of leaders than of clients: so whoever leads is full before those are who follow, and
-            // refuses, instead of waiting for them.
+            // Followers accept a little more than leaders do, so that the leader refuses a write instead of
+            // waiting for them.
             let bytes = self.config.full_append_bytes / self.groups.len().max(1);
             let untold = self.groups.iter_mut().filter(|group| !group.raft.refuses_entries());
             untold.for_each(|group| group.raft.refuse_entries_beyond(bytes));
@@ -59,7 +54,7 @@ impl Engine {
         }
     }
 
-    /// A tick of time passed.
+    /// Advances time by one tick.
     pub(super) fn tick_space(&mut self) {
         self.space.rest.tick();
         if self.space.is_full {
@@ -67,14 +62,14 @@ impl Engine {
         }
     }
 
-    /// What to answer to whoever would have this member write an entry; nothing when it is not its own to refuse.
+    /// The refusal for a write on a full disk, if this replica is the one to refuse it.
     pub(super) fn refusal_when_full(&self, raft: &Raft) -> Option<Reply> {
         let refuses = self.space.is_full && raft.status().role == Role::Leader;
         refuses.then_some(Reply::Refused(RefusalReason::DiskFull))
     }
 
-    /// Whether a step of a move, which nobody waits for as a client does, may be written here. On a full disk short ones only, and one
-    /// after the other: where the others have no space either, none of them would ever be committed, and each takes a block.
+    /// Whether a migration step may be proposed. A full disk allows only small steps, one at a time, since
+    /// each takes a block and may never commit.
     pub(super) fn has_room_for(&self, group: GroupId, step: &[u8]) -> bool {
         let raft = &self.groups[group].raft;
         let status = raft.status();

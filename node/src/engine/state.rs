@@ -1,4 +1,4 @@
-//! The state machine of a group: the controller's, of group 0, or that of a data group.
+//! A group's state machine: the controller for group 0, and shards for the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use crate::{controller, shard};
 /// A replicated state machine. A copy costs little: it shares what is large.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// Who owns which shard.
+    /// The shard map.
     Controller(controller::Machine),
     /// Shards.
     Data(shard::Machine),
 }
 
-/// What came of an entry.
+/// The result of applying an entry.
 #[derive(Debug)]
 pub(super) struct Effect {
-    /// For whoever waits for it.
+    /// The reply for the waiting client.
     pub(super) reply: Reply,
-    /// Whether it changed who owns what: then the movers look.
+    /// Whether ownership may have changed, so that the movers must run.
     pub(super) moves: bool,
-    /// What it left behind: to drop it may take long.
+    /// Discarded data, which may be slow to drop.
     pub(super) leftover: Option<shard::Leftover>,
 }
 
@@ -33,25 +33,25 @@ impl Effect {
         Effect { reply, moves: false, leftover: None }
     }
 
-    /// Of an entry that nobody is told about.
+    /// The effect of an entry without a command.
     pub(super) fn none() -> Self {
         Effect::reply(Reply::Unknown)
     }
 }
 
-/// Bytes that are no state.
+/// Why a state cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// Of a controller.
+    /// An invalid controller snapshot.
     #[error(transparent)]
     Controller(#[from] controller::SnapshotError),
-    /// Of a data group.
+    /// An invalid data group snapshot.
     #[error(transparent)]
     Data(#[from] shard::SnapshotError),
 }
 
 impl State {
-    /// Of a group before its first entry: the same on all nodes.
+    /// A group's initial state, the same on all nodes.
     pub(super) fn first(config: &EngineConfig, group: GroupId) -> Self {
         if group == CONTROLLER {
             let groups = config.groups.iter().map(|&group| (group, BTreeMap::new())).collect();
@@ -61,10 +61,10 @@ impl State {
         State::Data(shard::Machine::keeping(config.shards, config.kept(), owned))
     }
 
-    /// What [`State::snapshot`] wrote.
+    /// Decodes the output of [`State::snapshot`].
     ///
     /// # Errors
-    /// [`StateError`] when it did not.
+    /// If the bytes are invalid.
     pub(super) fn restore(group: GroupId, bytes: &[u8]) -> Result<Self, StateError> {
         Ok(if group == CONTROLLER {
             State::Controller(controller::Machine::restore(bytes)?)
@@ -73,7 +73,7 @@ impl State {
         })
     }
 
-    /// As bytes, about so many.
+    /// Serializes the state, preallocating `about` bytes.
     pub(super) fn snapshot(&self, about: usize) -> Vec<u8> {
         match self {
             State::Controller(machine) => machine.snapshot(),
@@ -81,7 +81,7 @@ impl State {
         }
     }
 
-    /// The same, a little at a time.
+    /// Streams the serialized state to `take`.
     pub(super) fn snapshot_in_pieces(&self, take: &mut dyn FnMut(&[u8])) {
         match self {
             State::Controller(machine) => take(&machine.snapshot()),
@@ -98,7 +98,7 @@ impl State {
             }
             State::Data(machine) => match machine.apply(index, command) {
                 shard::Applied::Reply(reply) => Effect::reply(reply),
-                // Nobody waits for a step: who drives the move looks at what became of it.
+                // A step has no reply; the mover observes its effect.
                 shard::Applied::Step(leftover) => Effect { moves: true, leftover, ..Effect::none() },
             },
         }
@@ -118,7 +118,7 @@ impl State {
         }
     }
 
-    /// Checksum of it: equal on all replicas that applied the same entries.
+    /// A digest that is equal on all replicas that applied the same entries.
     pub(super) fn digest(&self) -> u64 {
         match self {
             State::Controller(machine) => machine.digest(),
@@ -126,7 +126,7 @@ impl State {
         }
     }
 
-    /// That of a data group.
+    /// The state machine, if this is a data group.
     pub(super) fn data(&self) -> Option<&shard::Machine> {
         match self {
             State::Data(machine) => Some(machine),
@@ -134,7 +134,7 @@ impl State {
         }
     }
 
-    /// That of the controller.
+    /// The state machine, if this is the controller.
     pub(super) fn controller(&self) -> Option<&controller::Machine> {
         match self {
             State::Controller(machine) => Some(machine),
@@ -142,7 +142,7 @@ impl State {
         }
     }
 
-    /// The newest configuration, as far as this is the controller's.
+    /// The latest configuration, if this is the controller.
     pub(super) fn latest(&self) -> Option<&Configuration> {
         self.controller().map(controller::Machine::latest)
     }

@@ -1,33 +1,32 @@
-//! What one turn may take, so that between two of them a node hears the others and beats: entries are applied a portion at a time,
-//! and of values that are read no more is copied than a client's queue holds.
+//! Limits the work of one turn, so that the node keeps receiving messages and sending heartbeats.
 
 use ordeal_client::wire::txn::TxnResult;
 use ordeal_client::wire::{RefusalReason, Reply};
 
 use super::config::EngineConfig;
 
-/// Values read in one turn hold about so many bytes at most: as many as a client's queue of answers. Reads beyond that are refused as busy,
-/// which is true of a read whatever comes later.
+/// Approximate limit on the values read per turn, equal to a client's reply queue. Further reads are refused
+/// as busy.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// A turn: all that is done between two times that [`Engine::poll`](super::Engine::poll) has nothing more.
+/// The work done since [`Engine::poll`](super::Engine::poll) last returned `None`.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     read_bytes: usize,
-    /// Of entries, by any groups, with more behind them.
+    /// Full batches of entries applied by any group.
     portions: usize,
-    /// As many were applied as a turn may, and there are more.
+    /// Whether the limit was reached with entries remaining.
     pub(super) is_over: bool,
 }
 
 impl Turn {
-    /// A group has applied a portion, and there is more. What the others leave of their share of the turn is for it, too.
+    /// Counts a full batch. A group may use the shares that others leave.
     pub(super) fn applied_a_portion(&mut self, config: &EngineConfig) {
         self.portions += 1;
         self.is_over |= self.portions >= config.portions();
     }
 
-    /// What a read sees, if there is still room for its answer.
+    /// Performs a read if the turn's byte limit allows.
     pub(super) fn read(&mut self, read: impl FnOnce() -> Reply) -> Reply {
         if self.read_bytes >= READ_BYTES_MAX {
             return Reply::Refused(RefusalReason::Busy);
@@ -37,8 +36,8 @@ impl Turn {
         reply
     }
 
-    /// The answer to a write, if there is still room for the values that it saw. If not, the client asks again, and is given it from
-    /// memory.
+    /// Returns a write's reply if the byte limit allows. Otherwise the client retries and gets the cached
+    /// reply.
     pub(super) fn written(&mut self, reply: &Reply) -> Reply {
         let bytes = value_bytes(reply);
         if bytes > 0 && self.read_bytes >= READ_BYTES_MAX {

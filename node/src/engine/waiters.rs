@@ -1,7 +1,7 @@
-//! Clients that wait for an answer: to an entry, by index **and term**, or to a read, by token.
+//! Pending client requests.
 //!
-//! An entry alone is named by index and term: at the same index another entry may be committed in the end, and its
-//! result is no answer to whoever proposed this one.
+//! A write waits for an index **and a term**, because a different entry may eventually commit at the same
+//! index. A read waits under a token.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use ordeal_client::wire::GroupId;
 use super::io::ClientKey;
 use crate::raft::{Index, LogId, Term};
 
-/// Requests that may wait on one node: beyond it answers are `Busy`. At a commit in 10 ms, 10,000 waiting are a million
-/// requests a second, far more than one loop serves.
+/// Backpressure limit on pending requests per node; further ones get `Busy`. At 10 ms per commit it allows a
+/// million requests per second, more than the event loop can serve.
 pub const WAITING_MAX: usize = 10_000;
 
-/// Requests of one connection that may wait: a tenth of all, so that no client shuts out the others by itself.
+/// Limit on pending requests per connection, so that one client cannot starve the others.
 pub const CLIENT_WAITING_MAX: usize = 1_000;
 
-/// Whom to answer, and what about.
+/// A pending request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) client: ClientKey,
@@ -26,30 +26,30 @@ pub(super) struct Waiter {
     pub(super) awaited: Awaited,
 }
 
-/// What a client waits for.
+/// The event that a request waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Awaited {
-    /// That this entry is applied.
+    /// Application of an entry.
     Entry { group: GroupId, id: LogId },
-    /// That this key may be read.
+    /// Confirmation of a read.
     Read { key: Vec<u8> },
-    /// That the configuration of this number, or the newest, may be read.
+    /// Confirmation of a read of the given or the latest configuration.
     Configuration { number: Option<u64> },
-    /// That the members are as was wished, and this node still the one to say so.
+    /// Confirmation of leadership after a completed membership change.
     Members,
     /// A newer configuration.
     News,
     /// Changes of keys.
     Changes,
-    /// The new owner of a shard that is handed over.
+    /// The new owner of a frozen shard.
     Owner,
 }
 
-/// All that wait on this node.
+/// All pending requests of a node.
 ///
-/// Invariants
-/// * `by_client` counts the tokens of each client in `all`; no client is listed without one
-/// * `by_entry` holds exactly the tokens of `all` that await an entry
+/// Invariants:
+/// * `by_client` counts each client's tokens in `all`, and has no zero counts.
+/// * `by_entry` holds exactly the tokens that wait for an entry.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     all: BTreeMap<u64, Waiter>,
@@ -59,13 +59,13 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    /// Whether one more of this client may wait.
+    /// Whether the limits allow another request from `client`.
     pub(super) fn has_room(&self, client: ClientKey) -> bool {
         let of_client = self.by_client.get(&client).copied().unwrap_or(0);
         self.all.len() < WAITING_MAX && of_client < CLIENT_WAITING_MAX
     }
 
-    /// Adds one, for which there must be room; the token names it.
+    /// Adds a waiter, which the limits must allow, and returns its token.
     pub(super) fn add(&mut self, waiter: Waiter) -> u64 {
         assert!(self.has_room(waiter.client), "room is asked for before a request is taken");
         self.tokens += 1;
@@ -79,7 +79,7 @@ impl Waiters {
         token
     }
 
-    /// Removes one; it may be gone already, with its client.
+    /// Removes a waiter, unless its client has already disconnected.
     pub(super) fn take(&mut self, token: u64) -> Option<Waiter> {
         let waiter = self.all.remove(&token)?;
         let of_client = self.by_client.get_mut(&waiter.client).expect("a waiter is listed under its client");
@@ -93,25 +93,24 @@ impl Waiters {
         Some(waiter)
     }
 
-    /// Whether this one is there.
+    /// Whether the request is still pending.
     pub(super) fn is_waiting(&self, token: u64) -> bool {
         self.all.contains_key(&token)
     }
 
-    /// Removes those of a client that is gone.
+    /// Removes the waiters of a disconnected client.
     pub(super) fn client_gone(&mut self, client: ClientKey) {
         if !self.by_client.contains_key(&client) {
             return;
         }
-        // A walk through all that wait, when one goes; so nothing is to be kept in order for it at every request.
+        // A scan per disconnect is cheaper than maintaining an index per request.
         let of_client = self.all.iter().filter(|(_, waiter)| waiter.client == client);
         for token in of_client.map(|(&token, _)| token).collect::<Vec<_>>() {
             self.take(token);
         }
     }
 
-    /// Removes the first who awaits an entry of the group at or below `index`: all that can be told about it is known once
-    /// that index is applied.
+    /// Removes the group's first waiter at or below the applied `index`.
     pub(super) fn take_upto(&mut self, group: GroupId, index: Index) -> Option<Waiter> {
         if self.by_entry.is_empty() {
             return None; // as on every follower, for each entry
@@ -120,8 +119,8 @@ impl Waiters {
         if of == group && at <= index { self.take(token) } else { None }
     }
 
-    /// Removes those that await an entry that was proposed before `term`, or in it when the node does not lead it (any
-    /// more): whether those entries will be committed is out of this node's hands.
+    /// Removes the waiters of earlier terms, and those of `term` unless the node leads. Their outcome is
+    /// unknown.
     pub(super) fn take_outdated(&mut self, group: GroupId, term: Term, leads: bool) -> Vec<Waiter> {
         let of_group = self.by_entry.range((group, 0, 0)..=(group, Index::MAX, Term::MAX));
         let outdated = of_group.filter(|&(&(_, _, of), _)| of < term || (of == term && !leads));

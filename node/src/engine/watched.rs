@@ -1,14 +1,12 @@
-//! A Raft member that knows whether anything was done to it since it last had nothing to say. Of the groups of a node most
-//! are quiet in most turns: those are not asked.
+//! A dirty flag around a Raft replica, so that idle groups are not polled.
 
 use std::ops::{Deref, DerefMut};
 
 use crate::raft::{Raft, Ready};
 
-/// A member.
+/// A replica with a dirty flag, which every mutable access sets.
 ///
-/// Invariant: while `touched` is false, [`Raft::ready`] would say nothing. It had no more when it was last asked, and nobody has had a
-/// way to change it since: who takes it as `&mut` touches it.
+/// Invariant: while `touched` is false, [`Raft::ready`] would return nothing.
 #[derive(Debug)]
 pub(super) struct Watched {
     raft: Raft,
@@ -16,24 +14,24 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// One that was not asked yet.
+    /// Wraps a replica, initially dirty.
     pub(super) fn new(raft: Raft) -> Watched {
         Watched { raft, touched: true }
     }
 
-    /// A tick of time, after which most have nothing to say. The node's disk has so many bytes to write.
+    /// Ticks the replica, marking it dirty only if that produced work. `writing` is the node's pending bytes.
     pub(super) fn tick(&mut self, writing: u64) {
         self.raft.disk_is_writing(writing);
         self.raft.tick();
         self.touched |= self.raft.has_news();
     }
 
-    /// Whether there may be something to say.
+    /// Whether the replica may have output.
     pub(super) fn is_touched(&self) -> bool {
         self.touched
     }
 
-    /// [`Raft::fill`], asked only when there may be something.
+    /// Calls [`Raft::fill`] if the replica is dirty.
     pub(super) fn fill(&mut self, ready: &mut Ready) {
         if self.touched {
             self.raft.fill(ready);

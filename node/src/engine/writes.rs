@@ -1,6 +1,6 @@
-//! A group's writes, in the order of its log. One that names a snapshot of the leader waits until the snapshot's file is
-//! durable, and those behind it wait with it: other groups' writes do not. Votes wait, too: whoever led with them could commit nothing
-//! before this member has stored what it lacks.
+//! Orders a group's writes. A write that refers to a received snapshot waits until the snapshot file is
+//! durable, and blocks the group's later writes but not those of other groups. Votes wait too: a leader that
+//! needs this vote could commit nothing before the snapshot is stored.
 
 use std::collections::VecDeque;
 
@@ -8,29 +8,29 @@ use super::io::StoreJob;
 use crate::raft::{LogId, Persist};
 use ordeal_client::wire::GroupId;
 
-/// Writes that were not given out yet. Bounded by what a member writes before it is told that anything is durable.
+/// Writes not yet issued.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     waiting: VecDeque<Persist>,
-    /// The snapshot that is being stored, and which the first of them names.
+    /// The snapshot being stored for the first waiting write.
     storing: Option<LogId>,
-    /// The last one that was stored.
+    /// The last snapshot stored.
     stored: Option<LogId>,
 }
 
 impl Writes {
-    /// Takes a write in, behind all others.
+    /// Queues a write.
     pub(super) fn push(&mut self, persist: Persist) {
         self.waiting.push_back(persist);
     }
 
-    /// Whether none waits.
+    /// Whether the queue is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// What to do next: a write, or a snapshot to be stored before it. What covers no more than `applied` was taken here, and
-    /// stored by who took it.
+    /// Returns the next write, or the snapshot that must be stored first. A snapshot at or below `applied` is
+    /// local and already stored.
     pub(super) fn next(&mut self, group: GroupId, applied: LogId) -> (Option<Persist>, Option<StoreJob>) {
         if self.storing.is_some() {
             return (None, None);

@@ -1,4 +1,4 @@
-//! What there is in a log: what the next start would find, and what only a look at every frame shows.
+//! Examines a WAL: the result of recovery, plus details from scanning every frame.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::WalArgs;
 use super::words;
 use crate::raft::LogId;
 
-/// All that is to be shown.
+/// The result of an inspection.
 #[derive(Debug)]
 pub(super) struct Findings {
     /// The log's directory.
@@ -23,14 +23,14 @@ pub(super) struct Findings {
     pub(super) segments: Vec<Segment>,
     /// The last frames, if they were asked for.
     pub(super) frames: VecDeque<Frame>,
-    /// Second copies that are damaged, and entries that are no entry of ours; if `--verify` looked for them.
+    /// With `--verify`: corrupt redundant copies and undecodable entries.
     pub(super) verified: Option<Vec<Suspect>>,
-    /// The highest frame that another one proves durable, and the highest oldest segment that one tells.
+    /// The highest frame proven durable, and the highest recorded oldest segment.
     durable: u64,
     oldest: u64,
 }
 
-/// Something in a frame that is not as it should be.
+/// A problem found in a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Suspect {
     segment: u64,
@@ -47,14 +47,14 @@ pub(super) struct Segment {
     pub(super) role: Role,
 }
 
-/// What a segment is to the log.
+/// A segment's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// Written to.
     Open,
     /// Full.
     Sealed,
-    /// Needed no more; only its name is still there.
+    /// Obsolete but not yet deleted.
     Freed,
 }
 
@@ -63,7 +63,7 @@ pub(super) enum Role {
 pub(super) struct Frame {
     pub(super) seen: FrameSeen,
     pub(super) entries: Vec<Entry>,
-    /// A torn tail of an earlier life that the next segment leaves out.
+    /// Part of an earlier torn tail, which the next segment excludes.
     pub(super) is_void: bool,
 }
 
@@ -73,11 +73,11 @@ pub(super) struct Entry {
     pub(super) group: u64,
     pub(super) id: LogId,
     pub(super) bytes: u64,
-    /// What it says, or why nobody can tell.
+    /// The entry's description, or the decoding error.
     pub(super) words: Result<String, String>,
 }
 
-/// Why there is nothing to show.
+/// Why the inspection failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InspectError {
     #[error("{}: {what}", dir.display())]
@@ -93,7 +93,7 @@ impl InspectError {
         matches!(self, InspectError::Log(WalError::Damaged { .. } | WalError::Foreign { .. }))
     }
 
-    /// What a person can do about it.
+    /// A suggested remedy.
     pub(super) fn hint(&self) -> String {
         match self {
             InspectError::NoLog { .. } => {
@@ -120,7 +120,7 @@ impl InspectError {
 }
 
 impl Findings {
-    /// Looks into the log.
+    /// Inspects the WAL.
     pub(super) fn of(args: &WalArgs) -> Result<Findings, InspectError> {
         let dir = log_dir(&args.dir)?;
         let media = Directory::new(&dir, SyncMode::Never);
@@ -139,7 +139,7 @@ impl Findings {
         findings.check_group()?;
         findings.look_at_frames(&media, args.last)?;
         if let Some(found) = findings.verified.as_mut().filter(|found| !found.is_empty()) {
-            // A frame that was only half there, because the node was writing it, is whole by now.
+            // Retry, because a running node may have been halfway through a frame.
             let first = std::mem::take(found);
             (findings.segments, findings.frames) = (Vec::new(), VecDeque::new());
             findings.look_at_frames(&media, args.last)?;
@@ -159,12 +159,12 @@ impl Findings {
         groups.filter(|(id, _)| self.shows(*id))
     }
 
-    /// Whether a group is one of those to show. What a node notes beside the log of each is none.
+    /// Whether a group is selected. The node's auxiliary groups never are.
     pub(super) fn shows(&self, group: u64) -> bool {
         u32::try_from(group).is_ok_and(|group| self.only.is_none_or(|only| only.0 == group))
     }
 
-    /// Whether anything that was durable is not as it was written.
+    /// Whether any durable data is corrupt.
     pub(super) fn is_damaged(&self) -> bool {
         let found = self.verified.as_ref().is_some_and(|found| !found.is_empty());
         found || !self.recovered.report.is_clean() || self.groups().any(|(_, state)| is_hurt(state))
@@ -209,9 +209,9 @@ impl Findings {
         Ok(())
     }
 
-    /// Whether a frame stands behind the end of its segment, as a later one says.
+    /// Whether a later segment places this frame after the end of its own.
     fn is_void(&self, segment: u64, frame: u64) -> bool {
-        // One whose header cannot be read says nothing.
+        // Skip segments with an unreadable header.
         let mut later =
             self.segments.iter().filter(|later| later.seen.segment > segment && later.seen.first_frame > 0);
         later.any(|later| later.seen.first_frame <= frame)
@@ -242,7 +242,7 @@ impl Findings {
                 found.push(suspect("its second copy cannot be read".to_owned()));
             }
             for entry in entries(media, &seen)? {
-                // What is damaged is told by the recovery already.
+                // Recovery has already reported corrupt entries.
                 let is_damaged = seen.damaged.contains(&(entry.group, entry.id.index));
                 if let (Err(what), false) = (entry.words, is_damaged) {
                     found.push(suspect(format!("entry {} of g{}: {what}", entry.id, entry.group)));
@@ -276,7 +276,7 @@ fn is_hurt(state: &GroupState) -> bool {
     !state.faulty.is_empty() || state.amnesia.is_some()
 }
 
-/// The entries of a frame in words.
+/// Describes a frame's entries.
 fn entries(media: &dyn Media, frame: &FrameSeen) -> Result<Vec<Entry>, WalError> {
     let mut entries = Vec::new();
     ordeal_wal::entries_of(media, frame, |entry| {
@@ -290,7 +290,7 @@ fn entries(media: &dyn Media, frame: &FrameSeen) -> Result<Vec<Entry>, WalError>
     Ok(entries)
 }
 
-/// The directory of the log: the one that was given, or the one in it; or in its `data`, where `ordeal cluster up` has it.
+/// Finds the WAL in `dir`, `dir/wal` or `dir/data/wal`.
 fn log_dir(dir: &Path) -> Result<PathBuf, InspectError> {
     let no_log = |what: &str| InspectError::NoLog { dir: dir.to_owned(), what: what.to_owned() };
     let inner = ["wal", "data/wal"].map(|inner| dir.join(inner)).into_iter().find(|inner| inner.is_dir());

@@ -1,5 +1,5 @@
-//! Findings as lines of JSON, for programs. Each line has `"v":1` and says in `what` which it is: one `log`, then
-//! `segment`s, `group`s, `torn`, `damage`, `frame`s. Fields may be added, so a reader ignores those that it does not know.
+//! Prints findings as JSON lines. Each has `"v":1` and a type in `what`: one `log`, then `segment`, `group`,
+//! `torn`, `damage` and `frame` lines. Readers should ignore unknown fields.
 
 use std::io::{self, Write};
 
@@ -11,7 +11,7 @@ use super::findings::{Findings, Frame, Role, Segment};
 /// Version of the lines.
 const JSON_VERSION: u32 = 1;
 
-/// Writes all of it.
+/// Writes the findings.
 pub(super) fn show(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
     let report = &findings.recovered.report;
     line(

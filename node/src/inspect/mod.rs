@@ -1,11 +1,5 @@
-//! `ordeal node inspect wal`: what a node's log holds, told to a person or as lines of JSON. It only reads, takes no lock
-//! and waits for nobody, so the node may be running; what it shows is then what was acknowledged when it looked, or more.
-//!
-//! ```text
-//!   findings   what there is: segments, groups, damage, the last frames and their entries
-//!   words      an entry in words
-//!   text, json how it is shown
-//! ```
+//! `ordeal node inspect wal`: prints a node's WAL as text or JSON lines. It is read-only and takes no lock.
+//! On a running node, it shows at least everything acknowledged when it started.
 
 mod findings;
 mod json;
@@ -21,12 +15,12 @@ use ordeal_client::wire::GroupId;
 
 use findings::{Findings, InspectError};
 
-/// Damage was found, even if a second copy made it good.
+/// Corruption was found, even if a redundant copy repairs it.
 const EXIT_DAMAGED: u8 = 10;
-/// What was given is no log, or one that cannot be read.
+/// The argument is not a readable WAL.
 const EXIT_NO_LOG: u8 = 3;
 
-/// Examples of the command, for its help and for those above it.
+/// Examples for the help of this command and its parent.
 pub const EXAMPLES: &str = "\
 Examples:
   ordeal node inspect wal data/1                    # segments, groups, damage
@@ -43,24 +37,25 @@ Exit codes: 0 whole (a torn tail is no damage: nobody was promised it), 2 usage,
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct WalArgs {
-    /// Data directory of a node, or the directory `wal` in it; of `ordeal cluster up` also one like ordeal-cluster/n1.
+    /// A node's data directory, its `wal` subdirectory, or a directory of `ordeal cluster up` such as
+    /// ordeal-cluster/n1.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Only this group, such as g1.
     #[arg(long, value_name = "GROUP")]
     group: Option<GroupId>,
-    /// Show the last N frames, too (of the group, if one is given), with their entries in words. A frame is one sync.
+    /// Also show the last N frames (of --group, if given) and their entries. A frame is one commit.
     #[arg(long, value_name = "N", default_value_t = 0)]
     last: usize,
-    /// Read the second copies, too, and decode every entry: what a start does not do as long as the first copies are whole.
+    /// Also check the redundant copies and decode every entry, which a normal start does not.
     #[arg(long)]
     verify: bool,
-    /// Lines of JSON.
+    /// Print JSON lines.
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the command to its end.
+/// Executes the command.
 #[must_use]
 pub fn run(args: &WalArgs) -> ExitCode {
     let findings = match Findings::of(args) {
@@ -70,7 +65,7 @@ pub fn run(args: &WalArgs) -> ExitCode {
     let mut out = BufWriter::new(io::stdout().lock());
     let shown = if args.json { json::show(&findings, &mut out) } else { text::show(&findings, &mut out) };
     match shown.and_then(|()| out.flush()) {
-        // Whoever read only the first lines got them.
+        // A closed pipe is not an error.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             eprintln!("error: standard output: {error}\nhint: is the disk full that it goes to?");
             ExitCode::FAILURE

@@ -1,4 +1,4 @@
-//! Findings for a person: tables whose columns stand under each other, then sentences.
+//! Prints findings as aligned tables and text.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use ordeal_wal::{Damage, Faulty, GroupState, Loss, Torn};
 
 use super::findings::{Findings, Frame, Role, Segment};
 
-/// Writes all of it.
+/// Writes the findings.
 pub(super) fn show(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
     let report = &findings.recovered.report;
     let store = findings.store_id.map_or_else(String::new, |store| format!(", store {store:016x}"));
@@ -76,7 +76,7 @@ fn groups(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
     writeln!(out)
 }
 
-/// What a group has lost, in a few words.
+/// Summarizes a group's losses.
 fn losses(state: &GroupState) -> String {
     let mut words: Vec<String> = state.faulty.iter().map(slots).collect();
     if let Some(amnesia) = state.amnesia {
@@ -130,7 +130,7 @@ fn torn_in_words(torn: &Torn) -> String {
     format!("torn tail: segment {} at {}: {}, never acknowledged{held}", torn.segment, torn.offset, torn.what)
 }
 
-/// A damage and what it means.
+/// Describes a corruption and its consequence.
 fn damage_in_words(damage: &Damage) -> String {
     let loss = match damage.loss {
         Loss::Nothing => "nothing is lost, a second copy was whole".to_owned(),

@@ -1,4 +1,4 @@
-//! An entry in words, such as `put "x" = "1" in s7, write 3 of session 12`.
+//! Describes log entries, as in `put "x" = "1" in s7, write 3 of session 12`.
 
 use ordeal_client::wire::txn::Txn;
 use ordeal_client::wire::{AdminChange, GroupId, MoveEnd};
@@ -14,7 +14,7 @@ use crate::storage::decode_entry;
 /// Bytes of a key or a value that are shown: about half a line.
 const BYTES_SHOWN: usize = 48;
 
-/// What an entry of a node's log says; the error is why nobody can tell.
+/// Describes an entry, or returns why it cannot be decoded.
 pub(super) fn of(group: u64, id: LogId, content: &[u8]) -> Result<String, String> {
     match decode_entry(id, content)?.payload {
         Payload::Noop => Ok("no-op of a new leader".to_owned()),
@@ -105,7 +105,7 @@ fn step_in_words(step: Step<'_>) -> String {
     }
 }
 
-/// Bytes in quotes, whatever is no plain text escaped, and no more than half a line of them.
+/// Quotes, escapes and truncates bytes for display.
 fn quoted(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(BYTES_SHOWN)];
     let more = if shown.len() < bytes.len() { format!("… ({} bytes)", bytes.len()) } else { String::new() };

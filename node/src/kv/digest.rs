@@ -1,7 +1,7 @@
-//! A checksum of a set of things, kept up to date at every change: the sum of one number for each thing in it. So it
-//! costs nothing to ask for, and equal states have equal digests in whichever order they were reached.
+//! Incremental state digests. A digest is the sum of one hash per element, so it is cheap to update and
+//! independent of the order of changes.
 
-/// One number for a few: each is stirred by the finaliser of splitmix64, so that small differences reach every bit.
+/// Combines words into one hash with the splitmix64 finalizer.
 #[must_use]
 pub fn mix(words: &[u64]) -> u64 {
     words.iter().fold(0x9e37_79b9_7f4a_7c15, |state, &word| stir(state ^ stir(word)))
@@ -15,7 +15,7 @@ pub fn checksum(before: u32, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// A hash of some bytes that spreads them evenly, and otherwise than [`checksum`] does, after which shards are told apart.
+/// A uniform hash, independent of the [`checksum`] that assigns keys to shards.
 #[must_use]
 pub fn hash(bytes: &[u8]) -> u64 {
     let (words, tail) = bytes.as_chunks::<8>();

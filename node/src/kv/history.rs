@@ -1,16 +1,10 @@
-//! The last changes of a shard, in the order of its log, for those who watch keys. They are a part of the state: every replica has
-//! the same, a snapshot holds them, and they move with their shard. So whoever was told all up to some mark goes on from there at
-//! whichever node, whatever befell the one that told it.
+//! A shard's recent changes, in log order, for watches. They are replicated state: snapshots include them and
+//! they migrate with the shard, so a watcher can resume at any node.
 //!
-//! ```text
-//!   forgotten ………… floor │ change  change  change  change │ change  change        parts, which copies share until they are
-//!                  1.17   │ 1.19    1.20    1.24+1  1.24+2 │ 1.30    2.5           added to
-//! ```
-//!
-//! Invariants
-//! * marks ascend strictly, and all are above the floor; no change above the floor was forgotten
-//! * the newest change is kept, however long it is; beyond it there are at most as many and as long ones as the limits say
-//! * what is kept follows from the changes and the limits alone, and so does the digest
+//! Changes are stored in copy-on-write parts. Invariants:
+//! * Marks increase strictly, and every change above the *floor* is retained.
+//! * The newest change is always kept; the others must fit the limits.
+//! * The retained set and its digest depend only on the changes and the limits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,37 +14,36 @@ use ordeal_client::wire::{Mark, Version};
 use super::digest;
 use super::item::Item;
 
-/// Changes that all shards of a cluster keep, at most: at 25,000 writes a second those of 10 seconds, in which a watcher finds the
-/// next leader many times.
+/// Default retention over all shards: 10 s at 25,000 writes per second, ample for a failover.
 const CHANGES_OF_ALL: u32 = 1 << 18;
 
-/// Bytes that they count for, a change: 128 MiB of all that a node has beside its data, where all of it was overwritten.
+/// Byte budget per retained change, for a total of 128 MiB.
 const BYTES_A_CHANGE: usize = 512;
 
-/// What a change counts for beside its key and value: its place in memory.
+/// Memory overhead charged per change.
 const CHANGE_BYTES: usize = 80;
 
-/// Changes of a part, and bytes of the values in one that is not added to any more.
+/// A part is closed at this many changes, or at the byte limit below.
 const PART_CHANGES: usize = 64;
 const PART_BYTES: usize = 64 << 10;
 
-/// How much is kept of one shard.
+/// Retention limits for one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kept {
     /// Changes.
     pub changes: usize,
-    /// Bytes that they count for.
+    /// Their accounted size.
     pub bytes: usize,
 }
 
 impl Kept {
-    /// Of a cluster of so many shards: an even share for each, which is not too small to be of use.
+    /// The default: an equal share for each of `shards`, with a minimum.
     #[must_use]
     pub fn of(shards: u32) -> Kept {
         Kept::changes((CHANGES_OF_ALL / shards.max(1)).clamp(64, 8_192))
     }
 
-    /// So many changes, of a usual length.
+    /// Limits for `changes` changes of typical size.
     #[must_use]
     pub fn changes(changes: u32) -> Kept {
         let changes = changes as usize;
@@ -61,16 +54,16 @@ impl Kept {
 /// A change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The key, its value, and the version: shared with the state as long as it stands there. Of one that was removed, no value.
+    /// Key, value and version, shared with the live state. A deletion has an empty value.
     item: Item,
     removed: bool,
-    /// Which of the changes of its version, from 1.
+    /// Position among the changes of its version, from 1.
     part: u32,
     digest: u64,
 }
 
 impl Event {
-    /// A key was written, or removed, by one of the changes of a version, counted from 1.
+    /// Creates change number `part`, counted from 1, of the item's version.
     #[must_use]
     pub fn new(item: Item, removed: bool, part: u32) -> Event {
         Event::with_digest(item.digest(), item, removed, part)
@@ -81,7 +74,7 @@ impl Event {
         Event { item, removed, part, digest }
     }
 
-    /// The key, what it is by this change, and the version.
+    /// The key, new value and version.
     #[must_use]
     pub fn item(&self) -> &Item {
         &self.item
@@ -93,13 +86,14 @@ impl Event {
         self.removed
     }
 
-    /// The place behind it, as if the next change were of its version, too.
+    /// The position after this change, assuming that its version has more changes.
     #[must_use]
     pub fn mark(&self) -> Mark {
         Mark { version: self.item.version(), told: self.part }
     }
 
-    /// The place behind it, where this change follows; without one it is the last of its version, for an entry is applied as a whole.
+    /// The position after this change, given the next one. Without one, its version is complete, because
+    /// entries are applied atomically.
     #[must_use]
     pub fn behind(&self, next: Option<&Event>) -> Mark {
         let of_next = next.map(|next| next.item.version());
@@ -121,7 +115,7 @@ struct Part {
 #[derive(Debug, Clone)]
 pub struct History {
     parts: VecDeque<Arc<Part>>,
-    /// Changes of the first part that are forgotten: they go with it.
+    /// Expired changes at the start of the first part, which are freed with it.
     forgotten: usize,
     count: usize,
     bytes: usize,
@@ -132,14 +126,14 @@ pub struct History {
 }
 
 impl History {
-    /// An empty one, which forgot nothing.
+    /// Creates an empty history.
     #[must_use]
     pub fn new(limits: Kept) -> Self {
         let parts = VecDeque::new();
         History { parts, forgotten: 0, count: 0, bytes: 0, floor: Mark::BEGINNING, digest: 0, limits }
     }
 
-    /// A key was written, or removed, by the entry that made this version. The digest is that of the item.
+    /// Records a write or deletion. `of_item` is the item's digest.
     pub(super) fn note(&mut self, item: Item, of_item: u64, removed: bool) {
         let part = match self.newest() {
             Some(newest) if newest.item.version() == item.version() => newest.part + 1,
@@ -149,7 +143,7 @@ impl History {
         assert!(noted, "versions of a shard grow");
     }
 
-    /// Adds a change behind all that are there. False when it does not belong there, and then nothing is done.
+    /// Appends a change. Returns false, changing nothing, if it is out of order.
     #[must_use]
     pub fn push(&mut self, event: Event) -> bool {
         if self.newest().map_or(self.floor, Event::mark) >= event.mark() {
@@ -173,7 +167,7 @@ impl History {
         true
     }
 
-    /// Nothing up to this mark is kept any more.
+    /// Drops the changes up to `floor`.
     pub fn cut(&mut self, floor: Mark) {
         while self.oldest().is_some_and(|oldest| oldest.mark() <= floor) {
             self.forget();
@@ -181,22 +175,22 @@ impl History {
         self.floor = self.floor.max(floor);
     }
 
-    /// From here on all changes are kept.
+    /// The mark after which all changes are retained.
     #[must_use]
     pub fn floor(&self) -> Mark {
         self.floor
     }
 
-    /// Where the newest change is.
+    /// The position of the newest change.
     #[must_use]
     pub fn end(&self) -> Mark {
         self.newest().map_or(self.floor, |newest| newest.behind(None))
     }
 
-    /// The changes behind a mark, in order.
+    /// The changes after a mark, in order.
     pub fn behind(&self, mark: Mark) -> impl Iterator<Item = &Event> {
         let told = |part: &Arc<Part>| part.events.last().is_some_and(|last| last.mark() <= mark);
-        // Who watches has nearly always been told all.
+        // Fast path: watchers are usually up to date.
         let from = if self.parts.back().is_some_and(told) {
             self.parts.len()
         } else {
@@ -208,7 +202,7 @@ impl History {
         })
     }
 
-    /// Checksum of all of it, and of where it begins.
+    /// Digest of the changes and the floor.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let Mark { version: Version { epoch, index }, told } = self.floor;
@@ -223,7 +217,7 @@ impl History {
         self.oldest_but(0)
     }
 
-    /// The oldest change but so many: one or none.
+    /// The oldest change after skipping `others`, which is 0 or 1.
     fn oldest_but(&self, others: usize) -> Option<&Event> {
         let here = self.parts.front()?.events.get(self.forgotten + others);
         here.or_else(|| self.parts.get(1)?.events.first())

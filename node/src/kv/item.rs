@@ -1,14 +1,14 @@
-//! A key with its value, and the write that made it what it is. Never changed once it is made, so that copies share it.
+//! An immutable key, value and version, shared between copies of the state.
 //!
-//! In a snapshot items stand in runs, one behind the other, all integers little-endian:
+//! Snapshots store items in *runs*, with little-endian integers:
 //!
 //! ```text
 //!   run  := item+
 //!   item := key bytes u32 | value bytes u32 | epoch u64 | index u64 | key … | value …
 //! ```
 //!
-//! What is read from a run shares its bytes: a whole run costs one allocation. A run is short, so that the last of its
-//! items to stay holds on to little.
+//! Items decoded from a run share one allocation. Runs are short, so that a surviving item pins little
+//! memory.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use ordeal_client::wire::Version;
 
 use super::digest;
 
-/// A run ends with the item that makes it this long.
+/// A run ends once it reaches this size.
 pub const RUN_BYTES: usize = 16 << 10;
 
 /// Lengths and version of an item in a run.
@@ -25,26 +25,26 @@ const HEAD_BYTES: usize = 4 + 4 + 8 + 8;
 /// A key with its value.
 #[derive(Debug, Clone)]
 pub struct Item {
-    /// Holds the key, and right behind it the value; perhaps other items as well.
+    /// Holds the key followed by the value, and possibly other items.
     bytes: Arc<[u8]>,
     /// Where the key begins.
     at: u32,
     key_bytes: u32,
     value_bytes: u32,
-    /// Of the value.
+    /// Checksum of the value.
     checksum: u32,
-    /// Of the last write.
+    /// Version of the last write.
     version: Version,
 }
 
 impl Item {
-    /// A key with a value that a write has made.
+    /// Creates an item, copying the key and value.
     #[must_use]
     pub fn new(key: &[u8], value: &[u8], version: Version) -> Self {
         Item::with_checksum(key, [value, &[]], version, digest::checksum(0, value))
     }
 
-    /// The key and the value that these bytes end with, made by a write. It shares them: nothing is copied.
+    /// Creates an item that shares `bytes`, which must end with the key and value.
     #[must_use]
     pub fn at_end_of(bytes: &Arc<[u8]>, key: &[u8], value: &[u8], version: Version) -> Self {
         let at = bytes.len() - key.len() - value.len();
@@ -77,7 +77,7 @@ impl Item {
         self.version
     }
 
-    /// Checksum of all of it.
+    /// Digest of the key, value and version.
     #[must_use]
     pub fn digest(&self) -> u64 {
         digest::mix(&[
@@ -91,12 +91,12 @@ impl Item {
         ])
     }
 
-    /// The same key with a tail behind its value.
+    /// Returns the item with `tail` appended to its value.
     pub(super) fn with_tail(&self, tail: &[u8], version: Version) -> Item {
         Item::with_checksum(self.key(), [self.value(), tail], version, digest::checksum(self.checksum, tail))
     }
 
-    /// The same, holding on to no other item.
+    /// Returns a copy that shares no allocation with other items.
     #[must_use]
     pub fn alone(&self) -> Item {
         let own = self.key_bytes as usize + self.value_bytes as usize;
@@ -107,7 +107,7 @@ impl Item {
         Item { bytes, at: 0, ..*self }
     }
 
-    /// How long it is in a run.
+    /// The encoded size in a run.
     #[must_use]
     pub fn run_bytes(&self) -> usize {
         HEAD_BYTES + self.key_bytes as usize + self.value_bytes as usize
@@ -123,7 +123,8 @@ impl Item {
         run.extend_from_slice(&self.bytes[at..][..length]);
     }
 
-    /// The item at a place of a run; nothing when no whole one stands there. The next one begins [`Item::run_bytes`] behind.
+    /// Decodes the item at offset `at`, or `None` if it is truncated. The next one starts [`Item::run_bytes`]
+    /// later.
     #[must_use]
     pub fn read_from(run: &Arc<[u8]>, at: usize) -> Option<Item> {
         let (Written { key, value, version }, _) = written(run.get(at..)?)?;
@@ -137,7 +138,7 @@ impl Item {
         })
     }
 
-    /// The key of the item at the front of a run, and what follows the item; nothing when no whole one stands there.
+    /// Returns the first item's key and the rest of the run, or `None` if it is truncated.
     #[must_use]
     pub fn first_key(run: &[u8]) -> Option<(&[u8], &[u8])> {
         written(run).map(|(first, rest)| (first.key, rest))
@@ -149,14 +150,14 @@ impl Item {
     }
 }
 
-/// An item as it stands in a run.
+/// An encoded item.
 struct Written<'a> {
     key: &'a [u8],
     value: &'a [u8],
     version: Version,
 }
 
-/// The one at the front, and what follows it.
+/// Splits off the first item.
 fn written(mut rest: &[u8]) -> Option<(Written<'_>, &[u8])> {
     let key_bytes = u32::from_le_bytes(take(&mut rest)?);
     let value_bytes = u32::from_le_bytes(take(&mut rest)?);
@@ -167,7 +168,7 @@ fn written(mut rest: &[u8]) -> Option<(Written<'_>, &[u8])> {
     Some((Written { key, value, version: Version { epoch, index } }, behind))
 }
 
-/// One behind the other, with one allocation.
+/// Concatenates with one allocation.
 fn joined(pieces: [&[u8]; 3]) -> Arc<[u8]> {
     let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, pieces.iter().map(|piece| piece.len()).sum()).collect();
     let mut rest = Arc::get_mut(&mut bytes).expect("nobody else has it yet");

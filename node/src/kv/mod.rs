@@ -1,13 +1,12 @@
-//! The data of one shard, and its table of client sessions: they move together, since a key without the memory of who
-//! wrote it last would let a retried write happen twice.
+//! One shard's data and client sessions. They migrate together, or a retried write could be applied twice.
 //!
-//! Everything here is a function of the commands applied: no clock, no chance, nothing that differs between replicas.
+//! All state is a deterministic function of the applied commands.
 //!
-//! * [`store`]: what each write does; `txn`: transactions.
-//! * [`item`], [`parts`]: keys, values, versions, in parts that copies share until one of them changes them.
-//! * [`history`]: the last changes, for those who watch keys.
-//! * [`session`]: who wrote what lately, and what the answers were (thesis §6.3).
-//! * [`digest`]: a checksum of the whole that is kept up to date at every change.
+//! * [`store`]: writes; `txn`: transactions.
+//! * [`item`], [`parts`]: the copy-on-write map of items.
+//! * [`history`]: recent changes, for watches.
+//! * [`session`]: deduplication of retries (thesis §6.3).
+//! * [`digest`]: incremental state digests.
 
 pub mod digest;
 pub mod history;

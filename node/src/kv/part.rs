@@ -1,5 +1,5 @@
-//! A few dozen items in the order of their hashes. Items stay where they were put, and only their slots are kept in order: so a write
-//! touches one item, and a few lines of numbers.
+//! A leaf of a few dozen items in hash order. Only the slots are sorted and items never move, so a write
+//! touches one item and a few cache lines.
 //!
 //! ```text
 //!   slots   03→2  07→0  1c→3  2a→1        the upper half of a key's hash, its *tag*, and the place of its item
@@ -11,8 +11,8 @@ use std::cmp::Ordering;
 use super::digest;
 use super::item::Item;
 
-/// Items of a part, at most, unless their tags are all one. To copy so many references takes a few microseconds: no
-/// more than a write costs besides. With the one that splits it they are 64, a size that allocators have.
+/// Maximum items per part, unless all share a tag. Copying a part then costs about as much as a write. With
+/// the item that triggers a split, it is 64, an allocator size class.
 pub const PART_ITEMS_MAX: usize = 63;
 
 /// Items by key.
@@ -30,18 +30,18 @@ struct Slot {
     place: u32,
 }
 
-/// What keys are ordered by.
+/// The sort key.
 pub(super) fn order(key: &[u8]) -> (u64, &[u8]) {
     (digest::hash(key), key)
 }
 
-/// As much of that as nearly always decides.
+/// The prefix of the sort key that decides nearly all comparisons.
 pub(super) fn tag(key: &[u8]) -> u32 {
     (digest::hash(key) >> 32) as u32
 }
 
 impl Part {
-    /// An empty one that takes as many items as it may hold, and the one more that splits it, without moving those it has.
+    /// Creates an empty part with its full capacity.
     pub(super) fn new() -> Part {
         Part { slots: Vec::with_capacity(PART_ITEMS_MAX + 1), items: Vec::with_capacity(PART_ITEMS_MAX + 1) }
     }
@@ -50,7 +50,7 @@ impl Part {
         self.slots.len()
     }
 
-    /// Which in their order the item of this key is, or would be.
+    /// The position of `key`, or its insertion point.
     pub(super) fn find(&self, tag: u32, key: &[u8]) -> Result<usize, usize> {
         let mut at = self.below(tag);
         // Nearly always one step or none.
@@ -64,7 +64,7 @@ impl Part {
         Err(at)
     }
 
-    /// The item that a key of this tag most likely has, without a look at it.
+    /// The likely item for a tag, without comparing keys.
     pub(super) fn guess(&self, tag: u32) -> Option<&Item> {
         self.tagged(self.below(tag), tag)
     }
@@ -82,19 +82,19 @@ impl Part {
         self.slots[at..].iter().map(|slot| (slot.tag, &self.items[slot.place as usize]))
     }
 
-    /// Adds an item where [`Part::find`] says that it would be.
+    /// Inserts an item at the position returned by [`Part::find`].
     pub(super) fn insert(&mut self, at: usize, tag: u32, item: Item) {
         let place = u32::try_from(self.items.len()).expect("no memory holds more");
         self.slots.insert(at, Slot { tag, place });
         self.items.push(item);
     }
 
-    /// Puts an item in the place of one of the same key.
+    /// Replaces the item with the same key.
     pub(super) fn replace(&mut self, at: usize, item: Item) -> Item {
         std::mem::replace(&mut self.items[self.slots[at].place as usize], item)
     }
 
-    /// Takes an item out; the one that lies last takes its place.
+    /// Removes an item by swapping in the last one.
     pub(super) fn remove(&mut self, at: usize) -> Item {
         let (freed, last) = (self.slots.remove(at).place, self.items.len() - 1);
         if let Some(moved) = self.slots.iter_mut().find(|slot| slot.place as usize == last) {
@@ -103,7 +103,7 @@ impl Part {
         self.items.swap_remove(freed as usize)
     }
 
-    /// Gives its upper half away, from where the tag changes nearest to the middle; nothing where it never does.
+    /// Splits off the upper half at the tag boundary nearest the middle, if there is one.
     pub(super) fn split(&mut self) -> Option<Part> {
         let changes = (1..self.len()).filter(|&at| self.tag(at - 1) < self.tag(at));
         let middle = changes.min_by_key(|at| at.abs_diff(self.len() / 2))?;
@@ -115,8 +115,7 @@ impl Part {
         Some(in_order.collect())
     }
 
-    /// How many have a lower tag. All are looked at, and not every second half: so no look waits for the one before, which from
-    /// memory takes long.
+    /// Counts the lower tags. Unlike a binary search, a linear scan has no dependent memory loads.
     fn below(&self, tag: u32) -> usize {
         self.slots.iter().map(|slot| u32::from(slot.tag < tag)).sum::<u32>() as usize
     }
@@ -127,7 +126,7 @@ impl Part {
 }
 
 impl Clone for Part {
-    /// With room for all that a part may hold: a copy is made to be written to.
+    /// Clones with full capacity, since a clone is about to be modified.
     fn clone(&self) -> Self {
         let mut part = Part::new();
         part.slots.extend_from_slice(&self.slots);
@@ -136,7 +135,7 @@ impl Clone for Part {
     }
 }
 
-/// By items with their tags, in order, behind all that are there.
+/// Appends tagged items, which must be in order.
 impl Extend<(u32, Item)> for Part {
     fn extend<T: IntoIterator<Item = (u32, Item)>>(&mut self, items: T) {
         items.into_iter().for_each(|(tag, item)| self.insert(self.len(), tag, item));

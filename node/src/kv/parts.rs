@@ -1,29 +1,29 @@
-//! Items by key, in parts of a few dozen. A copy shares every part until one of the two writes to it: then only that part
-//! is copied, so that a write never costs more than a part, and a list of all parts once.
+//! A copy-on-write map of items, split into parts of a few dozen. After a clone, a write copies one part, and
+//! the first write also the list of parts.
 //!
-//! Nobody asks for the keys of a shard in the order of an alphabet. So they stand in the order of their hashes, which are
-//! kept beside them: most of a search looks at numbers in one place, and at the bytes of one key only.
+//! There are no range queries, so items are ordered by hash. A lookup scans contiguous hashes and compares
+//! one key.
 //!
 //! ```text
 //!   parts    ≥ 0x00… ──▶ 03 07 1c 2a      ≥ 0x31… ──▶ 31 55 5f      ≥ 0x70… ──▶ 78 91 a0 f3      hashes
 //!                        k  x7 a  zz                  b  m  q                   …                items
 //! ```
 //!
-//! Invariants
-//! * items ascend strictly by (hash, key), within a part and from part to part; no part is empty
-//! * items of one tag (see `part`) stand in one part
-//! * a part's tags are at or above its `low`, which is above all tags before it; of the first part `low` says nothing
-//! * `count` is the number of all items
+//! Invariants:
+//! * Items increase strictly by (hash, key), within and across parts. No part is empty.
+//! * Items with the same tag (see `part`) are in the same part.
+//! * Except in the first part, `low` is at most the part's tags and above all earlier ones.
+//! * `count` is the number of items.
 
 use std::sync::Arc;
 
 use super::item::Item;
 use super::part::{PART_ITEMS_MAX, Part, order, tag};
 
-/// A part with fewer is joined with its neighbour, if the two are no full part then.
+/// A smaller part is merged with a neighbour if the result is not full.
 const PART_ITEMS_MIN: usize = PART_ITEMS_MAX / 4;
 
-/// Room that a part has when it is made from a sorted run: three quarters, so that the next writes split nothing.
+/// Fill factor for bulk loading, which leaves space for the next writes.
 const PART_ITEMS_FILLED: usize = PART_ITEMS_MAX * 3 / 4;
 
 /// Items by key.
@@ -53,7 +53,7 @@ impl Parts {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether there are no items.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -72,7 +72,8 @@ impl Parts {
         self.parts.iter().flat_map(|part| part.body.from(0)).map(|(_, item)| item)
     }
 
-    /// The items behind that of this key, whether there is one or not, in the order of [`Parts::iter`]; without a key all.
+    /// The items after that of this key, whether there is one or not, in the order of [`Parts::iter`];
+    /// without a key all.
     pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = &Item> {
         let (part, at) = key.map_or((0, 0), |key| {
             let tag = tag(key);
@@ -85,8 +86,7 @@ impl Parts {
         first.chain(others).map(|(_, item)| item)
     }
 
-    /// Puts an item behind all that are there, in the order of [`Parts::iter`]. False when it does not belong there, and
-    /// then nothing is done.
+    /// Appends an item. Returns false, changing nothing, if it violates the order of [`Parts::iter`].
     #[must_use]
     pub fn push(&mut self, item: Item) -> bool {
         let tag = tag(item.key());
@@ -105,7 +105,7 @@ impl Parts {
         true
     }
 
-    /// Puts an item where it belongs, and gives back the one of the same key that it takes the place of.
+    /// Inserts an item and returns the one that it replaces.
     pub fn put(&mut self, item: Item) -> Option<Item> {
         let tag = tag(item.key());
         let place = self.place(tag);
@@ -129,7 +129,7 @@ impl Parts {
         }
     }
 
-    /// Takes an item out.
+    /// Removes an item.
     pub fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let tag = tag(key);
         let place = self.place(tag);
@@ -149,7 +149,7 @@ impl Parts {
     /// The part that a tag belongs to, if there is any part.
     fn place(&self, tag: u32) -> usize {
         let count = self.parts.len();
-        // Hashes are spread evenly, so that a part stands about where its share of all hashes is: a step or two away.
+        // Hashes are uniform, so interpolation lands within a step or two.
         let about = (u64::from(tag) * count as u64) >> 32;
         let mut at = usize::try_from(about).expect("a share of a length");
         while at > 0 && self.parts[at].low > tag {
@@ -166,8 +166,8 @@ impl Parts {
         self.count += 1;
     }
 
-    /// Joins a short part with a neighbour, if the two are not too long. Of items that share their bytes with others many
-    /// are gone by then: so these are copied, lest a few hold on to the bytes of all.
+    /// Merges a small part with a neighbour if they fit. Copies the items, so that a few survivors do not pin
+    /// whole runs.
     fn join(&mut self, place: usize) {
         let left = place.saturating_sub(1);
         let pair = left..(left + 2).min(self.parts.len());
@@ -181,15 +181,14 @@ impl Parts {
     }
 }
 
-/// Looks at all that putting items of these keys will touch, so that it is near when they are put. Memory answers many questions
-/// in the time of one, if none waits for another's answer: so each step is taken for all keys before the next one is.
-/// The number says nothing: it depends on everything that was looked at, so that nobody leaves the looking out.
+/// Prefetches the memory that writing these keys will touch. Each stage runs for all keys before the next, so
+/// that the cache misses overlap. The result is meaningless and only defeats the optimizer.
 pub fn look_ahead<'a>(keys: impl Iterator<Item = (&'a Parts, &'a [u8])>) -> u64 {
     let tagged: Vec<(&Parts, u32)> = keys.map(|(parts, key)| (parts, tag(key))).collect();
     let body = |&(parts, tag): &(&'a Parts, u32)| Some((&*parts.parts.get(parts.place(tag))?.body, tag));
     let bodies: Vec<(&Part, u32)> = tagged.iter().filter_map(body).collect();
     let lengths: u64 = bodies.iter().map(|(body, _)| body.len() as u64).sum();
-    // One of each line of the processor's cache.
+    // One access per cache line.
     let lines =
         bodies.iter().flat_map(|(body, _)| (0..body.len()).step_by(8).map(|at| u64::from(body.tag(at))));
     let tags: u64 = lines.sum();

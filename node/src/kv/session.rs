@@ -1,20 +1,19 @@
-//! Who wrote what lately, and what the answers were: what makes a retried write happen once (thesis §6.3).
+//! Client sessions, which make retried writes idempotent (thesis §6.3).
 //!
-//! A client may have many writes under way in one session. It numbers them from 1, and says with each which of them it
-//! will never ask for again: all up to `settled`. Their answers are forgotten; those above are remembered.
+//! A session numbers its writes from 1 and may have many in flight. Each write carries `settled`, the number
+//! up to which the client will never retry. Replies above it are cached.
 //!
 //! ```text
 //!   sequence   1 ………… settled │ settled + 1 ………… settled + SESSION_WINDOW_MAX │ …
 //!              Past           │ applied: Again, its answer;   else: Fresh      │ Ahead
 //! ```
 //!
-//! Invariants
-//! * at most [`SESSIONS_MAX`] sessions; what they remember counts for at most [`REMEMBERED_BYTES_MAX`] bytes
-//! * a session remembers answers above `settled` and within the window only, each once; `settled` never falls
-//! * `order` holds each session exactly once, under the moment of its last use or of one before that; a moment is one
-//!   entry, which names one session
-//! * a session begins and ends only here, by moments, which log indexes make: on every replica the same ones at the same entry
-//! * who was used later than a session that is there, is there: so a table is what was used since some moment
+//! A *moment* is a shard's logical time, derived from the log index. Invariants:
+//! * There are at most [`SESSIONS_MAX`] sessions, caching at most [`REMEMBERED_BYTES_MAX`] bytes.
+//! * A session caches only replies within its window, each once. `settled` never decreases.
+//! * `order` holds each session once, under the moment of its last or an earlier use.
+//! * Sessions open and expire by moments alone, so all replicas agree.
+//! * Expiry is strictly least recently used: the table holds every session used since some moment.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -24,32 +23,32 @@ use ordeal_client::wire::{Reply, SESSION_WINDOW_MAX, SessionId, encode};
 
 use super::digest;
 
-/// Sessions of one shard, at most: opening one more expires the one least recently used. A client that was expired is
-/// told so and opens another. 10,000 clients that pipeline eight writes each remember 13 MB.
+/// Maximum sessions per shard. Opening another expires the least recently used, whose client must open a new
+/// one. 10,000 clients with eight writes in flight take 13 MB.
 pub const SESSIONS_MAX: usize = 10_000;
 
-/// Bytes that all remembered replies of one shard count for, at most: a failed compare-and-set remembers the value that
-/// it found, up to a megabyte. Beyond it the least recently used sessions expire, too. 64 of the largest replies.
+/// Maximum bytes of cached replies per shard, beyond which sessions also expire. A failed compare-and-set
+/// caches a value of up to 1 MiB.
 pub const REMEMBERED_BYTES_MAX: usize = 64 << 20;
 
-/// What every remembered reply counts for beside its own bytes: its place in memory.
+/// Memory overhead charged per cached reply.
 pub const REPLY_BYTES: usize = 160;
 
-/// A session keeps room for some times so many replies, however few it remembers.
+/// Lower bound used when shrinking a session's reply buffer.
 const REPLIES_USUAL: usize = 4;
 
-/// A write, as its client counts them.
+/// The deduplication fields of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
-    /// Who writes.
+    /// The client's session.
     pub session: SessionId,
-    /// Which of the session's writes.
+    /// The write's sequence number.
     pub sequence: u64,
-    /// No write up to this one will be asked for again.
+    /// The client will not retry writes up to this number.
     pub settled: u64,
 }
 
-/// What is remembered of one session.
+/// The state of one session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     /// Writes up to this one are settled.
@@ -58,11 +57,11 @@ pub struct Session {
     used: u64,
     /// The answers to writes above `settled`, by ascending sequence number.
     replies: VecDeque<Remembered>,
-    /// What `replies` count for.
+    /// Accounted size of `replies`.
     bytes: usize,
     /// Sum over `replies`.
     digest: u64,
-    /// What it counts for in the digest of its table.
+    /// This session's contribution to the table's digest.
     counted: u64,
 }
 
@@ -75,7 +74,7 @@ struct Remembered {
 }
 
 impl Session {
-    /// A session that remembers nothing yet.
+    /// Creates a session without cached replies.
     #[must_use]
     pub fn new(settled: u64, used: u64) -> Self {
         Session { settled, used, replies: VecDeque::new(), bytes: 0, digest: 0, counted: 0 }
@@ -93,31 +92,31 @@ impl Session {
         self.used
     }
 
-    /// The answers it remembers, by sequence number.
+    /// The cached replies, by sequence number.
     pub fn replies(&self) -> impl Iterator<Item = (u64, &Reply)> + Clone {
         self.replies.iter().map(|remembered| (remembered.sequence, &remembered.reply))
     }
 
-    /// What they count for.
+    /// Accounted size of the cached replies.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Checksum of all of it.
+    /// Digest of the session.
     #[must_use]
     pub fn digest(&self, id: SessionId) -> u64 {
         let (count, bytes) = (self.replies.len() as u64, self.bytes as u64);
         digest::mix(&[2, id.0, self.settled, self.used, count, bytes, self.digest])
     }
 
-    /// Whether an answer to this write could be remembered: it is within the window, and not there yet.
+    /// Whether `sequence` is within the window and has no cached reply.
     #[must_use]
     pub fn takes(&self, sequence: u64) -> bool {
         self.is_open(sequence) && self.place(sequence).is_err()
     }
 
-    /// Remembers an answer.
+    /// Caches a reply.
     pub fn remember(&mut self, sequence: u64, reply: Reply) {
         assert!(self.is_open(sequence), "what is remembered is within the window");
         let place = self.place(sequence).expect_err("a write is remembered once");
@@ -127,27 +126,27 @@ impl Session {
         self.replies.insert(place, Remembered { sequence, reply, bytes, digest });
     }
 
-    /// Makes of a session as it was what it became since, as far as other groups tell it: answers are added one by one.
+    /// Advances the session to a donor's newer state during migration. Replies are added separately.
     pub fn become_later(&mut self, settled: u64, used: u64) {
         self.used = self.used.max(used);
         self.settle(settled);
     }
 
-    /// Forgets the answers up to `settled`, which are not asked for again.
+    /// Drops the replies up to `settled`.
     fn settle(&mut self, settled: u64) {
         self.settled = self.settled.max(settled);
         while let Some(forgotten) = self.replies.pop_front_if(|oldest| oldest.sequence <= self.settled) {
             self.bytes -= forgotten.bytes;
             self.digest = self.digest.wrapping_sub(forgotten.digest);
         }
-        // Memory is bounded by what is remembered now, and not by the most that ever was.
+        // Shrink, so that memory follows the current size rather than the peak.
         let room = 2 * self.replies.len().max(REPLIES_USUAL);
         if self.replies.capacity() > 2 * room {
             self.replies.shrink_to(room);
         }
     }
 
-    /// Where an answer stands, or would: nearly always behind all others.
+    /// Binary search with a fast path for appending.
     fn place(&self, sequence: u64) -> Result<usize, usize> {
         if self.replies.back().is_none_or(|newest| newest.sequence < sequence) {
             return Err(self.replies.len());
@@ -172,14 +171,14 @@ impl Session {
     }
 }
 
-/// What a sequence number means to a session.
+/// The classification of a sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
-    /// Not seen before: let it take effect, then [`Sessions::note`] the answer.
+    /// New: apply the write, then pass the reply to [`Sessions::note`].
     Fresh,
-    /// Seen before: this was its answer.
+    /// A retry, with the cached reply.
     Again(Reply),
-    /// Settled: its client asks no more, so this is a copy that was long under way.
+    /// A delayed duplicate of a settled write.
     Past,
     /// Beyond the window.
     Ahead,
@@ -187,22 +186,21 @@ pub enum Turn {
     Unknown,
 }
 
-/// How much a table holds.
+/// Capacity of a session table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Sessions.
     pub sessions: usize,
-    /// Bytes that all they remember counts for.
+    /// Bytes of cached replies.
     pub remembered_bytes: usize,
 }
 
 /// The sessions of a shard.
 #[derive(Debug, Clone)]
 pub struct Sessions {
-    /// A copy of the table shares each session until one of the two changes it: what it remembers is not copied.
+    /// Copy-on-write, so that cloning the table does not copy the replies.
     sessions: BTreeMap<SessionId, Arc<Session>>,
-    /// Whom to expire next is looked for from the front. A use leaves its session where it stands: it is moved to its
-    /// true place when it comes to the front, as few ever do.
+    /// Lazy LRU order. A session is moved to its true position only when it reaches the front.
     order: BTreeMap<u64, SessionId>,
     remembered_bytes: usize,
     digest: u64,
@@ -216,13 +214,13 @@ impl Default for Sessions {
 }
 
 impl Sessions {
-    /// An empty table that holds so much; all replicas must agree on it.
+    /// Creates an empty table. All replicas must use the same limits.
     #[must_use]
     pub fn with_limits(limits: Limits) -> Self {
         Sessions { sessions: BTreeMap::new(), order: BTreeMap::new(), remembered_bytes: 0, digest: 0, limits }
     }
 
-    /// Opens the session that is named after this moment.
+    /// Opens a session whose id is `moment`.
     pub fn open(&mut self, moment: u64) -> SessionId {
         let id = SessionId(moment);
         assert!(
@@ -234,13 +232,13 @@ impl Sessions {
         id
     }
 
-    /// What a write means to its session.
+    /// Classifies a write.
     #[must_use]
     pub fn turn(&self, claim: Claim) -> Turn {
         self.get(claim.session).map_or(Turn::Unknown, |session| session.turn(claim))
     }
 
-    /// A write has used its session at this moment; of a [`Turn::Fresh`] the answer is remembered. An operation never creates one.
+    /// Records a use of the session and caches the reply to a [`Turn::Fresh`] write. Never creates a session.
     pub fn note(&mut self, claim: Claim, moment: u64, fresh: Option<&Reply>) {
         let Some(session) = self.sessions.get_mut(&claim.session) else {
             return assert!(fresh.is_none(), "a fresh turn is of a session that is there");
@@ -259,7 +257,7 @@ impl Sessions {
         self.expire();
     }
 
-    /// Adds a session as it stands in a snapshot.
+    /// Adds a session from a snapshot.
     pub fn insert(&mut self, id: SessionId, mut session: Session) {
         session.counted = session.digest(id);
         self.digest = self.digest.wrapping_add(session.counted);
@@ -271,8 +269,7 @@ impl Sessions {
         assert!(self.sessions.insert(id, Arc::new(session)).is_none(), "a session is there once");
     }
 
-    /// Whether this session, as it stands in a snapshot, could be added to what stood there before it: it is not there, nor
-    /// is another one of the same last use, and there is room.
+    /// Whether a restored session can be added: its id and last use are unique, and it fits the limits.
     #[must_use]
     pub fn takes(&self, id: SessionId, session: &Session) -> bool {
         let same_use = self.order.contains_key(&session.used);
@@ -287,13 +284,13 @@ impl Sessions {
         self.sessions.get(&id).map(|session| &**session)
     }
 
-    /// The sessions behind this one, by id; without one all.
+    /// The sessions after `id`, or all, in id order.
     pub fn after(&self, id: Option<SessionId>) -> impl Iterator<Item = (SessionId, &Session)> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         self.sessions.range((from, Bound::Unbounded)).map(|(&id, session)| (id, &**session))
     }
 
-    /// The moment in which the session was used that was not used for longest.
+    /// The last use of the least recently used session.
     #[must_use]
     pub fn oldest_use(&self) -> Option<u64> {
         self.sessions.values().map(|session| session.used).min()
@@ -304,19 +301,19 @@ impl Sessions {
         self.sessions.iter().map(|(&id, session)| (id, &**session))
     }
 
-    /// How many there are.
+    /// The number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// Checksum of all of them, see [`digest`].
+    /// Digest of all sessions; see [`digest`].
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest
@@ -340,7 +337,7 @@ impl Sessions {
     }
 }
 
-/// Where sessions stand in `order` says when they were looked at, and nothing about the state.
+/// Ignores `order`, which is lazy and may differ between equal tables.
 impl PartialEq for Sessions {
     fn eq(&self, other: &Sessions) -> bool {
         (self.digest, self.remembered_bytes, self.limits)
@@ -351,8 +348,7 @@ impl PartialEq for Sessions {
 
 impl Eq for Sessions {}
 
-/// What a remembered reply counts for, and its digest. The plain answer to a write, which nearly all are, is not encoded
-/// for that.
+/// Returns a reply's accounted size and digest. The common `Written` reply avoids encoding.
 fn weigh(sequence: u64, reply: &Reply) -> (usize, u64) {
     match reply {
         Reply::Written { made, replaced } => {

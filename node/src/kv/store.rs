@@ -1,4 +1,4 @@
-//! Keys, values, versions, and what each write does to them, exactly once.
+//! One shard's versioned keys and values, with exactly-once writes.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::parts::Parts;
 use super::session::{Claim, Session, Sessions, Turn};
 use crate::mutant::mutant;
 
-/// What a write does, in bytes of its command. As [`WriteOp`], which a client sends.
+/// A [`WriteOp`] that borrows from its encoded command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op<'a> {
     /// Set the value.
@@ -30,7 +30,7 @@ pub enum Op<'a> {
         /// The value to set.
         new: &'a [u8],
     },
-    /// Do a transaction, of which these are the bytes.
+    /// Execute an encoded transaction.
     Txn(&'a [u8]),
 }
 
@@ -46,7 +46,7 @@ impl<'a> From<&'a WriteOp> for Op<'a> {
     }
 }
 
-/// The data of one shard with its sessions. A copy shares what neither of the two changes.
+/// A shard's data and sessions. Clones are copy-on-write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kv {
     data: Parts,
@@ -54,12 +54,12 @@ pub struct Kv {
     history: History,
     /// Sum over `data`; the sessions keep their own.
     digest: u64,
-    /// What makes a moment of an index, see [`Kv::moment`].
+    /// Offset from log index to moment; see [`Kv::moment`].
     moments: u64,
 }
 
 impl Kv {
-    /// An empty shard, which keeps so many of its last changes.
+    /// Creates an empty shard with the given change retention.
     #[must_use]
     pub fn new(kept: Kept) -> Self {
         Kv {
@@ -71,37 +71,36 @@ impl Kv {
         }
     }
 
-    /// The moment of the entry at `index` in the life of this shard. Moments grow with the index, and go on growing when the
-    /// shard comes to another group, whose log counts otherwise: sessions are named and expire by them.
+    /// The shard's logical time at `index`. Unlike the index, it keeps increasing when the shard migrates to
+    /// another group. Session ids and expiry use it.
     #[must_use]
     pub fn moment(&self, index: u64) -> u64 {
         index.wrapping_add(self.moments)
     }
 
-    /// From the entry at `index` on, in another log than before, moments follow `last`.
+    /// Rebases logical time after a migration, so that `index` maps to `last + 1`.
     pub fn go_on_from(&mut self, last: u64, index: u64) {
         self.moments = last.wrapping_add(1).wrapping_sub(index);
     }
 
-    /// What is added to an index to make its moment.
+    /// The offset from log index to moment.
     #[must_use]
     pub fn moments(&self) -> u64 {
         self.moments
     }
 
-    /// As it stands in a snapshot.
+    /// Restores that offset from a snapshot.
     pub fn set_moments(&mut self, moments: u64) {
         self.moments = moments;
     }
 
-    /// Opens the session that is named after the moment of the entry at `index`, and expires others that are one too many.
+    /// Opens a session for the entry at `index`, expiring others if necessary.
     pub fn open_session(&mut self, index: u64) -> SessionId {
         self.sessions.open(self.moment(index))
     }
 
-    /// Applies a write, unless this session did it before: then its answer of that time is the answer, whatever the data
-    /// is by now. `version` is the one that the write makes: the shard's epoch, and the index of the entry.
-    /// `command` ends with the key and, right behind it, the value of a put: the item shares them.
+    /// Applies a write as `version`, or returns the cached reply if it is a retry. For a put, `command` must
+    /// end with the key and value, which the stored item then shares.
     pub fn write(
         &mut self,
         version: Version,
@@ -131,8 +130,8 @@ impl Kv {
         self.data.find(key).map(|item| (item.value().to_vec(), item.version()))
     }
 
-    /// Adds an item behind all that are there, as they stand in a snapshot: in the order of [`Kv::iter`]. False when it
-    /// does not belong there, and then nothing is done.
+    /// Appends an item from a snapshot. Returns false, changing nothing, if it violates the order of
+    /// [`Kv::iter`].
     #[must_use]
     pub fn push(&mut self, item: Item) -> bool {
         let digest = item.digest();
@@ -143,7 +142,7 @@ impl Kv {
         pushed
     }
 
-    /// Puts an item as it came from another group, whatever stood in its place.
+    /// Inserts or replaces a migrated item.
     pub fn stage(&mut self, item: Item) {
         self.digest = self.digest.wrapping_add(item.digest());
         if let Some(before) = self.data.put(item) {
@@ -151,19 +150,18 @@ impl Kv {
         }
     }
 
-    /// Removes an item as another group did.
+    /// Applies a migrated deletion.
     pub fn unstage(&mut self, key: &[u8]) {
         self.remove(key);
     }
 
-    /// Takes changes as another group has them: it keeps none up to this mark, and these come next. False when they do not
-    /// belong behind those that are here.
+    /// Drops the changes up to `floor` and appends migrated ones. Returns false if they are out of order.
     pub fn stage_history(&mut self, floor: Mark, events: Vec<Event>) -> bool {
         self.history.cut(floor);
         events.into_iter().all(|event| self.history.push(event))
     }
 
-    /// Adds a change behind all that are there, as they stand in a snapshot. False when it does not belong there.
+    /// Appends a change from a snapshot. Returns false if it is out of order.
     #[must_use]
     pub fn push_event(&mut self, event: Event) -> bool {
         self.history.push(event)
@@ -181,7 +179,7 @@ impl Kv {
         Kv { sessions: Sessions::with_limits(limits), ..Kv::new(Kept::of(1)) }
     }
 
-    /// Adds a session as it stands in a snapshot.
+    /// Adds a session from a snapshot.
     pub fn insert_session(&mut self, id: SessionId, session: Session) {
         self.sessions.insert(id, session);
     }
@@ -191,7 +189,7 @@ impl Kv {
         self.data.iter()
     }
 
-    /// The items behind that of this key, whether there is one or not, in the order of [`Kv::iter`]; without a key all.
+    /// The items after `key`, which need not exist, in the order of [`Kv::iter`]. All items for `None`.
     pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = &Item> {
         self.data.after(key)
     }
@@ -219,7 +217,7 @@ impl Kv {
         self.data.len()
     }
 
-    /// Checksum of keys, values, versions, sessions and the last changes: equal for equal states, and free to ask for.
+    /// Digest of the items, sessions and retained changes. Maintained incrementally.
     #[must_use]
     pub fn digest(&self) -> u64 {
         digest::mix(&[self.digest, self.sessions.digest(), self.history.digest()])
@@ -263,7 +261,7 @@ impl Kv {
         Reply::Written { made: item.version(), replaced: self.set(item) }
     }
 
-    /// Puts an item; says the version that it replaced.
+    /// Stores an item and returns the replaced version.
     pub(super) fn set(&mut self, item: Item) -> Option<Version> {
         let made = item.version();
         let digest = item.digest();
@@ -278,7 +276,7 @@ impl Kv {
         replaced
     }
 
-    /// Removes an item by a write; says the version that it had. What was not there does not change.
+    /// Deletes a key and returns its version. Deleting an absent key records no change.
     pub(super) fn unset(&mut self, version: Version, key: &[u8]) -> Option<Version> {
         let before = self.remove(key)?;
         let removed = Item::new(key, &[], version);

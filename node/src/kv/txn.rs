@@ -1,4 +1,4 @@
-//! Transactions: what is compared, and what one list of operations does, as one entry.
+//! Executes a transaction's comparisons and chosen branch as one log entry.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::item::Item;
 use super::store::Kv;
 
 impl Kv {
-    /// Does a transaction: all of one of its lists, or nothing where an answer or a value would be too long.
+    /// Executes one branch atomically, or nothing if a value or the reply would be too large.
     pub(super) fn transact(&mut self, version: Version, txn: &Txn) -> Reply {
         let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
         let list = txn.branch(succeeded);
@@ -28,7 +28,7 @@ impl Kv {
         }
     }
 
-    /// Whether all values that the list makes, and all that it reads together, have lengths that may be.
+    /// Checks the sizes of the values that the branch writes and of its reply.
     fn lengths(&self, list: &[TxnOp]) -> Result<(), RefusalReason> {
         let mut written: BTreeMap<&[u8], usize> = BTreeMap::new();
         let mut answered = 0;

@@ -1,4 +1,5 @@
-//! The donor's side: begins what the controller wishes, sends the copy, freezes, and makes an end of it as the recipient decides.
+//! The donor's side of a migration: starts the export, streams the shard, freezes it, and finishes according
+//! to the recipient's decision.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,51 +14,50 @@ use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, Fate, Stage, Step};
 
-/// A copy that is being sent.
+/// Soft state of one export.
 #[derive(Debug)]
 pub(super) struct Sending {
     id: MoveId,
-    /// Where the recipient goes on, when that is known.
+    /// The recipient's position, if known.
     at: Option<Cursor>,
-    /// Where the parts end that are on their way, in order.
+    /// End positions of the chunks in flight, in order.
     under_way: VecDeque<Cursor>,
-    /// Whether the last of them is the last of all.
+    /// Whether the final chunk has been sent.
     sealed: bool,
-    /// How far the recipient said that it was, and when it said so for the first time.
+    /// The recipient's last reported position. `news` is when it changed.
     told: Option<Cursor>,
     news: u64,
-    /// When it last said anything.
+    /// When the recipient last replied.
     heard: u64,
-    /// When the copy was begun, or begun anew.
+    /// When sending last started or restarted.
     tried: u64,
-    /// How often that came to nothing since there was news.
+    /// Retransmissions since the last progress.
     lost_tries: u32,
-    /// How many changes were noted when the recipient last owed no answer.
+    /// The dirty count when no reply was last outstanding.
     noted: usize,
-    /// Since only changes are left.
+    /// Set once the scan is done and only changes remain.
     catching_up: Option<CatchingUp>,
     /// When the shard was frozen.
     frozen: Option<u64>,
 }
 
-/// Who will have caught up in so many periods, a minute, is given them.
+/// An export counts as converging if it would catch up within this many periods (a minute).
 const PATIENCE: u64 = 60;
 
-/// How the changes that are left become fewer, looked at now and then.
+/// Tracks whether the backlog of changes is shrinking.
 #[derive(Debug, Clone, Copy)]
 struct CatchingUp {
     looked: u64,
-    /// Entries of the group that the copy was behind then.
+    /// The backlog in log entries at the last check.
     behind: u64,
-    /// How often the limit was doubled below which the shard is frozen.
+    /// How often the freeze threshold has doubled.
     doubled: u32,
-    /// When it was last looked whether fewer are left.
+    /// When the backlog was last counted.
     counted: u64,
 }
 
 impl CatchingUp {
-    /// Where the copy does not get closer, as much is written as is sent, more has to be sent while the shard is frozen. Where it
-    /// does, that is only a matter of time.
+    /// Doubles the freeze threshold if writes arrive as fast as they are sent.
     fn look(&mut self, now: u64, behind: u64) {
         if now - self.looked >= CATCH_UP_TICKS {
             let closer_by = self.behind.saturating_sub(behind);
@@ -86,14 +86,14 @@ impl Sending {
         }
     }
 
-    /// Goes on from there, or from where the recipient will say.
+    /// Resumes from `at`, or from the position that the recipient reports next.
     fn go_on_from(&mut self, at: Option<Cursor>) {
         self.at = at;
         self.under_way.clear();
         self.sealed = false;
     }
 
-    /// The recipient is there.
+    /// Records the recipient's position.
     fn is_at(&mut self, cursor: Cursor, now: u64) {
         self.heard = now;
         if self.told.as_ref() != Some(&cursor) {
@@ -104,29 +104,29 @@ impl Sending {
             self.under_way.drain(..=arrived);
             self.at = Some(cursor);
         } else if self.at.as_ref() != Some(&cursor) {
-            // It is nowhere on the way: parts were lost, or another leader sent some.
+            // An unexpected position: chunks were lost, or another leader sent some.
             self.go_on_from(Some(cursor));
             self.tried = now;
         }
     }
 
-    /// Whether nothing came of what was sent, as far as one can know.
+    /// Whether the retransmission timeout has expired.
     fn is_lost(&self, now: u64) -> bool {
         let doubled = self.lost_tries.saturating_sub(LOST_TRIES_MAX).min(6);
         self.at.is_some() && now - self.news.max(self.tried) >= RESEND_TICKS << doubled
     }
 }
 
-/// How many more shards may begin to leave.
+/// Capacity for further exports.
 struct Room {
-    /// In all.
+    /// Remaining total capacity.
     left: usize,
-    /// How many leave already, for each recipient, whether it takes anything or not.
+    /// Current exports per recipient, including stalled ones.
     leaving: BTreeMap<GroupId, usize>,
 }
 
 impl Room {
-    /// Whether one more may leave for this recipient; it counts as leaving now.
+    /// Reserves capacity for an export to `to`, if there is any.
     fn takes(&mut self, to: GroupId) -> bool {
         let leaving = self.leaving.entry(to).or_default();
         let takes = self.left > 0 && *leaving < EXPORTS_MAX;
@@ -147,10 +147,10 @@ impl Mover {
             self.wish_of_controller(machine, shard, *open, &mut room);
         }
         self.sending.retain(|shard, _| leaving.contains(shard));
-        // Each time another is the first, for that one may take all that is sent at a time.
+        // Rotate for fairness, because the first export may use the whole budget.
         let first = usize::try_from(self.now).unwrap_or(0).checked_rem(leaving.len()).unwrap_or(0);
         leaving.rotate_left(first);
-        // But before all who have long to go those that will soon be frozen, and then want little.
+        // Exports that are about to freeze go first; they need little.
         leaving
             .sort_by_key(|shard| self.sending.get(shard).is_none_or(|sending| sending.catching_up.is_none()));
         for shard in leaving {
@@ -176,7 +176,7 @@ impl Mover {
         }
     }
 
-    /// A move that the controller has opened, from here. There is room for so many more.
+    /// Acts on a migration from this group that the controller has opened.
     fn wish_of_controller(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Room) {
         let Move { id, to, epoch, unwanted, .. } = open;
         match machine.stage(shard) {
@@ -199,8 +199,8 @@ impl Mover {
         }
     }
 
-    /// What is left beside the shards that leave, and those of which that was proposed a moment ago. One whose recipient takes nothing is
-    /// in the way only of others for that recipient.
+    /// The capacity left by running and just proposed exports. A stalled export counts only against its own
+    /// recipient.
     fn room(&self, machine: &Machine, on_their_way: &[ShardId]) -> Room {
         let proposed = self.said.iter().filter(|((shard, saying), _)| {
             *saying == Saying::ExportBegin && matches!(machine.stage(*shard), Stage::Owned { .. })
@@ -216,13 +216,13 @@ impl Mover {
         Room { left: EXPORTS_MAX.saturating_sub(taken), leaving }
     }
 
-    /// Whether the recipient of a shard takes what it is sent, or may yet: not one that is silent for long, or has no space.
+    /// Whether the recipient has made progress recently.
     fn goes_on(&self, shard: ShardId) -> bool {
         self.sending.get(&shard).is_none_or(|sending| self.now - sending.news < FORSAKEN_TICKS)
     }
 
-    /// What changes is noted for the recipient, and for one that takes nothing not without end. What was noted before counts for nothing:
-    /// a long copy is not thrown away for a short silence.
+    /// Whether the dirty set has grown too much since the recipient stalled. Earlier growth is ignored, so
+    /// that a short outage does not cancel a long copy.
     fn notes_too_much(&self, machine: &Machine, shard: ShardId) -> bool {
         let before = self.sending.get(&shard).map_or(0, |sending| sending.noted);
         machine.noted(shard).saturating_sub(before) > NOTED_MAX && !self.goes_on(shard)
@@ -234,7 +234,8 @@ impl Mover {
         }
     }
 
-    /// What the recipient says of a copy. Nobody else's word counts: the shard is given away on it.
+    /// Handles a progress report. The sender and migration id must match, because the report can delete the
+    /// shard.
     pub(super) fn progress(
         &mut self,
         machine: &Machine,
@@ -272,7 +273,7 @@ impl Mover {
         }
     }
 
-    /// Sends what may be sent; freezes the shard when little is left.
+    /// Sends the chunks that the budget allows, and freezes the shard when little is left.
     fn send(&mut self, machine: &Machine, leaving: Leaving) {
         let Leaving { shard, id, to, epoch, frozen } = leaving;
         let now = self.now;
@@ -287,7 +288,7 @@ impl Mover {
             *sending = Sending::new(id, now, machine.noted(shard));
         }
         if frozen && sending.frozen.is_none() {
-            // Its clients wait: the first tries are quick again.
+            // Clients are now waiting, so reset the backoff.
             (sending.frozen, sending.lost_tries) = (Some(now), 0);
         }
         let silent = sending.frozen.map_or(0, |since| now - since.max(sending.news));
@@ -298,7 +299,7 @@ impl Mover {
             return;
         }
         if now - sending.heard >= CATCH_UP_TICKS {
-            // Of one that is away for so long nothing could be caught up with: what was written meanwhile is sent before the shard is frozen.
+            // Reset the freeze threshold after an outage, so that the backlog is sent before freezing.
             sending.catching_up = None;
         }
         if sending.is_lost(now) {
@@ -317,7 +318,7 @@ impl Mover {
                 sending.catching_up.get_or_insert(CatchingUp { looked: now, behind, doubled: 0, counted: 0 });
             catching_up.look(now, behind);
             let limit = LEFT_MAX << catching_up.doubled;
-            // To count many takes long: once a tick.
+            // Counting a large backlog is slow, so do it once per tick.
             let counts = catching_up.doubled == 0 || catching_up.counted < now;
             catching_up.counted = now;
             if counts && machine.left_to_send(shard, &at, limit + 1).is_some_and(|left| left <= limit) {
@@ -327,12 +328,12 @@ impl Mover {
         while self.send_part(machine, leaving, &at) {}
         let sending = self.sending.get_mut(&shard).expect("made above");
         if sending.under_way.is_empty() {
-            // Others took all that may be sent at a time: that is not the recipient's silence.
+            // Other exports used the budget; the recipient is not to blame.
             sending.noted = machine.noted(shard);
         }
     }
 
-    /// Sends the next part; false when there is none, or none may be sent now.
+    /// Sends the next chunk. Returns false if there is none or the limits forbid it.
     fn send_part(&mut self, machine: &Machine, leaving: Leaving, at: &Cursor) -> bool {
         let Leaving { shard, id, to, epoch: _, frozen } = leaving;
         let sending = self.sending.get_mut(&shard).expect("made before anything is sent");
@@ -367,13 +368,13 @@ impl Mover {
     }
 }
 
-/// A shard on its way from here.
+/// A shard being exported.
 #[derive(Debug, Clone, Copy)]
 struct Leaving {
     shard: ShardId,
     id: MoveId,
     to: GroupId,
-    /// In which it is owned here.
+    /// The donor's epoch.
     epoch: u64,
     frozen: bool,
 }

@@ -1,11 +1,11 @@
-//! What the leaders of two groups tell each other about a shard that moves between them. Any message may be lost, late or doubled.
+//! Migration messages between the leaders of two groups. They may be lost, delayed or duplicated.
 
 use ordeal_client::wire::{GroupId, MoveId, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::shard::moving::{Cursor, Fate, Seal};
 
-/// From where to where a part of a copy leads.
+/// The range that a chunk covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Way {
     /// Where it begins.
@@ -15,7 +15,7 @@ pub struct Way {
 }
 
 impl Message {
-    /// The move that it is about.
+    /// The migration that the message belongs to.
     #[must_use]
     pub fn move_id(&self) -> MoveId {
         match *self {
@@ -28,73 +28,73 @@ impl Message {
     }
 }
 
-/// A message on its way.
+/// A migration message with its origin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Letter {
-    /// Of which group.
+    /// The sending group.
     pub from: GroupId,
-    /// Who led that group when it was written; whoever gets it by mistake passes it on once.
+    /// That group's leader at the time of sending. A message that reaches a follower is forwarded once.
     pub writer: NodeId,
-    /// It.
+    /// The message.
     pub message: Message,
 }
 
 /// A message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Donor: make room. How far is it?
+    /// From the donor: start the import and report progress.
     Offer {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
         /// The epoch in which the recipient is to own it.
         epoch: u64,
     },
-    /// Donor: a part of the copy.
+    /// From the donor: a chunk.
     Part {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
-        /// Which part.
+        /// The chunk's range.
         way: Way,
         /// Its bytes.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Donor: the last part of the copy of a frozen shard.
+    /// From the donor: the final chunk of a frozen shard.
     Last {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
-        /// Which part.
+        /// The chunk's range.
         way: Way,
         /// Its bytes.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
-        /// What the whole must be.
+        /// The summary that the complete copy must match.
         seal: Seal,
     },
-    /// Donor: decide. If the shard is not yours by now, it never is by this move.
+    /// From the donor: decide now, refusing unless the shard is already adopted.
     Ask {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
         /// The epoch in which the recipient would own it.
         epoch: u64,
     },
-    /// Recipient: what became of it, and how far the copy is.
+    /// From the recipient: its decision and progress.
     Progress {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
-        /// What its log has decided.
+        /// The decision in its log.
         fate: Fate,
-        /// How far the copy is, when it is on its way.
+        /// The import's position, while it is open.
         cursor: Option<Cursor>,
     },
 }

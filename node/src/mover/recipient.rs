@@ -1,4 +1,5 @@
-//! The recipient's side: makes room, puts the parts into its log in order, and tells how far it is and what it has decided.
+//! The recipient's side of a migration: starts the import, proposes the chunks in order, and reports its
+//! progress and decision.
 
 use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
 
@@ -8,23 +9,23 @@ use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, Fate, Seal, Stage, Step};
 
-/// A copy that is coming.
+/// Soft state of one import.
 #[derive(Debug)]
 pub(super) struct Receiving {
     id: MoveId,
-    /// Where the next part is to begin: behind all that were proposed.
+    /// The position after the last proposed chunk.
     next: Cursor,
     /// When the last one was proposed.
     proposed: u64,
-    /// Where the log ended after that: when this is applied, the parts have had their turn.
+    /// The log's last index after that proposal. Once it is applied, so are the proposed chunks.
     log_end: Option<u64>,
-    /// How far the log is, and since when.
+    /// The position of the applied chunks.
     applied: Cursor,
-    /// When its donor said something last.
+    /// When the donor was last heard.
     heard: u64,
-    /// Whether the controller has told of the move.
+    /// Whether the controller's configuration has listed the migration.
     listed: bool,
-    /// Whether the donor is to be told.
+    /// Whether a progress report is due.
     owes: bool,
 }
 
@@ -38,7 +39,8 @@ impl Mover {
             let open = configuration.moves.get(&shard).is_some_and(|open| open.id == id);
             let Some(receiving) = self.receiving.get_mut(&shard) else { continue };
             receiving.listed |= open;
-            // Once it is listed no more it is over. Of one that never was the donor may know more than we.
+            // A migration that is no longer listed has ended. If it was never listed, our configuration may
+            // be stale.
             if !open && (receiving.listed || self.now - receiving.heard >= FORSAKEN_TICKS) {
                 self.propose_once(shard, id, Saying::Refuse, Step::Refuse { epoch });
             }
@@ -55,7 +57,7 @@ impl Mover {
         }
     }
 
-    /// Tells the donor how far its copy is, once for each step that the log makes.
+    /// Reports progress to the donor whenever the applied position advances.
     fn has_come(&mut self, machine: &Machine, shard: ShardId, id: MoveId, from: GroupId, cursor: &Cursor) {
         let now = self.now;
         let fresh = || Receiving {
@@ -82,7 +84,8 @@ impl Mover {
         let had_their_turn = receiving.log_end.is_some_and(|end| end <= machine.applied());
         let stuck = receiving.next != *cursor && receiving.proposed + AGAIN_TICKS <= now && had_their_turn;
         if stuck {
-            // What was proposed came to nothing. While it waits for its commit, copies of it would make the log longer still.
+            // The proposals had no effect. Rewinding before they were applied would only add duplicates to
+            // the log.
             receiving.next = cursor.clone();
             receiving.owes = true;
         }
@@ -92,7 +95,7 @@ impl Mover {
         }
     }
 
-    /// Makes room, or says how far the copy is.
+    /// Handles an offer: starts the import or reports its state.
     pub(super) fn offered(
         &mut self,
         machine: &Machine,
@@ -118,7 +121,7 @@ impl Mover {
         }
     }
 
-    /// A part of a copy, the last one with its seal. It is proposed when it is the next one.
+    /// Proposes a chunk if it is the next one. The final chunk carries the seal.
     pub(super) fn part(
         &mut self,
         machine: &Machine,
@@ -144,7 +147,7 @@ impl Mover {
             return;
         }
         if !machine.is_parcel(shard, &way.from, &way.to, bytes) {
-            // Of another build, or damaged on the way: never into the log.
+            // An incompatible or corrupt chunk must not enter the log.
             return self.propose_once(shard, id, Saying::Refuse, Step::Refuse { epoch });
         }
         (receiving.next, receiving.proposed, receiving.log_end) = (way.to, self.now, None);
@@ -155,7 +158,7 @@ impl Mover {
         self.propose(shard, id, step);
     }
 
-    /// Decides, if nothing is decided yet: against.
+    /// Handles the donor's demand for a decision, refusing if the migration is still open.
     pub(super) fn asked(&mut self, machine: &Machine, from: GroupId, shard: ShardId, id: MoveId, epoch: u64) {
         if let Stage::Arriving { id: of, from: donor, .. } = machine.stage(shard)
             && of == id
@@ -170,7 +173,7 @@ impl Mover {
         }
     }
 
-    /// A part of a move that is over here: its donor may not know.
+    /// Repeats the decision in reply to a chunk of a finished migration.
     fn over(&mut self, machine: &Machine, from: GroupId, shard: ShardId, id: MoveId) {
         if machine.is_spent(shard, id)
             && let Stage::Owned { epoch } | Stage::Leaving { epoch, .. } = machine.stage(shard)

@@ -1,7 +1,7 @@
-//! The follower's side of the log (§5.3): what to take from the leader, what to refuse, what to answer.
+//! The follower's side of log replication (§5.3): AppendEntries and heartbeats.
 //!
-//! Entries up to the commit index are the leader's already (Leader Completeness, Figure 3): they are never compared
-//! away, and a request whose `previous` was cut long ago matches there.
+//! The leader has every committed entry (Leader Completeness, Figure 3). Committed entries are therefore
+//! never truncated, and a `previous` that was compacted away counts as a match.
 
 use ordeal_client::wire::NodeId;
 
@@ -9,7 +9,7 @@ use super::snapshot::INDEX_MAX;
 use super::{AppendResult, Entry, Index, LogId, Message, Payload, Raft, Term};
 use crate::mutant::mutant;
 
-/// What the log writes at least.
+/// The smallest unit that the WAL writes.
 const BLOCK_BYTES: usize = 4096;
 
 impl Raft {
@@ -23,8 +23,9 @@ impl Raft {
         leader_commit: Index,
     ) {
         let Some(upto) = last_of_request(term, previous, &entries) else { return };
-        // "1. Reply false if term < currentTerm". The reply's term brings an old leader up to ours, also when we are
-        // the one whom nobody follows, for nobody else would hear of our term (thesis §9.6 with CheckQuorum).
+        // "1. Reply false if term < currentTerm". The reply's term makes the old leader step down. With
+        // pre-vote and CheckQuorum, this is the only way for a node with a higher term to rejoin (thesis
+        // §9.6).
         let is_stale = term < self.hard_state.term;
         if is_stale && !mutant("stale-leader-accepted") {
             return self.refuse_append(from, previous);
@@ -52,15 +53,15 @@ impl Raft {
         if self.disk_stalls() && self.log.last() == before {
             return; // the answer waits behind that disk already, and the leader asks again for as long as it does
         }
-        // "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)": the last of
-        // this request, for what stands behind it may be another leader's.
+        // "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)".
+        // Entries after this request's last one may be from another leader.
         let verified = if mutant("commit-beyond-request") { self.log.last().index } else { upto };
         self.commit_upto(leader_commit.min(verified));
         let upto = if mutant("match-from-followers-end") { self.log.last().index } else { upto };
-        // Nothing behind what the disk has lost is acknowledged (`repair`, rule 2).
+        // Never acknowledge past a lost entry (`repair`, rule 2).
         let upto = self.log.first_lost().map_or(upto, |lost| upto.min(lost - 1));
         let result = AppendResult::Matched { upto };
-        // Also when all of it was here before: then it may still be on its way to the disk.
+        // Wait for the disk even if no entry was new: an earlier write may still be in progress.
         let reply = Message::AppendEntriesReply { term: self.hard_state.term, result };
         if mutant("append-not-awaited") {
             return self.output.send_now(from, reply);
@@ -68,9 +69,9 @@ impl Raft {
         self.output.send_after_persist(from, reply);
     }
 
-    /// Steps 3 and 4: "If an existing entry conflicts with a new one (same index but different terms), delete the
-    /// existing entry and all that follow it. Append any new entries not already in the log". From the first conflict
-    /// on only: an old request that comes late must not shorten the log.
+    /// Steps 3 and 4: "If an existing entry conflicts with a new one (same index but different terms), delete
+    /// the existing entry and all that follow it. Append any new entries not already in the log". Truncates
+    /// only at a conflict, because a delayed request must not shorten the log.
     fn take_entries(&mut self, entries: Vec<Entry>) {
         let mut lost = Vec::new();
         for entry in entries {
@@ -96,24 +97,25 @@ impl Raft {
         entry.id.index > self.commit && !self.log.holds(entry.id)
     }
 
-    /// The disk has no space but for so many bytes of commands, each append counting for a block at least: what comes beyond,
-    /// and snapshots of a leader, is neither taken nor answered. What a new leader begins with is, for reads wait for it.
+    /// Limits further commands to `bytes` because the disk is nearly full. Each append counts as at least one
+    /// block. Appends over the limit and snapshots are dropped without a reply. A new leader's no-op is still
+    /// accepted, because reads wait for it.
     pub fn refuse_entries_beyond(&mut self, bytes: usize) {
         self.room_bytes = Some(bytes);
     }
 
-    /// Whether it was told so.
+    /// Whether [`Raft::refuse_entries_beyond`] is in effect.
     #[must_use]
     pub fn refuses_entries(&self) -> bool {
         self.room_bytes.is_some()
     }
 
-    /// It has space again.
+    /// Lifts the limit set by [`Raft::refuse_entries_beyond`].
     pub fn accept_entries(&mut self) {
         self.room_bytes = None;
     }
 
-    /// Whether there is space for what of these would be written, as new or in the place of what is lost: then so much less is left.
+    /// Reserves disk space for the new or repaired commands in `entries`. Returns false if they do not fit.
     pub(super) fn finds_room(&mut self, entries: &[Entry]) -> bool {
         let Some(room_bytes) = self.room_bytes else { return true };
         let commands = entries.iter().filter(|entry| matches!(entry.payload, Payload::Command(_)));
@@ -131,7 +133,7 @@ impl Raft {
         self.durability.truncated_from(index);
     }
 
-    /// Whether the request says nothing else about committed entries than we know. No member of a healthy group does.
+    /// Whether the request is consistent with our committed entries, as it always is in a healthy group.
     fn agrees_with_committed(&self, previous: LogId, entries: &[Entry]) -> bool {
         let ids = std::iter::once(previous).chain(entries.iter().map(|entry| entry.id));
         ids.take_while(|id| id.index <= self.commit)
@@ -139,17 +141,17 @@ impl Raft {
     }
 
     fn refuse_append(&mut self, to: NodeId, previous: LogId) {
-        // What is committed is the leader's as well, so the hint never has to go back behind the base.
+        // The leader has all committed entries, so the hint never needs to precede the base.
         let upto = previous.index.min(self.log.last().index);
         let hint = self.log.last_not_above(upto, previous.term).unwrap_or(self.log.base());
         let result = AppendResult::Conflict { previous: previous.index, hint };
         self.output.send_now(to, Message::AppendEntriesReply { term: self.hard_state.term, result });
     }
 
-    /// A heartbeat: its leader is heard, and its commit index holds here as far as it is known to match.
+    /// Handles a heartbeat. The leader has already capped `commit` at our match index.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, term: Term, commit: Index, round: u64, rest: bool) {
         if term < self.hard_state.term {
-            // Round 0: the answer says our term, and confirms nothing of a round that it may meet there.
+            // Round 0 reports our term without confirming any read.
             let term = self.hard_state.term;
             let reply = Message::HeartbeatReply { term, round: 0, rest: false, promise: 0 };
             return self.output.send_now(from, reply);
@@ -163,8 +165,8 @@ impl Raft {
         self.send_in_term(from, Message::HeartbeatReply { term, round, rest, promise });
     }
 
-    /// Sends what promises no more than that this member is in its term: at once, if the disk knows the term. Behind a write that does
-    /// not end nothing more is queued.
+    /// Sends a message that depends only on the current term, as soon as that term is durable. Drops it if it
+    /// would have to wait for a stalled disk.
     fn send_in_term(&mut self, to: NodeId, message: Message) {
         if self.durability.holds_term(self.hard_state.term) {
             self.output.send_now(to, message);
@@ -174,9 +176,8 @@ impl Raft {
     }
 }
 
-/// Index of the last entry that the request is about; nothing when it makes no sense: a gap, an entry 0, a term that falls
-/// or is above the sender's, a first entry that is not the one before it, a
-/// membership that cannot be.
+/// Returns the last index that a request covers, or `None` if the request is malformed: a gap, an index out
+/// of range, a term that decreases or exceeds the sender's, or an invalid membership.
 fn last_of_request(term: Term, previous: LogId, entries: &[Entry]) -> Option<Index> {
     let mut last = previous;
     if last.index > INDEX_MAX || last.term > term || (last.index == 0) != (last.term == 0) {

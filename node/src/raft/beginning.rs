@@ -1,36 +1,35 @@
-//! A group that is made while its nodes run. Nothing in the paper: there a cluster is as it is from the beginning.
+//! Bootstraps a group while its nodes are running. The paper does not cover this case.
 //!
-//! Each first member puts the same entry into its empty log, `1@1`, which names the first members. It is as if a leader of term 1 had
-//! been elected by all of them, had written that to all, and was gone. Why there are never two such groups of one name:
+//! Every initial member appends the same entry `1@1`, which lists the initial members, as if a leader of term
+//! 1 had replicated it and then failed. Two groups with the same id cannot arise:
 //!
-//! * Before it has this entry a member knows of no members. It does not campaign, and counts nobody's vote.
-//! * Who has it stands for term 2 at least, so nobody ever leads in term 1, and no other entry has the id `1@1`. By log matching
-//!   (§5.3) all logs of the group begin with it. So the first change of members is made by a majority of these.
-//! * It is the first thing in the member's log, and the log is made durable in order: a vote, a term or an entry that others were
-//!   told of stands behind it. After a crash either it is there, and nothing is begun anew, or the member never promised anything,
-//!   and begins with the same entry.
-//! * The driver sees to it that all are told of the same members, once in the life of a data directory, and that a directory which
-//!   was begun anew is not told (`engine/created.rs`).
+//! * Without this entry a replica knows no members, so it neither campaigns nor counts votes.
+//! * A replica with the entry campaigns for term 2 or later, so no other entry has the id `1@1`. By log
+//!   matching (§5.3), every log of the group starts with it.
+//! * The log becomes durable in order. After a crash, the entry is either present, or the replica has
+//!   acknowledged nothing and bootstraps again with the same entry.
+//! * The driver gives all replicas the same members, once per data directory, and never bootstraps a
+//!   recreated directory (`engine/created.rs`).
 
 use std::sync::Arc;
 
 use super::{Entry, LogId, Membership, Payload, Raft};
 use crate::mutant::mutant;
 
-/// The id of the entry that a group begins with.
+/// The id of the bootstrap entry.
 const FIRST: LogId = LogId { index: 1, term: 1 };
 
 impl Raft {
-    /// Whether anything stands in its log, or a snapshot in the place of what stood there.
+    /// Whether this replica has any entry or snapshot.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.log.last() != LogId::ZERO
     }
 
-    /// The group begins with these voters, this member among them: the same on all of them.
+    /// Bootstraps the group with the voters in `first`, which must be the same on all replicas.
     ///
     /// # Panics
-    /// When it has begun, or when this is no stable membership with this member among its voters.
+    /// If the group is already bootstrapped, or `first` is invalid, joint or lacks this replica as a voter.
     pub fn begin(&mut self, first: Membership) {
         assert!(!self.has_begun(), "a group begins once: its log ends at {}", self.log.last());
         assert!(first.is_sound() && !first.is_joint(), "unsound: {first}");

@@ -1,8 +1,9 @@
-//! How a group's membership changes (§6, thesis chapter 4): what a member knows of it, and the steps that its leader takes.
+//! Membership changes by joint consensus (§6, thesis chapter 4).
 //!
-//! "A server always uses the latest configuration in its log, regardless of whether the entry is committed" (§6): so it is
-//! appended and truncated with the log, and kept by index here. The leader goes on by itself when a step is committed:
-//! a learner that is caught up becomes a voter, a joint configuration is left, a leader that is out hands over and steps down.
+//! "A server always uses the latest configuration in its log, regardless of whether the entry is committed"
+//! (§6), so configurations are appended and truncated with the log. Whenever a step commits, the leader takes
+//! the next one: it promotes learners that have caught up, leaves a joint configuration, or steps down if it
+//! was removed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use super::progress::{Mode, Progress};
 use super::{Entry, Index, Payload, Raft, State};
 use crate::mutant::mutant;
 
-/// The configurations in a log, from the one that was in effect at its newest snapshot on.
+/// The configurations in the log, starting with the one in effect at the latest snapshot.
 ///
-/// Invariants: `later` is ordered by index, all of them behind `base`.
+/// Invariant: `later` is sorted by index, and all of it comes after `base`.
 #[derive(Debug, Clone)]
 pub(super) struct Memberships {
     base: (Index, Arc<Membership>),
@@ -24,12 +25,12 @@ pub(super) struct Memberships {
 }
 
 impl Memberships {
-    /// `membership` is in effect at `index`, and what the entries behind it say.
+    /// Starts with `membership` in effect at `index`.
     pub(super) fn new(index: Index, membership: Arc<Membership>) -> Self {
         Memberships { base: (index, membership), later: VecDeque::new() }
     }
 
-    /// Takes an entry in, if it says something about members.
+    /// Records `entry` if it is a configuration.
     pub(super) fn append(&mut self, entry: &Entry) {
         let Payload::Membership(membership) = &entry.payload else { return };
         let index = entry.id.index;
@@ -39,7 +40,7 @@ impl Memberships {
         }
     }
 
-    /// Takes an entry in that was lost, wherever it stands.
+    /// Records a repaired entry, which may be anywhere in the log.
     pub(super) fn insert(&mut self, entry: &Entry) {
         let Payload::Membership(membership) = &entry.payload else { return };
         let index = entry.id.index;
@@ -50,8 +51,8 @@ impl Memberships {
         }
     }
 
-    /// What is in effect at `index`, which is committed, is known from somebody else's snapshot: what is lost before it says
-    /// nothing more.
+    /// Records the configuration at a committed `index`, learned from a peer's snapshot. It supersedes any
+    /// lost configuration before it.
     pub(super) fn learn(&mut self, index: Index, membership: Arc<Membership>) {
         let place = self.later.partition_point(|(at, _)| *at < index);
         if index > self.base.0 && self.later.get(place).is_none_or(|(at, _)| *at > index) {
@@ -59,13 +60,13 @@ impl Memberships {
         }
     }
 
-    /// A snapshot says what is in effect at `index`, and takes the place of what the log said up to there.
+    /// Replaces everything up to `index` with a snapshot's configuration.
     pub(super) fn begin_at(&mut self, index: Index, membership: Arc<Membership>) {
         self.later.retain(|(at, _)| *at > index);
         self.base = (index, membership);
     }
 
-    /// The log lost everything from `index` on, and with it the configurations there (E10).
+    /// Rolls back the configurations at or after `index`.
     pub(super) fn truncate_from(&mut self, index: Index) {
         assert!(index > self.base.0, "what a snapshot covers is never truncated");
         while !mutant("membership-not-rolled-back")
@@ -73,7 +74,7 @@ impl Memberships {
         {}
     }
 
-    /// A snapshot of the state at `index` is durable: what was before is history.
+    /// Drops the configurations superseded by a durable snapshot at `index`.
     pub(super) fn forget_before(&mut self, index: Index) {
         while let Some(next) = self.later.pop_front_if(|(at, _)| *at <= index) {
             self.base = next;
@@ -95,36 +96,36 @@ impl Memberships {
         place.checked_sub(1).and_then(|place| self.later.get(place)).map_or(&self.base.1, |(_, known)| known)
     }
 
-    /// The configurations that are or may come to be in effect, given what is known to be committed.
+    /// The configuration in effect at `commit`, followed by the uncommitted ones.
     fn since(&self, commit: Index) -> impl Iterator<Item = &Membership> {
         let undecided = self.later.iter().filter(move |(at, _)| *at > commit).map(|(_, known)| &**known);
         std::iter::once(&**self.at(commit)).chain(undecided)
     }
 }
 
-/// What became of a wish.
+/// The progress of a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Changing {
-    /// The group is as was wished, and that is committed.
+    /// The change is committed.
     Done,
-    /// It will be, if the leader stays and a majority lives; ask again.
+    /// The change is in progress. Repeat the request to poll it.
     UnderWay,
 }
 
-/// Why a change was not begun. Nothing was appended.
+/// Why a membership change was not started. Nothing was appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// Who is, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Another change is under way, or leadership is being handed over, or the leader has not committed an entry of its
-    /// term yet, or too few of those who would be left answer: try again.
+    /// A temporary condition: another change or a leadership transfer is in progress, the leader has not yet
+    /// committed an entry of its term, or the new configuration has no reachable quorum.
     #[error("another change is under way, or too few of those who would be left answer")]
     Busy,
-    /// It cannot be made.
+    /// The change is invalid.
     #[error(transparent)]
     Unfit(#[from] Unfit),
 }
@@ -136,11 +137,10 @@ impl Raft {
         self.memberships.latest()
     }
 
-    /// Wishes for a change of members, on the leader. The same wish again is harmless: who wants to know when it is done
-    /// asks until it is.
+    /// Requests a membership change on the leader. Idempotent: repeat it until it returns [`Changing::Done`].
     ///
     /// # Errors
-    /// [`ChangeError`]; nothing was appended then.
+    /// See [`ChangeError`]. Nothing was appended.
     pub fn change_members(&mut self, change: &Change) -> Result<Changing, ChangeError> {
         if !matches!(self.state, State::Leader(_)) {
             return Err(ChangeError::NotLeader { leader: self.leader_heard() });
@@ -153,8 +153,8 @@ impl Raft {
         if latest.prepares(change) {
             return Ok(Changing::UnderWay);
         }
-        // No change before an entry of our own term is committed: an older leader may have begun another one that we do
-        // not know, and with it a quorum that ours need not meet (E2, Ongaro on raft-dev, 2015-07-10).
+        // Wait for a commit in our own term. An earlier leader may have started a change that we have not
+        // seen, whose quorum need not overlap ours (Ongaro on raft-dev, 2015-07-10).
         if !settled || !self.committed_own_term() || self.is_handing_over() {
             return Err(ChangeError::Busy);
         }
@@ -167,13 +167,13 @@ impl Raft {
         Ok(Changing::UnderWay)
     }
 
-    /// Whether those who would decide then answer now. Of who is silent nobody knows whether it comes back, and without it nothing could
-    /// be decided any more, the way back included.
+    /// Whether a quorum of `next` is reachable. Without one, the change could be neither committed nor
+    /// undone.
     fn hears_majority_of(&self, next: &Membership) -> bool {
         next.has_majority(|node| node == self.config.id || self.answers(node))
     }
 
-    /// The next step of a change, when the one before is committed.
+    /// Takes the next step of a change once the previous one is committed.
     pub(super) fn advance_membership(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         let latest = self.memberships.latest();
@@ -181,7 +181,8 @@ impl Raft {
             return;
         }
         if latest.is_joint() {
-            // "Once C_old,new has been committed … it is now safe for the leader to create a log entry describing C_new" (§6).
+            // "Once C_old,new has been committed … it is now safe for the leader to create a log entry
+            // describing C_new" (§6).
             let next = latest.leaving_joint();
             return self.append_membership(next);
         }
@@ -199,8 +200,8 @@ impl Raft {
         }
     }
 
-    /// Thesis §4.2.1: a server that is far behind would leave the group without a majority that can commit, so it is a
-    /// learner until it is not. So is one that is few entries behind which only a snapshot has: the group would wait for all of that.
+    /// Whether a learner can be promoted without stalling commits (thesis §4.2.1). It must be close to the
+    /// end of the log and must not need a snapshot.
     fn is_caught_up(&self, follower: &Progress, last: Index) -> bool {
         matches!(follower.mode, Mode::Replicate { .. })
             && follower.match_index + 1 >= self.log.first()
@@ -212,14 +213,14 @@ impl Raft {
         assert!(next.is_sound(), "an unsound configuration: {next}");
         self.append_as_leader(Payload::Membership(Arc::new(next)));
         self.follow_membership();
-        // A majority may be smaller now.
+        // The quorum may have shrunk.
         self.commit_by_counting();
         self.confirm_reads();
     }
 
-    /// A follower for each member, none for anybody else.
+    /// Makes the leader's progress table match the current members.
     pub(super) fn follow_membership(&mut self) {
-        // Whoever is new is asked about the entry that makes it a member, and answers how far back to go.
+        // A new member is probed at the entry that adds it; its reply says how far to backtrack.
         let (id, next_index) = (self.config.id, self.log.last().index);
         let membership = Arc::clone(self.memberships.latest());
         let State::Leader(leader) = &mut self.state else { return };
@@ -229,8 +230,8 @@ impl Raft {
         }
     }
 
-    /// "The leader steps down (returns to follower state) once it has committed the C_new log entry" (§6). Who has all of
-    /// the log is asked to campaign at once, so that nobody waits for an election timeout.
+    /// "The leader steps down (returns to follower state) once it has committed the C_new log entry" (§6). It
+    /// asks the most up-to-date voter to campaign, which saves an election timeout.
     fn leave(&mut self) {
         if let Some(heir) = self.best_heir() {
             self.send_timeout_now(heir);
@@ -238,15 +239,16 @@ impl Raft {
         self.become_follower(self.hard_state.term, None);
     }
 
-    /// Whether this member may campaign: it is a voter, or it was in what is not known to be over yet. "A server that is not
-    /// part of its own latest configuration should still start new elections, as it might still be needed until the C_new
-    /// entry is committed" (thesis §4.2.2). And it knows who votes with it (`repair`, rule 5).
+    /// Whether this replica is a voter in any configuration that may still be in effect. "A server that is
+    /// not part of its own latest configuration should still start new elections, as it might still be needed
+    /// until the C_new entry is committed" (thesis §4.2.2). It must also know the latest configuration
+    /// (`repair`, rule 5).
     pub(super) fn may_campaign(&self) -> bool {
         let voted = self.memberships.since(self.commit).any(|known| known.is_voter(self.config.id));
         voted && self.knows_members()
     }
 
-    /// Everybody whose vote counts, but this one.
+    /// All voters except this replica.
     pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let latest = self.membership();
         let own = self.config.id;

@@ -1,12 +1,13 @@
-//! What is decided (§5.3, §5.4.2), and what of it the machine above gets.
+//! Advances the commit index (§5.3, §5.4.2) and delivers committed entries to the state machine.
 
 use super::log::weight;
 use super::{Event, Index, LogId, Raft, State};
 use crate::mutant::mutant;
 
 impl Raft {
-    /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and log[N].term == currentTerm:
-    /// set commitIndex = N" (Figure 2, Leaders). Our own match is what our disk holds, and only that.
+    /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and log[N].term ==
+    /// currentTerm: set commitIndex = N" (Figure 2, Leaders). The leader's own match index is its durable
+    /// index.
     pub(super) fn commit_by_counting(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         if self.commit == self.log.last().index {
@@ -27,7 +28,7 @@ impl Raft {
         let mut matched = leader.followers.values().map(|follower| follower.match_index);
         let on_two = mutant("commit-on-first-ack") && matched.any(|index| index >= durable);
         let reached = if on_two { durable } else { reached };
-        // Never an entry of an older term by counting (§5.4.2, Figure 8).
+        // Never commit an entry of an earlier term by counting replicas (§5.4.2, Figure 8).
         if reached > self.commit
             && (self.log.term_at(reached) == Some(self.hard_state.term) || mutant("old-term-commit"))
         {
@@ -36,14 +37,14 @@ impl Raft {
         }
     }
 
-    /// Everything up to `index` is committed. What was known before stays.
+    /// Raises the commit index to `index`. Never lowers it.
     pub(super) fn commit_upto(&mut self, index: Index) {
         assert!(index <= self.log.last().index, "commit {index} is behind the log's end {}", self.log.last());
         self.commit = self.commit.max(index);
     }
 
-    /// What the machine above gets now, in order: a snapshot to take over, entries that are committed and durable here,
-    /// and reads that both have reached.
+    /// Emits, in order: a snapshot to install, entries that are committed and locally durable, and reads
+    /// whose index has been applied.
     pub(super) fn take_events(&mut self, events: &mut Vec<Event>) {
         if self.installing.is_none()
             && let Some(snapshot) = self.install.take()
@@ -61,11 +62,11 @@ impl Raft {
         }
     }
 
-    /// The machine above has taken over the snapshot of the last [`Event::Install`]. It may take its time: until then it is
-    /// given no entries, and its state counts as what it was.
+    /// Reports that the state machine has installed the snapshot of the last [`Event::Install`]. No entries
+    /// are delivered until then.
     ///
     /// # Panics
-    /// When this is not the snapshot that it was given.
+    /// If `last` does not identify that snapshot.
     pub fn installed(&mut self, last: LogId) {
         assert!(self.installing == Some(last), "{last} is installed, but {:?} was given", self.installing);
         self.installing = None;
@@ -73,7 +74,7 @@ impl Raft {
         self.finish();
     }
 
-    /// Whether entries are left that may be applied, as the last portion was full.
+    /// Whether applicable entries remain because the last batch was full.
     #[must_use]
     pub fn has_more_to_apply(&self) -> bool {
         self.installing.is_none()
@@ -81,7 +82,7 @@ impl Raft {
             && self.applied < self.commit.min(self.durability.durable())
     }
 
-    /// "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied]" (Figure 2), a portion at a time.
+    /// "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied]" (Figure 2), in batches.
     fn apply(&mut self, events: &mut Vec<Event>) {
         let upto = self.commit.min(self.durability.durable());
         if self.applied < self.log.base().index {

@@ -1,4 +1,4 @@
-//! What a member is told once.
+//! A replica's settings and recovered state.
 
 use std::sync::Arc;
 
@@ -11,55 +11,54 @@ use super::{Entry, HardState, LogId, Membership, Snapshot};
 pub struct Config {
     /// This member.
     pub id: NodeId,
-    /// Who belongs to the group before its log says anything, this member among them; the same on all of them, for ever.
-    /// Empty for one that joins later: it does not campaign before the log tells it that it votes.
+    /// The initial configuration, which must include this replica and be the same on all replicas. Empty for
+    /// a replica that joins later, which does not campaign until the log makes it a voter.
     pub bootstrap: Arc<Membership>,
-    /// A leader's heartbeat goes out every so many ticks of the driver.
+    /// Heartbeat interval.
     pub heartbeat_ticks: u32,
-    /// Ticks of the driver before this member began, so that groups of one driver beat in the same tick.
+    /// The driver's tick count when this replica started. Aligns the heartbeats of a node's groups.
     pub ticks_before: u64,
-    /// A leader tells at once what is committed, and not with the next entry or heartbeat: for a group whose followers act on
-    /// what they apply.
+    /// Whether the leader announces each commit at once, for groups whose followers act on applied entries.
     pub tells_commits: bool,
-    /// A follower waits longer than this without a leader, and up to a quarter as long again by chance, before it campaigns. At
-    /// least 3 × heartbeat, so that one lost beat is no election.
+    /// Minimum election timeout; up to a quarter is added at random. At least three heartbeats, so that one
+    /// lost heartbeat causes no election.
     pub election_ticks: u32,
-    /// A member whose disk has finished no write for so long, while one is under way, neither leads nor campaigns: it could
-    /// commit nothing, and others can.
+    /// A replica whose pending write takes this long neither leads nor campaigns, since it could commit
+    /// nothing.
     pub stall_ticks: u32,
-    /// Seed of the generator behind the random timeouts.
+    /// Seed for the randomized timeouts.
     pub seed: u64,
-    /// Entries of one `AppendEntries` hold at most so many bytes (but always at least one entry).
+    /// Maximum bytes of entries per `AppendEntries`. At least one entry is always sent.
     pub append_bytes_max: usize,
-    /// At most so many `AppendEntries` are under way to one follower.
+    /// Maximum `AppendEntries` in flight to one follower.
     pub inflight_max: usize,
-    /// Those hold at most so many bytes of entries, a single entry aside that is longer than what is left.
+    /// Maximum bytes of entries in flight to one follower. A single entry may exceed it.
     pub inflight_bytes_max: usize,
-    /// Proposals are refused as busy while the uncommitted entries hold more bytes than this.
+    /// Backpressure: proposals are refused while more than this many bytes are uncommitted.
     pub uncommitted_bytes_max: usize,
-    /// Parts of a snapshot hold so many bytes.
+    /// Size of a snapshot chunk.
     pub chunk_bytes: usize,
-    /// Committed entries handed out in one `Ready` hold at most so many bytes (but always at least one entry).
+    /// Maximum bytes of committed entries per `Ready`. At least one entry is always delivered.
     pub apply_bytes_max: usize,
-    /// States of snapshots that are longer than this are held in memory only while a follower takes them: the disk has them.
+    /// Snapshots larger than this stay in memory only while they are being sent.
     pub held_bytes: usize,
-    /// Entries kept in the log behind a snapshot, so that a follower a little behind needs no snapshot.
+    /// Entries kept after compaction, so that a slightly lagging follower needs no snapshot.
     pub trailing_entries: u64,
-    /// Those entries weigh at most so many bytes, so that a log of large values does not keep a thousand of them.
+    /// Maximum bytes of those trailing entries.
     pub trailing_bytes: u64,
-    /// More entries are kept, as long as they weigh no more than this, for a follower that answers and has not come so far. 0: none.
+    /// Maximum bytes of log retained for a responsive follower that is catching up. 0 disables retention.
     pub catching_up_bytes_max: u64,
-    /// Reads waiting for their round, at most.
+    /// Maximum pending reads.
     pub reads_max: usize,
-    /// Leader leases, off by default: see [`super::lease_ticks`] for how long one may be, and what clocks must promise. The
-    /// same on all members: who has none keeps no promise.
+    /// Leader lease duration, off by default; see [`super::lease_ticks`] for its bound. Set it on all
+    /// replicas: one without it does not honour leases.
     pub lease_ticks: Option<u32>,
-    /// Another number each time this member starts, as good as surely. Needed for reads on followers.
+    /// A number that differs at every start. Follower reads use it to discard replies from before a restart.
     pub incarnation: u64,
-    /// A group in which nothing happened for so long goes to rest (`rest`), when the driver sends beats of whole nodes; never,
-    /// when there is no such time. At least a heartbeat.
+    /// Idle time after which the group quiesces, at least one heartbeat; `None` for never. The driver must
+    /// then send node-level heartbeats.
     pub rest_after_ticks: Option<u32>,
-    /// A learner that lacks at most so many entries is caught up.
+    /// A learner that lags by at most this many entries can be promoted.
     pub promotion_lag_entries: u64,
 }
 
@@ -95,26 +94,26 @@ impl Config {
     }
 }
 
-/// What the disk remembered: the state that a member starts from.
+/// The durable state from which a replica starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recovered {
     /// Term and vote.
     pub hard_state: HardState,
     /// The newest durable snapshot.
     pub snapshot: Option<Snapshot>,
-    /// Entries in order, the first at most one behind the snapshot's last (or 1); without a gap but for `lost`.
+    /// Entries in index order, starting no later than just after the snapshot. Contiguous except for `lost`.
     pub entries: Vec<Entry>,
-    /// What was durable and is damaged, in order. None of it stands at or before the snapshot's last.
+    /// Entries that were durable but are corrupt, in order. All come after the snapshot.
     pub lost: Vec<Lost>,
-    /// The last entry of the newest durable snapshot, when that is damaged: then there is none, and `entries` begin behind it.
+    /// The last entry of the latest snapshot if that is corrupt. `snapshot` is then `None`.
     pub state_lost: Option<LogId>,
 }
 
-/// An entry whose content the disk lost.
+/// An entry whose id is known but whose payload is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lost {
-    /// Which one.
+    /// The entry's id.
     pub id: LogId,
-    /// Whether it may have said who belongs to the group.
+    /// Whether it may have been a configuration entry.
     pub may_be_membership: bool,
 }

@@ -1,4 +1,4 @@
-//! What of this member's state is on its disk, and what is on its way there.
+//! Tracks which of a replica's state is durable and which is being written.
 //!
 //! ```text
 //!   log:   base ……… durable ……… handed ……… last
@@ -6,10 +6,10 @@
 //!       persisted │   Persist  │  in the  │ next Persist
 //! ```
 //!
-//! A write that was overtaken by a truncation counts only up to the cut, whatever its ticket says later: an append
-//! acknowledged by the disk may have been replaced meanwhile (etcd raft, `async_storage_writes_append_aba_race`).
+//! A write that is overtaken by a truncation counts only up to the truncation point, because the entries that
+//! the disk acknowledges may have been replaced since (etcd raft, `async_storage_writes_append_aba_race`).
 //!
-//! `gaps` are slots whose content is not on the disk, whatever stands behind them: lost, or fetched and on its way there.
+//! `gaps` are the indexes whose payload is not on disk: lost, or repaired but not yet written.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,15 +17,15 @@ use super::log::Log;
 use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket};
 use crate::mutant::mutant;
 
-/// A disk that writes at this pace does not stall: 25 MB a second with ticks of 10 ms, the slowest of disks.
+/// The slowest write rate that does not count as a stall: 25 MB/s with 10 ms ticks.
 const BYTES_PER_TICK: u64 = 256 << 10;
 
 /// Where a snapshot came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// Our own machine took it: nothing changes but the length of the log.
+    /// Taken locally. It only allows the log to be compacted.
     Taken,
-    /// The leader sent it: it replaces the machine's state.
+    /// Received from the leader. It replaces the state machine's state.
     Received,
 }
 
@@ -33,22 +33,22 @@ pub(super) enum Origin {
 #[derive(Debug, Clone)]
 pub(super) struct Durability {
     ticket: Ticket,
-    /// Writes that the driver has, by ascending ticket.
+    /// Writes in progress, by ascending ticket.
     under_way: VecDeque<Write>,
-    /// Ticks since the disk last finished a write, while one is under way.
+    /// Ticks spent waiting since the last completed write.
     waiting_ticks: u32,
-    /// Bytes that the disk has to write for all who share it.
+    /// Bytes pending for all groups that share the disk.
     shared: u64,
     /// Term and vote as last handed to the driver.
     hard_state_handed: HardState,
     /// Term and vote on the disk.
     hard_state: HardState,
-    /// Entries up to here are with the driver.
+    /// Last index handed to the driver.
     handed: Index,
-    /// Entries up to here are on the disk.
+    /// Last index on disk.
     durable: Index,
     gaps: BTreeSet<Index>,
-    /// Those of them that are in memory again, and not with the driver yet.
+    /// Gaps that are repaired in memory but not yet handed to the driver.
     repairs: BTreeSet<Index>,
     truncate_from: Option<Index>,
     snapshot: Option<(Snapshot, Origin)>,
@@ -59,9 +59,9 @@ pub(super) struct Durability {
 struct Write {
     ticket: Ticket,
     hard_state: HardState,
-    /// The log is durable up to here when this write is; falls with truncations.
+    /// The durable index once this write completes. Truncations lower it.
     upto: Index,
-    /// What the log has to write for it, and what is written aside before.
+    /// Bytes for the WAL. `aside` counts those for the snapshot file.
     bytes: u64,
     aside: u64,
     repairs: BTreeSet<Index>,
@@ -69,7 +69,7 @@ struct Write {
 }
 
 impl Durability {
-    /// Everything is on the disk, but for what is lost.
+    /// Starts with the whole log durable, except for lost entries.
     pub(super) fn new(hard_state: HardState, log: &Log) -> Self {
         let last = log.last().index;
         Durability {
@@ -89,12 +89,12 @@ impl Durability {
         }
     }
 
-    /// Entries up to here are on the disk, all of them.
+    /// The last index of the contiguous durable prefix.
     pub(super) fn durable(&self) -> Index {
         self.gaps.first().map_or(self.durable, |gap| self.durable.min(gap - 1))
     }
 
-    /// An entry that was lost is in memory again.
+    /// Schedules a repaired entry for writing.
     pub(super) fn filled(&mut self, index: Index) {
         assert!(self.gaps.contains(&index), "entry {index} was not lost");
         self.repairs.insert(index);
@@ -110,7 +110,7 @@ impl Durability {
         self.hard_state.term == term
     }
 
-    /// The log lost everything from `index` on.
+    /// Records a truncation at `index`.
     pub(super) fn truncated_from(&mut self, index: Index) {
         if self.handed >= index {
             self.handed = index - 1;
@@ -124,11 +124,11 @@ impl Durability {
         }
     }
 
-    /// A snapshot of the leader takes the place of the log up to its last entry, which the log holds.
+    /// Records a received snapshot that replaces a prefix of the log.
     pub(super) fn covered_by(&mut self, snapshot: Snapshot) {
         let last = snapshot.last.index;
         self.repairs = self.repairs.split_off(&(last + 1));
-        // What was not handed out before it is not needed; without it the disk's log ends there.
+        // Entries that the snapshot covers no longer need to be written.
         self.handed = self.handed.max(last);
         self.snapshot = Some((snapshot, Origin::Received));
     }
@@ -142,13 +142,13 @@ impl Durability {
             write.upto = 0;
         }
         self.durable = 0;
-        // The disk may hold the snapshot's last entry, and then keeps what stands behind it: we do not.
+        // If the disk holds the snapshot's last entry, it would keep the suffix that we discarded.
         self.truncate_from = (self.handed > last || self.truncate_from.is_some()).then_some(last + 1);
         self.handed = last;
         self.snapshot = Some((snapshot, Origin::Received));
     }
 
-    /// Our own machine took a snapshot.
+    /// Records a locally taken snapshot.
     pub(super) fn taken(&mut self, snapshot: Snapshot) {
         self.snapshot = Some((snapshot, Origin::Taken));
     }
@@ -159,12 +159,12 @@ impl Durability {
         under_way.chain(&self.snapshot).map(|(snapshot, _)| snapshot.last.index).max().unwrap_or(0)
     }
 
-    /// Whether the next write takes a snapshot along.
+    /// Whether the next write includes a snapshot.
     pub(super) fn has_snapshot(&self) -> bool {
         self.snapshot.is_some()
     }
 
-    /// Whether there is anything to write. Also when nothing is written any more, the disk hears what it may forget.
+    /// Whether there is anything to write. A compaction counts, so that an idle group still frees space.
     pub(super) fn has_work(&self, hard_state: HardState, log: &Log) -> bool {
         let quiet = self.snapshot.is_none() && self.truncate_from.is_none() && self.repairs.is_empty();
         !quiet
@@ -173,7 +173,7 @@ impl Durability {
             || log.first() > self.first
     }
 
-    /// The next write, if there is anything to write. Behind a snapshot the log stays from `needed_from` on, whatever else goes.
+    /// Returns the next write, if any. Compaction keeps the entries from `needed_from` on.
     pub(super) fn take(
         &mut self,
         hard_state: HardState,
@@ -217,7 +217,7 @@ impl Durability {
         Some(persist)
     }
 
-    /// This write and all before it are on the disk: returns their newest snapshot.
+    /// Marks all writes up to `ticket` as durable, and returns their latest snapshot.
     pub(super) fn persisted(&mut self, ticket: Ticket) -> Option<(Snapshot, Origin)> {
         assert!(ticket <= self.ticket, "write {ticket:?} is durable, but the last was {:?}", self.ticket);
         let mut newest = None;
@@ -237,20 +237,19 @@ impl Durability {
         newest
     }
 
-    /// A tick of time passed.
+    /// Advances time by one tick.
     pub(super) fn tick(&mut self) {
         if !self.under_way.is_empty() {
             self.waiting_ticks = self.waiting_ticks.saturating_add(1);
         }
     }
 
-    /// Bytes of the writes under way, but for snapshots, which keep nobody else waiting.
+    /// Bytes being written to the WAL. Snapshot files are excluded, because they block no other group.
     fn writing(&self) -> u64 {
         self.under_way.iter().map(|write| write.bytes).sum()
     }
 
-    /// Whether the disk has finished no write for `stall_ticks`, and longer when it has much to write: it may write all that
-    /// is under way at once.
+    /// Whether no write has completed for `stall_ticks`, plus an allowance for the pending bytes.
     pub(super) fn stalled(&self, stall_ticks: u32) -> bool {
         if self.waiting_ticks < stall_ticks || self.under_way.is_empty() {
             return false;
@@ -261,7 +260,7 @@ impl Durability {
         self.waiting_ticks >= stall_ticks.saturating_add(extra)
     }
 
-    /// Panics when this contradicts itself or the log.
+    /// Asserts that the indexes are consistent with each other and with the log.
     pub(super) fn check(&self, last: Index) {
         assert!(self.durable <= self.handed, "durable {} is beyond handed {}", self.durable, self.handed);
         assert!(self.handed <= last, "handed {} is beyond the log's end {last}", self.handed);
@@ -275,13 +274,13 @@ impl Raft {
         self.durability.writing()
     }
 
-    /// The disk has so much to write for this member and all others who share it. It may finish nothing of ours before all of that, and
-    /// does not stall for it.
+    /// Sets the bytes pending for all groups that share the disk. The time they take is not counted as a
+    /// stall.
     pub fn disk_is_writing(&mut self, bytes: u64) {
         self.durability.shared = bytes;
     }
 
-    /// Whether the disk has finished nothing for so long that this member is no good as a leader.
+    /// Whether the disk is too slow for this replica to lead.
     pub(super) fn disk_stalls(&self) -> bool {
         self.durability.stalled(self.config.stall_ticks)
     }

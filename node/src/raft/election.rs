@@ -1,4 +1,5 @@
-//! Who leads (§5.2, §5.4.1), without disturbing who leads already (thesis §4.2.3, §6.2 and §9.6).
+//! Leader election (§5.2, §5.4.1) with pre-vote, leader stickiness and CheckQuorum (thesis §9.6, §4.2.3,
+//! §6.2).
 //!
 //! ```text
 //!               timeout             majority would vote          majority voted
@@ -7,7 +8,8 @@
 //!      └───────────────────────┴── a leader, or a higher term ───────────────┘ or no majority heard (CheckQuorum)
 //! ```
 //!
-//! A vote, also one's own, counts when it is durable. The term is raised and the vote replaced in one function.
+//! A vote counts only once it is durable, including the candidate's own. Only `enter_term` changes the term,
+//! and it replaces the vote at the same time.
 
 use ordeal_client::wire::NodeId;
 use rand::RngExt;
@@ -19,7 +21,7 @@ use super::repair::Repairing;
 use super::{Event, HardState, Leader, Lease, LogId, Message, Payload, Raft, State, Term};
 use crate::mutant::mutant;
 
-/// Who wants an election.
+/// Why an election starts.
 #[derive(Debug, Clone, Copy)]
 enum Wish {
     Own,
@@ -27,13 +29,13 @@ enum Wish {
 }
 
 impl Raft {
-    /// A tick of one who does not lead: "If a follower receives no communication over a period of time called the
-    /// election timeout, then it begins an election" (§5.2), and so does a candidate again.
+    /// Advances the timer of a follower or candidate. "If a follower receives no communication over a period
+    /// of time called the election timeout, then it begins an election" (§5.2).
     pub(super) fn tick_election(&mut self) {
         self.timer.since_leader = self.timer.since_leader.saturating_add(1);
         self.timer.since_candidate = self.timer.since_candidate.saturating_add(1);
         self.timer.elapsed = self.timer.elapsed.saturating_add(1);
-        // Who lacks entries gives those time who lack nothing (`repair`, rule 4).
+        // A replica with lost entries lets intact replicas campaign first (`repair`, rule 4).
         let patience = if self.lacks_entries() { 2 * self.config.election_ticks } else { 0 };
         let is_over = self.timer.elapsed >= self.timer.timeout.max(self.timer.not_before) + patience;
         let is_beat = self.timer.elapsed.is_multiple_of(self.config.heartbeat_ticks);
@@ -52,9 +54,9 @@ impl Raft {
         self.may_campaign() && !self.disk_stalls() && !self.is_promised() && !voting
     }
 
-    /// Starts the election timer anew, with a new random timeout: up to a quarter as long again, as pre-candidates that
-    /// time out together give way to each other. At least a tick more than the minimum, so that most voters have waited for
-    /// the minimum, too.
+    /// Restarts the election timer with a new random timeout. The range can be narrow because simultaneous
+    /// pre-candidates yield to each other. It starts one tick above the minimum, so that most voters'
+    /// stickiness has expired.
     pub(super) fn reset_timer(&mut self) {
         (self.timer.elapsed, self.timer.not_before) = (0, 0);
         let least = self.config.election_ticks;
@@ -62,9 +64,8 @@ impl Raft {
         self.timer.timeout = self.rng.random_range(least + 1..=least + spread);
     }
 
-    /// A member asks for a vote, or whether it would get one.
-    /// Whether it is a member as far as we know plays no part: it may know more than we do (thesis §4.1), and so may a
-    /// candidate that counts on the vote of one that is still a learner here.
+    /// Handles a vote or pre-vote request. Membership is not checked, because the candidate may have a newer
+    /// configuration (thesis §4.1).
     pub(super) fn on_request_vote(
         &mut self,
         from: NodeId,
@@ -84,7 +85,7 @@ impl Raft {
         }
         if pre {
             let free = term > self.hard_state.term || self.may_vote_for(from);
-            // Whose disk stalls would vote, and the vote would never leave.
+            // With a stalled disk, the real vote would never be sent.
             let granted = free && self.is_up_to_date(last) && !self.disk_stalls();
             if granted {
                 self.give_way(from, last);
@@ -103,7 +104,8 @@ impl Raft {
         self.answer_vote(from, term, pre, granted);
     }
 
-    /// The election restriction (§5.4.1): whether a log that ends at `last` is at least as up to date as ours.
+    /// The election restriction (§5.4.1): whether a log that ends at `last` is at least as up to date as
+    /// ours.
     fn is_up_to_date(&self, last: LogId) -> bool {
         match self.log.last() {
             own if mutant("vote-by-index-only") => last.index >= own.index,
@@ -135,7 +137,7 @@ impl Raft {
         }
     }
 
-    /// A voter answers. Counted only by the candidate of the very term that was asked for.
+    /// Handles a vote reply. It counts only in the term that it was requested for.
     pub(super) fn on_request_vote_reply(
         &mut self,
         from: NodeId,
@@ -166,7 +168,7 @@ impl Raft {
         self.count_votes();
     }
 
-    /// Counts anew. A candidate leads when its own vote, and so its term, is durable, whoever else voted for it.
+    /// Tallies the votes. A candidate becomes leader only once its own vote is durable.
     pub(super) fn count_votes(&mut self) {
         let latest = self.memberships.latest();
         let won = |votes: &Votes| latest.has_majority(|voter| votes.of_voter(voter) == Some(true));
@@ -196,8 +198,8 @@ impl Raft {
         self.count_votes();
     }
 
-    /// Asks again, as often as a leader beats: a message may have been lost ("Raft … retr[ies] indefinitely", §5.5), or a
-    /// voter have heard the leader a moment later than we did, and not have answered.
+    /// Repeats the vote requests at every heartbeat interval (§5.5). A request may have been lost, or ignored
+    /// by a voter that had heard from the leader more recently.
     fn ask_again(&mut self) {
         match (&self.state, self.hard_state.term.checked_add(1)) {
             (State::PreCandidate(_), Some(next)) => self.ask_pre_votes(next),
@@ -223,8 +225,8 @@ impl Raft {
         }
     }
 
-    /// "To begin an election, a follower increments its current term and transitions to candidate state. It then votes
-    /// for itself and issues RequestVote RPCs in parallel to each of the other servers" (§5.2).
+    /// "To begin an election, a follower increments its current term and transitions to candidate state. It
+    /// then votes for itself and issues RequestVote RPCs in parallel to each of the other servers" (§5.2).
     fn become_candidate(&mut self, wish: Wish) {
         let Some(term) = self.hard_state.term.checked_add(1) else { return };
         self.enter_term(term, Some(self.config.id));
@@ -234,13 +236,13 @@ impl Raft {
         self.ask_votes(wish);
     }
 
-    /// Its own vote is durable, and so its requests leave: only now its time begins.
+    /// Restarts the timer, because the vote requests are only sent now.
     pub(super) fn on_own_vote_durable(&mut self) {
         self.reset_timer();
         self.count_votes();
     }
 
-    /// Campaigns without asking first: the leader wants it so (thesis §3.10).
+    /// Campaigns without a pre-vote, as the target of a leadership transfer (thesis §3.10).
     pub(super) fn campaign_as_heir(&mut self) {
         self.become_candidate(Wish::OfTheLeader);
     }
@@ -248,7 +250,7 @@ impl Raft {
     fn become_leader(&mut self) {
         assert!(self.durability.holds(self.hard_state), "led before its own vote was durable");
         let repairing = self.lacks_entries().then(Repairing::default);
-        // Without an entry of its own it asks about the last one.
+        // A repairing leader appends no no-op, so it probes with its last entry.
         let next_index = self.log.last().index + u64::from(repairing.is_none());
         let others = self.membership().members().filter(|&node| node != self.config.id);
         let followers = others.map(|node| (node, Progress::new(next_index))).collect();
@@ -293,7 +295,7 @@ impl Raft {
         self.wake();
     }
 
-    /// The one place where the term grows, and the vote of the old one goes with it.
+    /// The only place where the term increases. Replaces the vote with it.
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
         assert!(term > self.hard_state.term, "term {} never falls to {term}", self.hard_state.term);
         self.hard_state = HardState { term, vote };
@@ -301,7 +303,8 @@ impl Raft {
         self.timer.since_leader = u32::MAX;
     }
 
-    /// A message of the leader of `term` came, which is not below ours. False when it cannot be the leader.
+    /// Accepts `from` as the leader of `term`, which is at least ours. Returns false if that term has another
+    /// leader.
     pub(super) fn hear_leader(&mut self, from: NodeId, term: Term) -> bool {
         assert!(term >= self.hard_state.term, "an old leader is refused before");
         if term == self.hard_state.term {
@@ -316,7 +319,7 @@ impl Raft {
         true
     }
 
-    /// The leader that we follow gave a sign of life.
+    /// Resets the election timer after contact with the leader.
     pub(super) fn leader_is_there(&mut self) {
         (self.timer.elapsed, self.timer.not_before) = (0, 0);
         self.timer.since_leader = 0;

@@ -1,13 +1,12 @@
-//! Hints of the connections between members. That of the leader closed: it is gone, which a killed process's kernel says at
-//! once, long before an election timeout is over. One came up where no leader is known: there is somebody to elect one with.
-//! A hint proves nothing (a living leader's connection may be reset), so that it only shortens the wait: what follows is a
-//! pre-vote, which whoever still hears the leader refuses.
+//! Uses connection events to speed up elections.
 //!
-//! And one of the opposite: bytes that come are a sign of life, whatever they will be one day.
+//! A killed leader's connections close long before an election timeout expires, and a new connection may
+//! complete a quorum. Such hints prove nothing, so they only shorten the timer. The pre-vote that follows
+//! fails if a majority still hears the leader. Conversely, the bytes of a large incomplete message count as a
+//! sign of life.
 //!
-//! The other way round, [`Raft::leader_heard`] is the hint that members give to clients.
-//!
-//! Here as well, since hints make several members campaign at once: how pre-candidates give way to each other.
+//! Hints make several replicas campaign at once, so this module also has pre-candidates yield to each other.
+//! [`Raft::leader_heard`] is the hint given to clients.
 
 use ordeal_client::wire::NodeId;
 use rand::RngExt;
@@ -15,29 +14,27 @@ use rand::RngExt;
 use super::{LogId, Raft, State};
 use crate::mutant::mutant;
 
-/// A member that was told waits at most so many ticks before it asks for pre-votes: apart, so that mostly one is done
-/// before the next begins, and still a small part of an election timeout.
+/// Maximum random delay between a hint and the pre-vote, which staggers the candidates.
 const HINT_TICKS_MAX: u32 = 3;
 
-/// For so many election timeouts a long message may take the place of all others: 10 s, in which 1 MB a second brings the longest
-/// value to each of several followers.
+/// Election timeouts for which a large message may substitute for heartbeats. 10 s is enough to send the
+/// largest value to several followers at 1 MB/s.
 const LONG_MESSAGE_TIMES: u32 = 40;
 
-/// Who asks for the leader is told of one that was heard within so many heartbeats: one may be lost.
+/// Clients are redirected only to a leader heard within this many heartbeats.
 pub(super) const HEARD_BEATS: u32 = 2;
 
 impl Raft {
-    /// The leader, for who asks whom to turn to: one that is silent is not named, long before anybody campaigns, so that
-    /// nobody is sent back to where he waited in vain.
+    /// Returns the leader if it was heard recently, so that clients are not redirected to a silent one.
     #[must_use]
     pub fn leader_heard(&self) -> Option<NodeId> {
         let fresh = self.timer.since_leader <= HEARD_BEATS * self.config.heartbeat_ticks;
         self.leader.filter(|_| fresh)
     }
 
-    /// The connection from or to `node` was closed. When it leads us, we no longer count on hearing it: we give our vote
-    /// to who asks for it, and ask ourselves after a few ticks. One message of the leader undoes it. When we lead, we begin nothing that
-    /// needs it.
+    /// Reports that a connection to or from `node` closed. If `node` is our leader, we become willing to vote
+    /// and campaign after a few ticks, unless it is heard again. If we lead, we start no change that depends
+    /// on `node`.
     pub fn leader_unreachable(&mut self, node: NodeId) {
         match &mut self.state {
             State::Follower if self.leader == Some(node) && !mutant("control-no-disconnect-hint") => {
@@ -55,9 +52,9 @@ impl Raft {
         self.finish();
     }
 
-    /// What we say reaches `node` from now on, by a new connection, and what was under way on an old one is lost: a leader sends
-    /// it again. When we know of no leader, and of no candidate for half an election timeout
-    /// (so that links that come and go are no storm of requests), we ask after a few ticks: as all do after a start.
+    /// Reports a new connection to `node`. A leader retransmits whatever was in flight. A follower without a
+    /// leader campaigns after a few ticks, unless it saw a candidate within half an election timeout, which
+    /// keeps flapping links from causing a storm of requests.
     pub fn peer_reachable(&mut self, node: NodeId) {
         self.ask_for_lost(node);
         match self.state {
@@ -74,19 +71,19 @@ impl Raft {
         self.finish();
     }
 
-    /// A long message is on its way from `node` to us, or from us to it: beats and their answers wait behind it, and its bytes stand
-    /// for them. A leader of which nothing whole comes for many election timeouts may lead no more, and only send long messages
-    /// of other groups.
+    /// Reports progress of a large message to or from `node`. Heartbeats queue after it, so its bytes count
+    /// as contact. Followers accept that only for a limited time, because the bytes may belong to another
+    /// group.
     pub fn long_message(&mut self, node: NodeId) {
         let patience = LONG_MESSAGE_TIMES.saturating_mul(self.config.election_ticks);
-        // Its connection has closed: these bytes may be what a dead process has left in the line.
+        // The connection closed, so these may be the buffered bytes of a dead process.
         let may_be_dead = self.timer.since_leader == u32::MAX;
         if matches!(self.state, State::Leader(_)) || (!may_be_dead && self.timer.since_promise < patience) {
             self.sign_of_life(node);
         }
     }
 
-    /// It is there, whatever it would say.
+    /// Records contact with `node`.
     pub(super) fn sign_of_life(&mut self, node: NodeId) {
         match &mut self.state {
             State::Leader(leader) => {
@@ -106,15 +103,14 @@ impl Raft {
         self.timer.elapsed = self.timer.elapsed.max(elapsed);
     }
 
-    /// How long we give way: long enough for two syncs of a slow disk, and for who gave way to one that died no second wait
-    /// as long as the first.
+    /// How long to yield: enough for two slow syncs, but less than a full timeout in case the candidate dies.
     fn way_ticks(&self) -> u32 {
         self.config.election_ticks / 2
     }
 
-    /// We would vote for `candidate`: it gets half an election timeout for its election before we begin one. Of two who
-    /// ask at once the one with the newer log, or else the larger id, goes on, so that they do not split the votes.
-    /// Who asks and asks and cannot win holds nobody up for longer than two election timeouts.
+    /// Delays our own campaign by half an election timeout in favour of `candidate`. Of two simultaneous
+    /// pre-candidates, the one with the newer log or else the larger id continues. The total delay is capped
+    /// at two election timeouts.
     pub(super) fn give_way(&mut self, candidate: NodeId, last: LogId) {
         match self.state {
             State::PreCandidate(_)

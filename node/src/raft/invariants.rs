@@ -1,9 +1,9 @@
-//! What must hold after every call, asserted in every build (Figure 3, and the types' own promises). A member that finds
-//! itself wrong stops: going on could only spread it.
+//! Invariants asserted after every call, in release builds too (Figure 3, and those of our own types). A
+//! replica that violates one stops before it can spread the damage.
 
 use super::{Config, Raft, Role, State};
 
-/// Panics when a configuration contradicts itself.
+/// Asserts that the settings are consistent.
 pub(super) fn check_config(config: &Config) {
     let (id, first) = (config.id, &config.bootstrap);
     let known = first.addresses().contains_key(&id);
@@ -21,7 +21,7 @@ pub(super) fn check_config(config: &Config) {
 }
 
 impl Raft {
-    /// Panics when this member contradicts itself. Cheap: no look into the log.
+    /// Asserts this replica's invariants. Cheap, because it does not scan the log.
     pub(super) fn check(&self) {
         let (term, last, base) = (self.hard_state.term, self.log.last(), self.log.base());
         assert!(self.applied <= self.commit, "applied {} but committed {}", self.applied, self.commit);

@@ -1,37 +1,37 @@
-//! Leader leases (thesis §6.4.1), an option: a leader that a majority has just heard answers reads without asking again, for
-//! as long as nobody else can have been elected.
+//! Optional leader leases (thesis §6.4.1): the leader serves reads locally while no other leader can have
+//! been elected.
 //!
 //! ```text
-//!   leader     beat sent ────────── lease_ticks ──────▶│   reads need no round
-//!   voter           beat heard ──────────── election_ticks ─────────▶│   gives no vote, not even to itself
-//!                                                      │◀─ margin ──▶│
+//! leader  heartbeat sent ────── lease_ticks ─────▶│               reads need no round
+//! voter      heartbeat received ────── election_ticks ────────▶│  grants no vote, not even to itself
+//!                                                 │◀─ margin ─▶│
 //! ```
 //!
-//! Every voter that hears a leader promises it an election timeout without a vote, whatever becomes of its term meanwhile.
-//! The lease is counted from when a beat was **sent** that a majority answered, in the leader's ticks; the promise from when
-//! it was heard, in the voter's. So all rests on ticks, and here is what the driver promises (the clock assumption):
+//! A voter that hears the leader withholds its vote for an election timeout, even if its term changes. The
+//! lease runs from the **sending** of a heartbeat that a majority acknowledged. Safety depends on these clock
+//! assumptions, which the driver must meet:
 //!
-//! * of two members, one counts at most 10 of its ticks while the other counts 9 (bounded drift of the clocks' rates);
-//! * ticks are handed in at most [`LATE_TICKS_MAX`] late, messages apart;
-//! * all ticks that are due are handed in between a request and the `Ready` that follows it, or [`Raft::ticks_lost`] is
-//!   called: a process that was stopped must not take its lease for a young one.
+//! * Drift is bounded: one replica counts at most 10 ticks while another counts 9.
+//! * Ticks are delivered at most [`LATE_TICKS_MAX`] late relative to messages.
+//! * All due ticks are delivered between a request and the next `Ready`, or [`Raft::ticks_lost`] is called,
+//!   so that a paused process does not trust an expired lease.
 //!
-//! A voter that starts again does not remember whom it promised what, and gives no vote for an election timeout. Votes that the
-//! leader itself asks for (thesis §3.10) break the promise: it has no lease from then on.
+//! A restarted voter withholds its vote for an election timeout. A leadership transfer (thesis §3.10)
+//! bypasses the voters' wait, so it ends the lease.
 //!
-//! Members need not be of one mind: every answer to a beat says for how long its voter promises, and the shortest promise bounds
-//! the lease.
+//! Replicas may have different timeouts. Each heartbeat reply states the voter's, and the shortest bounds the
+//! lease.
 
 use std::collections::VecDeque;
 
 use super::{Raft, State};
 use crate::mutant::mutant;
 
-/// The driver may hand in so many ticks after a message that came later than they were due.
+/// How many overdue ticks the driver may deliver after a later message.
 pub const LATE_TICKS_MAX: u32 = 5;
 
-/// How long a lease may be, if voters keep an election timeout of so many ticks: less what may be late, a tick on each side
-/// for the granularity, and a tenth for the drift. Nothing when nothing is left.
+/// Returns the longest safe lease for an election timeout, or `None` if there is none. Subtracts late ticks,
+/// a tick of granularity on each side, and a tenth for clock drift.
 #[must_use]
 pub fn lease_ticks(election_ticks: u32) -> Option<u32> {
     let kept = election_ticks.checked_sub(LATE_TICKS_MAX + 2)?;
@@ -39,19 +39,19 @@ pub fn lease_ticks(election_ticks: u32) -> Option<u32> {
     (lease > 0).then_some(lease)
 }
 
-/// What a leader knows of its lease.
+/// A leader's lease.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lease {
-    /// The first round of each tick that had one, and the tick; those that could still matter.
+    /// Recent unconfirmed heartbeats as (first round of the tick, tick).
     beats: VecDeque<(u64, u64)>,
-    /// A majority heard a beat that was sent at this tick.
+    /// The send time of the latest heartbeat that a majority acknowledged.
     from: Option<u64>,
-    /// Never again in this term.
+    /// Disables the lease for the rest of the term.
     given_up: bool,
 }
 
 impl Lease {
-    /// A round is sent.
+    /// Records that `round` was sent.
     pub(super) fn sent(&mut self, round: u64, now: u64, lease_ticks: u32) {
         while self.beats.front().is_some_and(|(_, tick)| now - tick >= u64::from(lease_ticks)) {
             self.beats.pop_front();
@@ -61,14 +61,14 @@ impl Lease {
         }
     }
 
-    /// A majority, we among them, answered `round`.
+    /// Records that a majority acknowledged `round`.
     pub(super) fn confirmed(&mut self, round: u64) {
         while let Some((_, tick)) = self.beats.pop_front_if(|(first, _)| *first <= round) {
             self.from = Some(tick);
         }
     }
 
-    /// What was sent up to now counts no longer.
+    /// Invalidates all heartbeats sent so far.
     fn forget(&mut self) {
         self.beats.clear();
         self.from = None;
@@ -76,7 +76,7 @@ impl Lease {
 }
 
 impl Raft {
-    /// Whether nobody else can have been elected yet.
+    /// Whether the lease is valid.
     pub(super) fn holds_lease(&self) -> bool {
         let (State::Leader(leader), Some(ticks)) = (&self.state, self.config.lease_ticks) else {
             return false;
@@ -88,7 +88,7 @@ impl Raft {
         leader.lease.from.is_some_and(young) && !leader.lease.given_up
     }
 
-    /// More time has passed than the ticks say: the process was stopped, or held up for long.
+    /// Reports that more time has passed than the ticks show, as after a pause. Invalidates the lease.
     pub fn ticks_lost(&mut self) {
         if let State::Leader(leader) = &mut self.state
             && !mutant("lease-survives-pause")
@@ -97,20 +97,19 @@ impl Raft {
         }
     }
 
-    /// Somebody is told to campaign at once, and may get votes that others were promised: as that may happen at any time from
-    /// now on, there is no lease any more in this term.
+    /// Disables the lease for this term, because a `TimeoutNow` may take effect at any later time.
     pub(super) fn give_up_lease(&mut self) {
         if let State::Leader(leader) = &mut self.state {
             leader.lease.given_up = !mutant("lease-kept-on-transfer");
         }
     }
 
-    /// For how long we give no vote when we have heard a leader.
+    /// How long we withhold our vote after hearing the leader.
     pub(super) fn promise_ticks(&self) -> u32 {
         if self.config.lease_ticks.is_some() { self.config.election_ticks } else { 0 }
     }
 
-    /// Whether a leader has our word that we give no vote yet, also not to ourselves.
+    /// Whether a leader's lease still forbids us to vote or campaign.
     pub(super) fn is_promised(&self) -> bool {
         self.timer.since_promise < self.promise_ticks() && !mutant("lease-ignored-by-voters")
     }

@@ -1,34 +1,33 @@
-//! The log in memory (§5.3): entries without a gap behind a base, which is the place where a snapshot cut it (§7).
+//! The in-memory log (§5.3): contiguous entries after a base, which is the last compacted entry (§7).
 //!
-//! Invariants, asserted where entries come in:
-//! * indexes are absolute and grow by one from entry to entry, the first is `base.index + 1`;
-//! * terms never fall from entry to entry, nor below the base's;
-//! * `lost` are the slots without a payload: their ids stand, what they held is gone from the disk (`repair`).
+//! Invariants, asserted on append:
+//! * Indexes are absolute and consecutive, starting at `base.index + 1`.
+//! * Terms never decrease.
+//! * `lost` lists the slots that have an id but no payload (see `repair`).
 //!
-//! What of it is on the disk is not known here, see [`super::durability`].
+//! [`super::durability`] tracks how much of the log is on disk.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{Config, Entry, Index, LogId, Payload, Term};
 
-/// What an entry weighs in limits beside its command: about its encoded head (kind, index, term, length), so that a batch of
-/// a million empty commands is no small batch.
+/// Approximate size of an entry's header, so that empty commands also count towards limits.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 32;
 
-/// Entries behind a base.
+/// The entries after a base.
 #[derive(Debug, Clone)]
 pub(super) struct Log {
     base: LogId,
     slots: VecDeque<Slot>,
     lost: BTreeSet<Index>,
-    /// Weight of everything ever cut at the base: `bytes_end` counts from the beginning, so that cuts touch no slot.
+    /// Total weight of the compacted entries. `bytes_end` is cumulative, so compaction updates no slot.
     base_bytes: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Slot {
     id: LogId,
-    /// None: it is lost.
+    /// `None` if the entry is lost.
     payload: Option<Payload>,
     /// Weight of everything up to and including this entry.
     bytes_end: u64,
@@ -41,7 +40,7 @@ impl Slot {
 }
 
 impl Log {
-    /// A log that begins behind `base`.
+    /// Creates an empty log after `base`.
     pub(super) fn new(base: LogId) -> Self {
         Log { base, slots: VecDeque::new(), lost: BTreeSet::new(), base_bytes: 0 }
     }
@@ -61,12 +60,12 @@ impl Log {
         self.slots.back().map_or(self.base, |slot| slot.id)
     }
 
-    /// The entry at `index`; nothing when it is lost.
+    /// The entry at `index`, unless it is lost or out of range.
     pub(super) fn entry(&self, index: Index) -> Option<Entry> {
         self.slot(index)?.entry()
     }
 
-    /// Term of the entry at `index`, lost or not, also at the base; nothing before it or behind the last.
+    /// The term at `index`, including the base and lost entries.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             Some(self.base.term)
@@ -75,17 +74,17 @@ impl Log {
         }
     }
 
-    /// Whether this very entry is here, lost or not (§5.3: then everything before it is, too).
+    /// Whether the log has this id, even as a lost entry. If so, all earlier entries match too (§5.3).
     pub(super) fn holds(&self, id: LogId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// Appends behind the last.
+    /// Appends an entry.
     pub(super) fn append(&mut self, entry: Entry) {
         self.push(entry.id, Some(entry.payload));
     }
 
-    /// Appends behind the last what is lost.
+    /// Appends a placeholder for a lost entry.
     pub(super) fn append_lost(&mut self, id: LogId) {
         self.push(id, None);
         self.lost.insert(id.index);
@@ -99,22 +98,22 @@ impl Log {
         self.slots.push_back(Slot { id, payload, bytes_end });
     }
 
-    /// The ids of what is lost, by ascending index.
+    /// The ids of the lost entries, by ascending index.
     pub(super) fn lost(&self) -> impl DoubleEndedIterator<Item = LogId> {
         self.lost.iter().filter_map(|&index| self.slot(index).map(|slot| slot.id))
     }
 
-    /// How many are lost.
+    /// The number of lost entries.
     pub(super) fn lost_count(&self) -> usize {
         self.lost.len()
     }
 
-    /// Index of the first that is lost.
+    /// Index of the first lost entry.
     pub(super) fn first_lost(&self) -> Option<Index> {
         self.lost.first().copied()
     }
 
-    /// Whether this very entry is here, and lost.
+    /// Whether the log has this id as a lost entry.
     pub(super) fn is_lost(&self, id: LogId) -> bool {
         self.is_lost_at(id.index) && self.holds(id)
     }
@@ -124,7 +123,7 @@ impl Log {
         self.lost.contains(&index)
     }
 
-    /// Puts an entry back that is lost here. To be followed by [`Log::weigh_from`], once for many.
+    /// Restores a lost entry. Call [`Log::weigh_from`] after the last one.
     pub(super) fn fill(&mut self, entry: Entry) {
         assert!(self.is_lost(entry.id), "{} is not lost", entry.id);
         self.lost.remove(&entry.id.index);
@@ -132,7 +131,7 @@ impl Log {
         self.slots[at].payload = Some(entry.payload);
     }
 
-    /// Entries from `index` on weigh more than they did.
+    /// Recomputes the cumulative weights from `index` on.
     pub(super) fn weigh_from(&mut self, index: Index) {
         let mut bytes_end = self.bytes_upto(index - 1);
         for slot in self.slots.range_mut(to_usize(index - self.base.index - 1)..) {
@@ -148,7 +147,7 @@ impl Log {
         self.lost.split_off(&index);
     }
 
-    /// Cuts everything up to and including `index`, which becomes the base.
+    /// Compacts the log through `index`, which becomes the base.
     pub(super) fn cut_upto(&mut self, index: Index) {
         let id = self.slot(index).map(|slot| slot.id);
         let Some(base) = id else {
@@ -160,13 +159,13 @@ impl Log {
         self.base = base;
     }
 
-    /// Throws everything away: the log begins behind `base`.
+    /// Discards all entries and restarts after `base`.
     pub(super) fn reset(&mut self, base: LogId) {
         *self = Log::new(base);
     }
 
-    /// Entries from `from` up to and including `upto`, until they weigh `bytes_max`; at least one, if there is one.
-    /// The tail is cut, nothing is skipped: it ends before one that is lost.
+    /// Returns the longest prefix of `from..=upto` that fits `bytes_max`, but at least one entry. Stops
+    /// before a lost entry.
     pub(super) fn slice(&self, from: Index, upto: Index, bytes_max: usize) -> Vec<Entry> {
         let upto = upto.min(self.last().index);
         if from < self.first() || from > upto {
@@ -180,8 +179,8 @@ impl Log {
         entries
     }
 
-    /// The entry with the largest index up to `index` whose term is not above `term` (end of §5.3); nothing when it would
-    /// stand before the base.
+    /// The last entry at or before `index` whose term is at most `term` (end of §5.3), unless it precedes the
+    /// base.
     pub(super) fn last_not_above(&self, index: Index, term: Term) -> Option<LogId> {
         let count = index.checked_sub(self.base.index)?;
         let with_term = self.slots.partition_point(|slot| slot.id.term <= term) as u64;
@@ -191,25 +190,23 @@ impl Log {
         }
     }
 
-    /// The first index that stays when a snapshot covers everything up to `last`: what trails is bounded in number and
-    /// in bytes.
+    /// The first index to keep after a snapshot at `last`, given the limits on trailing entries.
     pub(super) fn trailing_from(&self, last: Index, config: &Config) -> Index {
         let by_count = (last + 1).saturating_sub(config.trailing_entries);
         by_count.max(self.first_within(last.min(self.last().index), config.trailing_bytes))
     }
 
-    /// The first index from which the entries up to and including `upto` weigh at most `bytes_max`; the one behind `upto`
-    /// when not even that one does.
+    /// The lowest index from which the entries through `upto` fit `bytes_max`; `upto + 1` if none fits.
     fn first_within(&self, upto: Index, bytes_max: u64) -> Index {
         let least = self.bytes_upto(upto).saturating_sub(bytes_max);
         if self.base_bytes >= least {
             return self.first();
         }
-        // Everything goes up to the first entry that ends at `least` or behind it.
+        // Drop entries through the first one that ends at or after `least`.
         self.first() + 1 + self.slots.partition_point(|slot| slot.bytes_end < least) as u64
     }
 
-    /// Weight of the entries behind `index`.
+    /// Weight of the entries after `index`.
     pub(super) fn bytes_behind(&self, index: Index) -> u64 {
         self.bytes_upto(self.last().index) - self.bytes_upto(index.max(self.base.index))
     }
@@ -229,7 +226,7 @@ impl Log {
     }
 }
 
-/// Bytes that an entry counts for in limits.
+/// The size of an entry for the purpose of limits.
 pub(super) fn weight(entry: &Entry) -> usize {
     entry.payload.len() + ENTRY_OVERHEAD_BYTES
 }

@@ -1,4 +1,4 @@
-//! Places in the log, entries, snapshots.
+//! Log positions, entries and snapshots.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,9 @@ pub type Index = u64;
 /// A term, from 1; 0 is before the first election.
 pub type Term = u64;
 
-/// The identity of an entry: two logs that hold the same id hold the same entries up to it (Log Matching, §5.3).
-/// Ordered by term, then index: the order of "more up-to-date" logs (§5.4.1). Prints as `42@5`, index@term.
+/// The identity of an entry: two logs that hold the same id hold the same entries up to it (Log Matching,
+/// §5.3). Ordered by term, then index: the order of "more up-to-date" logs (§5.4.1). Prints as `42@5`,
+/// index@term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct LogId {
     /// Term of the leader that made the entry. First, because it decides the order.
@@ -48,20 +49,20 @@ impl fmt::Debug for LogId {
 /// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its place.
+    /// Index and term.
     pub id: LogId,
-    /// What it holds.
+    /// The content.
     pub payload: Payload,
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// Nothing: the first entry of a term, whose commit commits everything before it (§8).
+    /// The first entry of a term. Committing it commits all earlier entries (§8).
     Noop,
-    /// A command of the state machine above, encoded. Shared, never changed: a message and the log hold the same bytes.
+    /// An encoded state machine command. The log and outgoing messages share the bytes.
     Command(#[serde(with = "shared_bytes")] Arc<[u8]>),
-    /// Who belongs to the group from this entry on (§6).
+    /// The configuration from this entry on (§6).
     Membership(Arc<Membership>),
 }
 
@@ -76,29 +77,29 @@ impl Payload {
         }
     }
 
-    /// Whether there is nothing in it.
+    /// Whether the payload has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// The whole state of the machine above after applying everything up to and including `last` (§7).
+/// The state machine's state after applying all entries through `last` (§7).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Snapshot {
     /// The last entry whose effect is in `data`.
     pub last: LogId,
-    /// Who belongs to the group at that entry.
+    /// The configuration at that entry.
     pub membership: Arc<Membership>,
-    /// The state, encoded by the machine above; none, where it is long, was taken here, and only the disk has it.
+    /// The encoded state. `None` for a large local snapshot that is only on disk.
     pub data: Option<Arc<Vec<u8>>>,
 }
 
 impl Snapshot {
-    /// The state of one that came from elsewhere, or is to go there.
+    /// Returns the encoded state.
     ///
     /// # Panics
-    /// When only the disk has it.
+    /// If the state is only on disk.
     #[must_use]
     pub fn state(&self) -> &[u8] {
         self.data.as_ref().expect("who needs the state sees to it that it is here")

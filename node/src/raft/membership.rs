@@ -1,11 +1,11 @@
-//! Who belongs to a group (§6, thesis chapter 4): a value in the log like any other, in effect from the moment it is there.
+//! A group's configuration (§6, thesis chapter 4), which takes effect as soon as it is in the log.
 //!
 //! ```text
 //!    stable C_old ──▶ joint C_old,new ──▶ stable C_new        a voter comes or goes
 //!    stable       ──▶ stable                                  a learner comes or goes, an address changes
 //! ```
 //!
-//! What moves a group from one to the next stands in `changes.rs`, what counts majorities in `quorum.rs`.
+//! `changes.rs` drives the transitions and `quorum.rs` computes majorities.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,55 +14,55 @@ use ordeal_client::wire::NodeId;
 pub use ordeal_client::wire::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use serde::{Deserialize, Serialize};
 
-/// Who belongs to a group. Empty for a node that is to join one and has not heard of it yet.
+/// The members of a group. Empty on a joining node that has not yet heard from the group.
 ///
-/// Invariants of one that is not empty, see [`Membership::is_sound`]
-/// * there is a voter; voters of either half are no learners
-/// * all are numbered from 1, and have an address, which may be empty
-/// * there are at most [`MEMBERS_MAX`], with addresses of at most [`ADDRESS_BYTES_MAX`]
+/// Invariants unless empty, checked by [`Membership::is_sound`]:
+/// * There is a voter, and no voter is also a learner.
+/// * Every member has a nonzero id and an address, which may be empty.
+/// * There are at most [`MEMBERS_MAX`] members, with addresses of at most [`ADDRESS_BYTES_MAX`].
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Membership {
-    /// Who votes; while joint, the new half.
+    /// The voters; in a joint configuration, the new ones.
     voters: BTreeSet<NodeId>,
-    /// The old half of a joint configuration: nothing is decided without a majority of these, too. Empty when stable.
+    /// The old voters of a joint configuration, of which a majority is also required. Otherwise empty.
     outgoing: BTreeSet<NodeId>,
-    /// Who gets everything and decides nothing (thesis §4.2.1). True: to become a voter as soon as it is caught up.
+    /// Non-voting members (thesis §4.2.1). True if the learner is to be promoted once it has caught up.
     learners: BTreeMap<NodeId, bool>,
-    /// Where all of them are. Means nothing here.
+    /// Addresses of all members. Opaque to Raft.
     addresses: BTreeMap<NodeId, String>,
 }
 
-/// A wish of an administrator.
+/// A requested membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// A voter more: first as a learner, promoted when it is caught up.
+    /// Adds a learner and promotes it to voter once it has caught up.
     Add {
-        /// Who.
+        /// The node.
         node: NodeId,
-        /// Where.
+        /// Its address.
         address: String,
     },
-    /// A learner more, that stays one.
+    /// Adds a permanent learner.
     AddLearner {
-        /// Who.
+        /// The node.
         node: NodeId,
-        /// Where.
+        /// Its address.
         address: String,
     },
-    /// A voter or learner less.
+    /// Removes a voter or learner.
     Remove {
-        /// Who.
+        /// The node.
         node: NodeId,
     },
 }
 
-/// Why a change can never be made as things are.
+/// Why a change is invalid in the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A group of nobody decides nothing.
+    /// The last voter cannot be removed.
     #[error("{0} is the last voter")]
     LastVoter(NodeId),
-    /// A voter becomes a learner by being removed first.
+    /// A voter must be removed before it can become a learner.
     #[error("{0} is a voter")]
     IsVoter(NodeId),
     /// More than [`MEMBERS_MAX`].
@@ -83,7 +83,7 @@ impl Membership {
         Membership { voters: addresses.keys().copied().collect(), addresses, ..Membership::default() }
     }
 
-    /// The same with these as learners that stay such.
+    /// Adds permanent learners.
     #[must_use]
     pub fn with_learners(mut self, learners: BTreeMap<NodeId, String>) -> Self {
         self.learners.extend(learners.keys().map(|&node| (node, false)));
@@ -91,7 +91,7 @@ impl Membership {
         self
     }
 
-    /// Whether nobody belongs to it: the group is not known yet.
+    /// Whether there are no voters, which means that the configuration is not yet known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.voters.is_empty()
@@ -109,7 +109,7 @@ impl Membership {
         &self.outgoing
     }
 
-    /// Who gets everything and decides nothing.
+    /// The non-voting members.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> {
         self.learners.keys().copied()
     }
@@ -130,7 +130,7 @@ impl Membership {
         self.addresses.keys().copied()
     }
 
-    /// Whether two halves decide together.
+    /// Whether this is a joint configuration.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
@@ -142,7 +142,7 @@ impl Membership {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// Whether it keeps the promises of its type. One from the network may not.
+    /// Whether the invariants hold. A value from the network may violate them.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let ids: BTreeSet<NodeId> = self.all_ids().collect();
@@ -154,14 +154,14 @@ impl Membership {
             && self.addresses.values().all(|address| address.len() <= ADDRESS_BYTES_MAX)
     }
 
-    /// Bytes that it counts for in limits.
+    /// The size for the purpose of limits.
     #[must_use]
     pub fn weight(&self) -> usize {
         let addresses: usize = self.addresses.values().map(String::len).sum();
         addresses + 16 * self.addresses.len() // ids in up to three sets, lengths
     }
 
-    /// Whether nothing is left to do for this change when a joint configuration has ended.
+    /// Whether `change` is complete, apart from leaving a joint configuration.
     #[must_use]
     pub fn fulfils(&self, change: &Change) -> bool {
         match change {
@@ -173,7 +173,7 @@ impl Membership {
         }
     }
 
-    /// Whether this change has begun, and goes on by itself.
+    /// Whether `change` has started and will continue automatically.
     pub(super) fn prepares(&self, change: &Change) -> bool {
         match change {
             Change::Add { node, address } => {

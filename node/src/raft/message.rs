@@ -1,5 +1,5 @@
-//! What members of a group say to each other (Figures 2 and 13 of the paper). A message owns or immutably shares all it
-//! carries, and everything in it was read in one moment.
+//! Raft messages (Figures 2 and 13). A message owns or immutably shares its data, all of which was read at
+//! one instant.
 
 use std::sync::Arc;
 
@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entry, Index, LogId, Membership, Term, shared_bytes};
 
-/// A message between two members. The term is the sender's, except in a pre-vote (thesis §9.6): there it is the term
-/// that the sender would campaign in, and the receiver does not adopt it.
+/// A message between two members. The term is the sender's, except in a pre-vote (thesis §9.6): there it is
+/// the term that the sender would campaign in, and the receiver does not adopt it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// May I lead? (§5.2; `pre`: would you vote for me, if I asked? thesis §9.6)
+    /// Requests a vote (§5.2) or a pre-vote (thesis §9.6).
     RequestVote {
         /// Term of the (would-be) candidacy.
         term: Term,
         /// Last entry of the candidate's log.
         last: LogId,
-        /// Whether this only asks.
+        /// Whether this is a pre-vote.
         pre: bool,
-        /// Whether the leader itself wants it so (thesis §3.10): then one who hears a leader votes all the same.
+        /// Whether this is a leadership transfer (thesis §3.10), which overrides leader stickiness.
         handed_over: bool,
     },
     /// Answer to a `RequestVote`.
@@ -31,7 +31,7 @@ pub enum Message {
         asked: Term,
         /// Whether it was a pre-vote.
         pre: bool,
-        /// Yes or no.
+        /// Whether the vote is granted.
         granted: bool,
     },
     /// Replicate (§5.3). Entries are contiguous from `previous.index + 1` on.
@@ -40,27 +40,29 @@ pub enum Message {
         term: Term,
         /// The entry before `entries`.
         previous: LogId,
-        /// What to append.
+        /// The entries to append.
         entries: Vec<Entry>,
         /// Leader's commit index.
         commit: Index,
     },
-    /// Answer to `AppendEntries`, sent when what it promises is durable.
+    /// Reply to `AppendEntries`. A match is reported only once it is durable.
     AppendEntriesReply {
         /// Follower's term.
         term: Term,
-        /// What came of it.
+        /// Match or conflict.
         result: AppendResult,
     },
-    /// I lead (§5.2). Separate from `AppendEntries` so that it is small, may be coalesced, and carries the read round.
+    /// Asserts leadership (§5.2). Separate from `AppendEntries` so that it is small, can be coalesced and
+    /// carries the read round.
     Heartbeat {
         /// Leader's term.
         term: Term,
         /// Commit index, never beyond what this follower is known to match.
         commit: Index,
-        /// Number of this broadcast; confirms all reads of this and earlier rounds (thesis §6.4; etcd-io/raft PR 397).
+        /// Number of this broadcast; confirms all reads of this and earlier rounds (thesis §6.4; etcd-io/raft
+        /// PR 397).
         round: u64,
-        /// Whether the leader would rest (`rest`): the beats of whole nodes stand for those of this group then.
+        /// Whether the leader proposes to quiesce the group.
         rest: bool,
     },
     /// Answer to `Heartbeat`.
@@ -69,24 +71,24 @@ pub enum Message {
         term: Term,
         /// Round of the heartbeat answered.
         round: u64,
-        /// Whether this follower rests from now on.
+        /// Whether the follower has quiesced.
         rest: bool,
-        /// For so many ticks, from the heartbeat on, it gives no vote (`lease`). None where it knows of no leases.
+        /// Ticks for which the follower withholds its vote after the heartbeat; 0 if it has leases disabled.
         promise: u32,
     },
-    /// A part of a snapshot (Figure 13).
+    /// A snapshot chunk (Figure 13).
     InstallSnapshot {
         /// Leader's term.
         term: Term,
         /// Last entry covered by the whole snapshot.
         last: LogId,
-        /// Who belongs to the group at that entry.
+        /// The configuration at that entry.
         membership: Arc<Membership>,
         /// Bytes of the whole snapshot.
         total_bytes: u64,
         /// Where `data` begins.
         offset: u64,
-        /// The part.
+        /// The chunk.
         #[serde(with = "shared_bytes")]
         data: Arc<[u8]>,
     },
@@ -96,48 +98,48 @@ pub enum Message {
         term: Term,
         /// Last entry covered by the snapshot in question.
         last: LogId,
-        /// Bytes received in order from the start: the next part begins here. `total_bytes` once installed and durable.
+        /// Contiguous bytes received, which is the offset of the next chunk. `total_bytes` once installed.
         received: u64,
-        /// Whether the whole is installed and durable.
+        /// Whether the snapshot is complete and durable.
         installed: bool,
     },
-    /// Campaign at once, I want you to lead (thesis §3.10).
+    /// Asks the target of a leadership transfer to campaign at once (thesis §3.10).
     TimeoutNow {
         /// Leader's term.
         term: Term,
     },
-    /// My disk lost these entries: who has them? (`repair`)
+    /// Requests copies of entries that are corrupt on the sender's disk (see `repair`).
     Fetch {
         /// Sender's term.
         term: Term,
-        /// The first of them, by ascending index.
+        /// The first lost entries, by ascending index.
         ids: Vec<LogId>,
-        /// My snapshot is damaged, and with it all that was committed up to this entry.
+        /// The last entry of the sender's snapshot, if that is corrupt.
         state: Option<LogId>,
     },
-    /// Answer to `Fetch`, of all but an ordinary leader, which sends `AppendEntries` or a snapshot instead.
+    /// Reply to `Fetch`. An intact leader sends `AppendEntries` or a snapshot instead.
     Fetched {
         /// Sender's term, durable there.
         term: Term,
-        /// Those that it has, as many as a message holds.
+        /// The requested entries that the sender has, up to the message limit.
         entries: Vec<Entry>,
-        /// Those of which its log holds nothing, not even that they are lost.
+        /// The requested ids that are not in the sender's log, not even as lost entries.
         absent: Vec<LogId>,
-        /// When it has cut some of them: the last entry of its snapshot, and who belongs to the group there.
+        /// The last entry and configuration of the sender's snapshot, if it has compacted a requested entry.
         covered: Option<(LogId, Arc<Membership>)>,
     },
-    /// Up to where must I have applied to answer a read now? (thesis §6.4)
+    /// Asks the leader for a read index (thesis §6.4).
     ReadIndex {
         /// Follower's term.
         term: Term,
-        /// Names this request among all of this follower's.
+        /// Identifies the request among this follower's.
         number: u64,
     },
-    /// Answer to `ReadIndex`, when the leader knows that it led after the request came.
+    /// Reply to `ReadIndex`, sent once the leader has confirmed its leadership.
     ReadIndexReply {
         /// Leader's term.
         term: Term,
-        /// Of the request.
+        /// The request's number.
         number: u64,
         /// The read index.
         index: Index,
@@ -146,10 +148,11 @@ pub enum Message {
     },
 }
 
-/// What came of an `AppendEntries`.
+/// The result of an `AppendEntries`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResult {
-    /// The follower's log matches the leader's up to here, durably. Computed from the request, never from the log's end.
+    /// The follower's log matches the leader's up to here, durably. Computed from the request, never from the
+    /// log's end.
     Matched {
         /// previous.index + number of entries of the request.
         upto: Index,
@@ -158,7 +161,7 @@ pub enum AppendResult {
     Conflict {
         /// `previous.index` of the request.
         previous: Index,
-        /// The follower's entry with the largest index whose term is not above `previous.term`: everything behind it cannot match.
+        /// The follower's last entry whose term is at most `previous.term`. No later entry can match.
         hint: LogId,
     },
 }
@@ -184,7 +187,7 @@ impl Message {
         }
     }
 
-    /// The term in it.
+    /// The message's term.
     #[must_use]
     pub fn term(&self) -> Term {
         match *self {

@@ -1,23 +1,20 @@
-//! One Raft group, without a world: no clock, no disk, no socket, no thread (sans-IO). Messages, ticks and finished
-//! writes go in; a [`Ready`] comes out that says by its fields in which order the driver must do what.
+//! One replica of a Raft group, sans-I/O. The driver feeds in messages, ticks and completed writes, and
+//! carries out the resulting [`Ready`]. Commands are opaque bytes.
 //!
-//! Never done here: deciding what a command means (that is `shard`'s), waiting for anything, retrying.
-//!
-//! "In Search of an Understandable Consensus Algorithm", Ongaro and Ousterhout, extended version (the paper), and
-//! "Consensus: Bridging Theory and Practice", Ongaro (the thesis). One file a section:
+//! Section numbers refer to the extended version of "In Search of an Understandable Consensus Algorithm" by
+//! Ongaro and Ousterhout. "Thesis" is Ongaro's "Consensus: Bridging Theory and Practice".
 //!
 //! ```text
-//!   election     §5.2, §5.4.1, thesis §9.6     reads        §8, thesis §6.4
-//!   replication  §5.3, the leader's side       snapshot     §7
-//!   acceptance   §5.3, the follower's side     log          entries in memory
-//!   commit       §5.3, §5.4.2                  progress     what a leader knows of a follower
-//!   durability   Figure 2, "persistent state"  invariants   Figure 3 and our own, asserted after every call
-//!   membership   §6, who belongs to a group    changes      §6, thesis chapter 4: how that changes
-//!   quorum       §6, majorities of both halves transfer     thesis §3.10
-//!   hint         connections come and go       lease        thesis §6.4.1
-//!   read_index   §6.4, reads on followers      rest         idle groups say nothing
-//!   repair       what a disk lost comes back from others
-//!   beginning    a group that is made while its nodes run
+//! election     §5.2, §5.4.1, thesis §9.6     reads       §8, thesis §6.4
+//! replication  §5.3, leader side             read_index  follower reads
+//! follower     §5.3, follower side           lease       thesis §6.4.1
+//! commit       §5.3, §5.4.2                  snapshot    §7
+//! durability   Figure 2, persistent state    log         in-memory entries
+//! membership   §6, configurations            progress    per-follower state
+//! changes      §6, joint consensus           quorum      majorities
+//! transfer     thesis §3.10                  hint        connection events
+//! quiesce      idle groups                   repair      recovery from corruption
+//! bootstrap    groups created at run time    invariants  Figure 3
 //! ```
 
 pub mod config;
@@ -88,7 +85,7 @@ pub struct Raft {
     hard_state: HardState,
     log: Log,
     durability: Durability,
-    /// Who belongs to the group, as the log and the snapshot before it say.
+    /// The configurations in the snapshot and the log.
     memberships: Memberships,
     /// commitIndex.
     commit: Index,
@@ -98,11 +95,11 @@ pub struct Raft {
     leader: Option<NodeId>,
     /// Newest durable snapshot.
     snapshot: Option<Snapshot>,
-    /// A snapshot on its way here.
+    /// The snapshot being received.
     partial: Option<Partial>,
-    /// A durable snapshot that the machine above has still to take over.
+    /// A durable snapshot that the state machine has yet to install.
     install: Option<Snapshot>,
-    /// The one that it is taking over.
+    /// The snapshot being installed.
     installing: Option<LogId>,
     timer: Timer,
     rest: Rest,
@@ -110,16 +107,16 @@ pub struct Raft {
     /// Ticks since the start.
     now: u64,
     rng: Pcg32,
-    /// Number of the last heartbeat broadcast. Never starts anew, so that no answer confirms what came after it.
+    /// Number of the last heartbeat broadcast. Never reset, so that an old reply cannot confirm a later read.
     round: u64,
     confirmed_reads: Confirmed,
     asking: Asking,
-    /// There is no space for more commands than this.
+    /// Remaining bytes for commands while the disk is nearly full.
     room_bytes: Option<usize>,
     output: Output,
 }
 
-/// What a member is, with what only such a one knows.
+/// The role, with its role-specific state.
 #[derive(Debug, Clone)]
 enum State {
     Follower,
@@ -128,18 +125,18 @@ enum State {
     Leader(Leader),
 }
 
-/// What only a leader knows; gone with its term.
+/// Volatile leader state, dropped on stepping down.
 #[derive(Debug, Clone)]
 struct Leader {
     followers: BTreeMap<NodeId, Progress>,
-    /// Commit index that the followers were told by themselves, where they are ([`Config::tells_commits`]).
+    /// The last commit index announced under [`Config::tells_commits`].
     told_commit: Index,
     reads: Reads,
     lease: Lease,
     handover: Option<Handover>,
-    /// While it lacks entries: it leads only to get them.
+    /// Set while the leader has lost entries and leads only to recover them.
     repairing: Option<Repairing>,
-    /// A follower needs a snapshot that reaches so far, and only the disk has one, if anybody.
+    /// A follower needs a snapshot through this index, and none is in memory.
     needs_state: Option<Index>,
 }
 
@@ -150,21 +147,21 @@ struct Timer {
     elapsed: u32,
     /// When it fires.
     timeout: u32,
-    /// But not before this, as somebody else is given time.
+    /// Postpones firing while we yield to another candidate.
     not_before: u32,
     /// Since a leader was heard (thesis §4.2.3).
     since_leader: u32,
-    /// Since anybody was a candidate as far as we know: we asked, or would have voted, or voted.
+    /// Since we last campaigned or granted a vote or pre-vote.
     since_candidate: u32,
-    /// Since a leader was promised no vote (`lease`), whatever the term was.
+    /// Since the last message of any leader, regardless of term (see `lease`).
     since_promise: u32,
 }
 
 impl Raft {
-    /// A member as the disk remembered it.
+    /// Creates a replica from its recovered state.
     ///
     /// # Panics
-    /// When the configuration or what the disk remembered contradicts itself.
+    /// If the settings or the recovered state are inconsistent.
     #[must_use]
     pub fn new(config: Config, recovered: Recovered) -> Raft {
         invariants::check_config(&config);
@@ -228,9 +225,9 @@ impl Raft {
         raft
     }
 
-    /// A message of another node of the cluster came. What makes no sense is ignored. "Servers process incoming RPC requests
-    /// without consulting their current configurations" (thesis §4.1), for the sender may know a newer one: only answers
-    /// of those who are no members count for nothing.
+    /// Handles a message from another node, ignoring malformed ones. "Servers process incoming RPC requests
+    /// without consulting their current configurations" (thesis §4.1), so only replies are checked for
+    /// membership.
     pub fn step(&mut self, from: NodeId, message: Message) {
         if from == self.config.id {
             return;
@@ -273,7 +270,7 @@ impl Raft {
         self.finish();
     }
 
-    /// A tick of time passed.
+    /// Advances time by one tick.
     pub fn tick(&mut self) {
         self.now += 1;
         self.durability.tick();
@@ -289,11 +286,11 @@ impl Raft {
         self.finish();
     }
 
-    /// Appends a command, on the leader. It is committed when it comes back as [`Event::Apply`] under this id.
+    /// Appends a command on the leader. It is committed when an [`Event::Apply`] has the returned id.
     ///
     /// # Errors
-    /// When this is not the leader, or too much is uncommitted, or leadership is on its way to another. Nothing was
-    /// appended then.
+    /// If this is not the leader, too much is uncommitted, or leadership is being transferred. Nothing was
+    /// appended.
     pub fn propose(&mut self, command: Arc<[u8]>) -> Result<LogId, ProposeError> {
         self.as_leader()?;
         self.keeps_leading()?;
@@ -305,10 +302,10 @@ impl Raft {
         Ok(id)
     }
 
-    /// Asks for a linearizable read, on the leader: answered by [`Event::ReadReady`] or [`Event::ReadFailed`].
+    /// Starts a linearizable read on the leader, which ends in [`Event::ReadReady`] or [`Event::ReadFailed`].
     ///
     /// # Errors
-    /// When this is not the leader, or too many reads wait. No event comes then.
+    /// If this is not the leader, or too many reads are pending. No event follows.
     pub fn read(&mut self, token: u64) -> Result<(), ProposeError> {
         self.as_leader()?;
         self.queue_read(Reader::Here(token))?;
@@ -317,10 +314,10 @@ impl Raft {
         Ok(())
     }
 
-    /// This write and all before it are durable.
+    /// Reports that all writes up to `ticket` are durable.
     ///
     /// # Panics
-    /// When no such write was handed out.
+    /// If no such write was issued.
     pub fn persisted(&mut self, ticket: Ticket) {
         let voted = self.durability.holds(self.hard_state);
         if let Some((snapshot, origin)) = self.durability.persisted(ticket) {
@@ -336,12 +333,12 @@ impl Raft {
         self.finish();
     }
 
-    /// The machine above took a snapshot of its state after `last`, which it has applied. A long one may be on the disk alone, with
-    /// no `data`, until a follower needs one ([`Raft::needs_state`]). One that is not newer than what there is, is ignored, unless
-    /// that lacks its state, and so is one from before this member knew who belongs to its group.
+    /// Records a state machine snapshot at `last`, so that the log can be compacted. A large snapshot may
+    /// omit `data` until [`Raft::needs_state`]. Ignored if the configuration at `last` is unknown, or if the
+    /// snapshot is no newer than the current one and does not supply its missing data.
     ///
     /// # Panics
-    /// When the snapshot is of something that was not applied.
+    /// If `last` has not been applied.
     pub fn compact(&mut self, last: LogId, data: Option<Arc<Vec<u8>>>) {
         assert!(last.index <= self.applied, "a snapshot at {last} is ahead of applied {}", self.applied);
         let newest = self.snapshot_index().max(self.durability.newest_snapshot_index());
@@ -363,23 +360,23 @@ impl Raft {
         self.log.term_at(index)
     }
 
-    /// Who belongs to the group as of the entry at `index`, which is applied and not before the newest snapshot.
+    /// The configuration at `index`, which must be applied and not before the latest snapshot.
     #[must_use]
     pub fn membership_at(&self, index: Index) -> &Arc<Membership> {
         self.memberships.at(index)
     }
 
-    /// What to do next, or nothing. To be called until it says nothing, after every turn.
+    /// Returns pending work. After each batch of inputs, call it until it returns `None`.
     pub fn ready(&mut self) -> Option<Ready> {
         let mut ready = Ready::default();
         self.fill(&mut ready);
         Some(ready).filter(|ready| !ready.is_empty())
     }
 
-    /// As [`Raft::ready`], into one that is done, whose memory is used again.
+    /// Like [`Raft::ready`], but reuses the allocations of `ready`.
     ///
     /// # Panics
-    /// When it is not empty.
+    /// If `ready` is not empty.
     pub fn fill(&mut self, ready: &mut Ready) {
         assert!(ready.is_empty(), "one is done before the next is asked for");
         if matches!(self.state, State::Leader(_)) {
@@ -399,14 +396,14 @@ impl Raft {
         self.finish();
     }
 
-    /// Whether the last [`Raft::ready`] has left something for another one. That a leader has applied enough for
-    /// [`Raft::needs_state`] is not told here: it finds out at its next tick.
+    /// Whether the last [`Raft::ready`] left work for another call. [`Raft::needs_state`] is not covered; it
+    /// is updated at the next tick.
     #[must_use]
     pub fn has_more(&self) -> bool {
         !self.output.is_empty() || self.has_more_to_apply()
     }
 
-    /// Whether a tick may have left something for [`Raft::ready`]. A leader is always asked.
+    /// Whether a tick may have produced work for [`Raft::ready`]. Always true on a leader.
     #[must_use]
     pub fn has_news(&self) -> bool {
         matches!(self.state, State::Leader(_))
@@ -414,7 +411,7 @@ impl Raft {
             || self.durability.has_work(self.hard_state, &self.log)
     }
 
-    /// How this member is.
+    /// Returns the replica's status.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -438,7 +435,7 @@ impl Raft {
         (self.hard_state.term, self.role(), self.commit, self.applied)
     }
 
-    /// How its followers are, as this leader sees them; none when it does not lead.
+    /// Returns each follower's progress. Empty unless this replica leads.
     #[must_use]
     pub fn followers(&self) -> Vec<(NodeId, FollowerStatus)> {
         match &self.state {
@@ -468,7 +465,7 @@ impl Raft {
         }
     }
 
-    /// At the end of every call: what changed is told, what must hold is checked.
+    /// Ends every call: reports role changes and checks the invariants.
     fn finish(&mut self) {
         self.fail_reads_of_old_leader();
         let (role, term, leader) = (self.role(), self.hard_state.term, self.leader);

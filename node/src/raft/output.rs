@@ -1,4 +1,4 @@
-//! What was decided and waits for the next [`Ready`].
+//! Messages and events buffered for the next [`Ready`].
 
 use ordeal_client::wire::NodeId;
 
@@ -14,7 +14,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Nothing to say; the driver knows that this is a follower in `term`.
+    /// Creates an empty buffer for a follower in `term`.
     pub(super) fn new(term: Term) -> Self {
         Output {
             send_now: Vec::new(),
@@ -29,22 +29,22 @@ impl Output {
         self.send_now.is_empty() && self.send_after_persist.is_empty() && self.events.is_empty()
     }
 
-    /// Sends what promises nothing about this disk.
+    /// Queues a message that does not depend on durable state.
     pub(super) fn send_now(&mut self, to: NodeId, message: Message) {
         self.send_now.push((to, message));
     }
 
-    /// Sends what promises something about this disk.
+    /// Queues a message that must wait until pending writes are durable.
     pub(super) fn send_after_persist(&mut self, to: NodeId, message: Message) {
         self.send_after_persist.push((to, message));
     }
 
-    /// Tells the machine above and those who wait for it.
+    /// Queues an event.
     pub(super) fn tell(&mut self, event: Event) {
         self.events.push(event);
     }
 
-    /// Tells the role, if it is news.
+    /// Queues a role event if anything changed.
     pub(super) fn tell_role(&mut self, role: Role, term: Term, leader: Option<NodeId>) {
         if self.told != (role, term, leader) {
             self.told = (role, term, leader);
@@ -52,8 +52,8 @@ impl Output {
         }
     }
 
-    /// Hands everything out, and keeps the memory of the lists that were there. Events go behind what is applied: whoever learns that
-    /// a term is over knows everything of it that was applied.
+    /// Moves everything into `ready`. These events follow the applied entries, so the driver sees a term's
+    /// applied entries before it learns that the term ended.
     pub(super) fn hand_out(&mut self, ready: &mut Ready) {
         std::mem::swap(&mut self.send_now, &mut ready.send_now);
         std::mem::swap(&mut self.send_after_persist, &mut ready.send_after_persist);

@@ -1,4 +1,4 @@
-//! What a leader knows of one follower (Figure 2, "Volatile state on leaders"), and how it sends to it.
+//! The leader's replication state for one follower (Figure 2, "Volatile state on leaders").
 //!
 //! ```text
 //!          Matched                       log does not reach back
@@ -16,60 +16,59 @@ use crate::mutant::mutant;
 /// A follower, as its leader sees it.
 #[derive(Debug, Clone)]
 pub(super) struct Progress {
-    /// Highest entry known to be durable there. Only grows within a term, unless it was damaged there (`repair`), or its log came
-    /// back shorter.
+    /// Highest index known to be durable on the follower. Decreases only if the follower loses entries.
     pub(super) match_index: Index,
     /// Next entry to send. Always above `match_index`.
     pub(super) next_index: Index,
     /// How to send.
     pub(super) mode: Mode,
-    /// Ticks since anything came from it in this term (CheckQuorum).
+    /// Ticks since the follower's last message in this term (CheckQuorum).
     pub(super) silent_ticks: u32,
-    /// Whether a connection to it was closed, and nothing heard since.
+    /// Whether its connection has closed since its last message.
     pub(super) closed: bool,
-    /// Ticks since the last answer to what is under way.
+    /// Ticks since the last reply to an in-flight message.
     pub(super) stalled_ticks: u32,
-    /// Ticks since it took some of what it lacks.
+    /// Ticks since the lagging follower last made progress.
     pub(super) stuck_ticks: u32,
-    /// It has lost its state up to here: only a snapshot helps that reaches so far. 0 when it has not.
+    /// If nonzero, its snapshot is corrupt and it needs one through this index.
     pub(super) state_lost: Index,
     /// Highest heartbeat round that it answered.
     pub(super) acked_round: u64,
-    /// Highest round in which it agreed to rest.
+    /// Highest round in which it agreed to quiesce.
     pub(super) rested_round: u64,
-    /// For how long it gives no vote after a beat, as it said last (`lease`).
+    /// How long it withholds its vote after a heartbeat (see `lease`).
     pub(super) promise_ticks: u32,
 }
 
 /// How to send to a follower.
 #[derive(Debug, Clone)]
 pub(super) enum Mode {
-    /// Where it stands is unknown: one append at a time.
+    /// The match point is unknown: one append at a time.
     Probe {
-        /// Whether the one is under way.
+        /// Whether that append is in flight.
         waiting: bool,
     },
-    /// Its log follows ours: appends are pipelined.
+    /// The logs match: appends are pipelined.
     Replicate {
-        /// The appends under way.
+        /// The appends in flight.
         inflight: Window,
     },
-    /// It needs what our log no longer holds: a part at a time.
+    /// The follower needs compacted entries: one snapshot chunk at a time.
     Snapshot(Transfer),
 }
 
-/// Appends under way to a follower, each with its last index and its weight. Bounded in both by [`Config`]: a follower
-/// whose disk or link is slow holds so much of our log in queues and sockets, and no more.
+/// Flow control: the last index and size of each in-flight append. [`Config`] bounds their number and total
+/// size, and so the memory that a slow follower can tie up.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Window {
     /// By ascending last index.
     appends: VecDeque<(Index, u64)>,
-    /// Their weights' sum.
+    /// Their total size.
     bytes: u64,
 }
 
 impl Window {
-    /// How many bytes another append may hold; nothing when none may leave.
+    /// Bytes available for another append, or `None` if the window is full.
     fn room(&self, config: &Config) -> Option<u64> {
         let room = (config.inflight_bytes_max as u64).checked_sub(self.bytes)?;
         (self.appends.len() < config.inflight_max && (room > 0 || self.appends.is_empty())).then_some(room)
@@ -80,7 +79,7 @@ impl Window {
         self.bytes += bytes;
     }
 
-    /// Everything up to `upto` has arrived. True when that was something.
+    /// Releases the appends through `upto`. Returns whether there were any.
     fn pop_upto(&mut self, upto: Index) -> bool {
         let before = self.appends.len();
         while let Some((_, bytes)) = self.appends.pop_front_if(|(last, _)| *last <= upto) {
@@ -90,38 +89,38 @@ impl Window {
     }
 }
 
-/// A snapshot under way.
+/// A snapshot being sent.
 #[derive(Debug, Clone)]
 pub(super) struct Transfer {
-    /// The snapshot; kept until it is over, also when we take a newer one.
+    /// Kept until the transfer ends, even if a newer snapshot is taken.
     pub(super) snapshot: Snapshot,
-    /// Where the part under way begins.
+    /// Offset of the chunk in flight.
     pub(super) offset: u64,
 }
 
-/// A follower, as its leader sees it, for people.
+/// A follower's progress, for status output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerStatus {
-    /// Highest entry known to be durable there.
+    /// Highest index known to be durable on the follower.
     pub match_index: Index,
     /// Next entry to send.
     pub next_index: Index,
-    /// How it is sent to.
+    /// The replication mode.
     pub mode: FollowerMode,
-    /// Appends, or parts of a snapshot, under way.
+    /// Appends or snapshot chunks in flight.
     pub in_flight: usize,
-    /// Ticks since anything came from it in this term.
+    /// Ticks since the follower's last message in this term.
     pub silent_ticks: u32,
 }
 
 /// How a leader sends to a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowerMode {
-    /// Where it stands is unknown: one append at a time.
+    /// The match point is unknown: one append at a time.
     Probe,
     /// Appends are pipelined.
     Replicate,
-    /// A snapshot is under way.
+    /// A snapshot is being sent.
     Snapshot,
 }
 
@@ -137,17 +136,18 @@ impl Progress {
         FollowerStatus { match_index, next_index, mode, in_flight, silent_ticks: self.silent_ticks }
     }
 
-    /// Anything came from it.
+    /// Records a message from the follower.
     pub(super) fn heard(&mut self) {
         (self.silent_ticks, self.closed) = (0, false);
     }
 
-    /// Whether it is there, as far as can be known: for who is about to rely on it.
+    /// Whether the follower appears reachable.
     pub(super) fn answers(&self, config: &Config) -> bool {
         !self.closed && self.silent_ticks < config.election_ticks
     }
 
-    /// At the start of a term: "nextIndex initialized to leader last log index + 1, matchIndex to 0" (Figure 2).
+    /// At the start of a term: "nextIndex initialized to leader last log index + 1, matchIndex to 0" (Figure
+    /// 2).
     pub(super) fn new(next_index: Index) -> Self {
         Progress {
             match_index: if mutant("match-starts-at-end") { next_index.saturating_sub(1) } else { 0 },
@@ -164,7 +164,7 @@ impl Progress {
         }
     }
 
-    /// The first entry of our log that it still needs, behind the snapshot that is on its way there.
+    /// The first entry that the follower needs, assuming that a snapshot in transit arrives.
     pub(super) fn needs_from(&self) -> Index {
         match &self.mode {
             Mode::Snapshot(transfer) => transfer.snapshot.last.index + 1,
@@ -172,7 +172,7 @@ impl Progress {
         }
     }
 
-    /// How many bytes of entries an append may hold that leaves now; nothing when none may.
+    /// Bytes available for the next append, or `None` if none may be sent.
     pub(super) fn room(&self, config: &Config) -> Option<usize> {
         let room = match &self.mode {
             Mode::Probe { waiting } => (!waiting).then_some(u64::MAX),
@@ -182,7 +182,7 @@ impl Progress {
         room.map(|room| usize::try_from(room).unwrap_or(usize::MAX).min(config.append_bytes_max))
     }
 
-    /// An append left with entries up to `upto`, of this weight.
+    /// Records a sent append.
     pub(super) fn sent(&mut self, upto: Index, bytes: u64) {
         match &mut self.mode {
             Mode::Probe { waiting } => {
@@ -200,7 +200,8 @@ impl Progress {
         }
     }
 
-    /// The follower's log matches ours up to `upto`, durably. `first` is the first index of our log. True when that is news.
+    /// Records a durable match through `upto`; `first` is our log's first index. Returns whether the match
+    /// index advanced.
     pub(super) fn matched(&mut self, upto: Index, first: Index) -> bool {
         let news = upto > self.match_index;
         if news {
@@ -221,7 +222,7 @@ impl Progress {
         news
     }
 
-    /// The log follows ours up to `match_index`: pipeline from there.
+    /// Starts pipelining after `match_index`.
     pub(super) fn replicate(&mut self) {
         self.state_lost = 0;
         self.next_index = self.match_index + 1;
@@ -234,7 +235,7 @@ impl Progress {
         self.mode = Mode::Probe { waiting: false };
     }
 
-    /// It lost an entry that it may have acknowledged: from there on it is as if it had not. What is committed with that stays.
+    /// Rewinds to an entry that the follower lost. The commit index is unaffected.
     pub(super) fn lost_from(&mut self, index: Index) {
         if self.match_index >= index {
             self.match_index = index - 1;
@@ -243,7 +244,7 @@ impl Progress {
         }
     }
 
-    /// It lost its snapshot, and with it all up to this entry, whatever it had acknowledged.
+    /// Records that the follower lost its snapshot through `upto`.
     pub(super) fn lost_state(&mut self, upto: Index) {
         if !matches!(&self.mode, Mode::Snapshot(transfer) if transfer.snapshot.last.index >= upto) {
             (self.match_index, self.next_index, self.state_lost) = (0, 1, upto);
@@ -251,7 +252,7 @@ impl Progress {
         }
     }
 
-    /// Whether a conflict at `previous` is about what we would send now, and not about something overtaken.
+    /// Whether a conflict at `previous` refers to a current append rather than a stale one.
     pub(super) fn concerns(&self, previous: Index) -> bool {
         match &self.mode {
             Mode::Probe { .. } => previous == self.next_index - 1,
@@ -269,7 +270,7 @@ impl Progress {
         }
     }
 
-    /// A tick of the leader's, whose log ends at `last`.
+    /// Advances the timers. `last` is the leader's last index.
     pub(super) fn tick(&mut self, last: Index) {
         self.silent_ticks = self.silent_ticks.saturating_add(1);
         let is_stuck = self.match_index < last && !matches!(self.mode, Mode::Snapshot(_));

@@ -1,5 +1,5 @@
-//! Majorities: of the voters and, while a configuration is joint, of both of its halves (§6: "Agreement … requires separate
-//! majorities from both the old and new configurations").
+//! Majorities: of the voters and, while a configuration is joint, of both of its halves (§6: "Agreement …
+//! requires separate majorities from both the old and new configurations").
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::{MEMBERS_MAX, Membership};
 use crate::mutant::mutant;
 
 impl Membership {
-    /// Whether these are a majority, of either half. Of nobody there is none.
+    /// Whether the nodes selected by `are` form a majority of both halves. False for an empty configuration.
     pub(super) fn has_majority(&self, are: impl Fn(NodeId) -> bool) -> bool {
         let enough = |half: &BTreeSet<NodeId>| {
             half.is_empty() || half.iter().filter(|&&voter| are(voter)).count() >= majority(half.len())
@@ -17,7 +17,7 @@ impl Membership {
         !self.is_empty() && enough(self.voters()) && enough(self.outgoing())
     }
 
-    /// The largest number that a majority of either half has reached (§5.3, "replicated on a majority").
+    /// The largest number that a majority of both halves has reached (§5.3).
     pub(super) fn reached(&self, number: impl Fn(NodeId) -> u64) -> u64 {
         let halves = [self.voters(), self.outgoing()];
         let numbers = halves.into_iter().filter(|half| !half.is_empty());
@@ -30,7 +30,7 @@ fn majority(voters: usize) -> usize {
     if mutant("half-is-a-majority") { voters.div_ceil(2) } else { voters / 2 + 1 }
 }
 
-/// The largest number that a majority has reached (§5.3, "replicated on a majority"): one number a voter.
+/// The largest number that a majority has reached, given one number per voter.
 fn reached_by_majority(numbers: impl Iterator<Item = u64>) -> u64 {
     let (mut all, mut voters) = ([0; MEMBERS_MAX], 0);
     for number in numbers {
@@ -41,23 +41,22 @@ fn reached_by_majority(numbers: impl Iterator<Item = u64>) -> u64 {
     all[voters - majority(voters)]
 }
 
-/// Answers to a (pre-)candidate, the last one of each voter.
+/// Each voter's latest reply to a candidate or pre-candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Votes(BTreeMap<NodeId, bool>);
 
 impl Votes {
-    /// One's own.
+    /// Starts with the candidate's own vote.
     pub(super) fn of(own: NodeId) -> Self {
         Votes(BTreeMap::from([(own, true)]))
     }
 
-    /// Counts an answer, in the place of an earlier one: a voter counts once, and who refused because its disk stalled may not refuse
-    /// any more.
+    /// Records a reply, replacing the voter's earlier one: a refusal due to a stalled disk is temporary.
     pub(super) fn record(&mut self, voter: NodeId, granted: bool) {
         self.0.insert(voter, granted);
     }
 
-    /// What a voter said, if anything.
+    /// The voter's reply, if any.
     pub(super) fn of_voter(&self, voter: NodeId) -> Option<bool> {
         self.0.get(&voter).copied()
     }

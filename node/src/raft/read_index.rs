@@ -1,10 +1,10 @@
-//! Reads on a member that does not lead (thesis §6.4): it asks the leader for an index that is confirmed, waits until it has
-//! applied that much, and answers from its own state. The leader is spared the values.
+//! Follower reads (thesis §6.4). The follower gets a confirmed read index from the leader, waits until it has
+//! applied that index, and reads its own state.
 //!
-//! One request is under way at a time, for any number of reads; those that come meanwhile go with the next, which is made when the
-//! answer is there, or late. An answer counts for the reads of its request and of those before: one to an earlier request knows
-//! nothing of writes that came after it. The numbers of a life begin anywhere ([`super::Config::incarnation`]), so that no answer to
-//! an earlier life is taken either.
+//! One request is in flight at a time and covers any number of reads. Later reads go with the next request,
+//! sent after the reply or a timeout. A reply releases only the reads of its own and earlier requests.
+//! Request numbers start at [`super::Config::incarnation`], so that replies from before a restart are
+//! ignored.
 
 use std::collections::VecDeque;
 
@@ -18,22 +18,22 @@ use crate::mutant::mutant;
 /// Reads that wait for the leader's answer.
 #[derive(Debug, Clone)]
 pub(super) struct Asking {
-    /// Of the last request.
+    /// Number of the last request.
     number: u64,
-    /// Reads that were asked for, each with the number of the first request that it was in; in this order.
+    /// (Number of the read's first request, token), in order.
     asked: VecDeque<(u64, u64)>,
-    /// Reads for the next one.
+    /// Reads for the next request.
     next: Vec<u64>,
     /// Ticks since the request left.
     elapsed: u32,
     /// Ticks since the leader answered, or the first request was made.
     unanswered: u32,
-    /// Whom all of them are waiting for.
+    /// The leader that these reads wait for.
     leader: Option<NodeId>,
 }
 
 impl Asking {
-    /// Nothing was asked; numbers begin behind `incarnation`.
+    /// Numbers requests from `incarnation + 1`.
     pub(super) fn new(incarnation: u64) -> Self {
         Asking {
             number: incarnation,
@@ -51,11 +51,11 @@ impl Asking {
 }
 
 impl Raft {
-    /// Asks for a linearizable read that this member answers itself, leader or not: by [`Event::ReadReady`] or
+    /// Starts a linearizable read on a leader or follower, which ends in [`Event::ReadReady`] or
     /// [`Event::ReadFailed`].
     ///
     /// # Errors
-    /// When no leader is known, or too many reads wait. No event comes then.
+    /// If no leader is known, or too many reads are pending. No event follows.
     pub fn read_here(&mut self, token: u64) -> Result<(), ProposeError> {
         let (State::Follower, Some(leader)) = (&self.state, self.leader) else { return self.read(token) };
         if self.asking.count() + self.confirmed_reads.count() >= self.config.reads_max {
@@ -67,7 +67,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Asks for what waits, unless a request is under way.
+    /// Sends a request for the queued reads, unless one is in flight.
     pub(super) fn ask_leader_if_due(&mut self) {
         let Asking { asked, next, leader: Some(leader), .. } = &self.asking else { return };
         if asked.is_empty() && !next.is_empty() {
@@ -77,7 +77,7 @@ impl Raft {
         }
     }
 
-    /// A new request, with all that wait by now.
+    /// Sends a new request that covers all pending reads.
     fn send_read_index(&mut self, to: NodeId) {
         let number = self.asking.number.wrapping_add(1);
         (self.asking.number, self.asking.elapsed) = (number, 0);
@@ -86,8 +86,7 @@ impl Raft {
         self.output.send_now(to, message);
     }
 
-    /// A request that was lost is made anew, under a new number, with all that wait by now. A leader that has not answered
-    /// for an election timeout will not: it knows us for no member, or has other worries.
+    /// Retries an unanswered request under a new number. Fails the reads after an election timeout.
     pub(super) fn tick_reads(&mut self) {
         let Asking { asked, leader: Some(leader), elapsed, unanswered, .. } = &mut self.asking else {
             return;
@@ -99,14 +98,14 @@ impl Raft {
         if *unanswered >= self.config.election_ticks {
             return self.fail_asked_reads();
         }
-        // A beat, as an answer takes a round trip, two at most, and the loss of one is rare.
+        // A reply takes at most two round trips, so one heartbeat interval is enough.
         if *elapsed >= self.config.heartbeat_ticks {
             let to = *leader;
             self.send_read_index(to);
         }
     }
 
-    /// Another leader, or none: whoever waits for the old one is told.
+    /// Fails the pending reads if the leader has changed.
     pub(super) fn fail_reads_of_old_leader(&mut self) {
         if self.asking.leader.is_none() || self.asking.leader == self.leader {
             return;
@@ -122,14 +121,14 @@ impl Raft {
         }
     }
 
-    /// A member wants to know up to where it must have applied to answer a read. When we cannot say, it asks again.
+    /// Handles a follower's request for a read index. The follower retries if we drop it.
     pub(super) fn on_read_index(&mut self, from: NodeId, term: Term, number: u64) {
         if self.hear_follower(from, term) {
             let _busy_or_deposed = self.queue_read(Reader::Member(from, number));
         }
     }
 
-    /// The leader answers: these reads wait for that index now.
+    /// Handles the leader's reply: the covered reads now wait for `index` to be applied.
     pub(super) fn on_read_index_reply(
         &mut self,
         from: NodeId,
@@ -142,7 +141,7 @@ impl Raft {
             return;
         }
         self.commit_upto(commit.min(self.log.last().index));
-        // By how many requests an older one is behind the last, as numbers may wrap. One of an earlier life is behind all of them.
+        // Compare by age, because numbers wrap. A number from before a restart appears older than all others.
         let newest = self.asking.number;
         let age = |number: u64| newest.wrapping_sub(number);
         if self.asking.asked.front().is_none_or(|&(first, _)| age(first) < age(number)) {

@@ -1,12 +1,12 @@
 //! Linearizable reads without a log entry (ReadIndex, §8 and thesis §6.4).
 //!
-//! A read notes the commit index when it arrives, waits for a round of heartbeats **begun after it arrived** to be
-//! answered by a majority, and then for that index to be applied. Before an entry of the own term is committed the commit
-//! index may be old, and reads wait for that first.
+//! A read records the commit index, waits until a majority acknowledges a heartbeat round **started after the
+//! read arrived**, and then waits for that index to be applied. A new leader's commit index may be stale, so
+//! reads first wait for a commit in its term.
 //!
-//! Rounds are numbered, and an answer names its round: with anything less, an answer to an old heartbeat confirms a new
-//! read (etcd-io/raft PR 397). Reads share rounds: those that arrive while one is under way go with the next. A leader
-//! that holds a lease (`lease`) needs no round. Members that do not lead ask as well (`read_index`).
+//! Replies carry their round number; otherwise a reply to an old heartbeat could confirm a new read
+//! (etcd-io/raft PR 397). Reads that arrive during a round share the next one. See also `lease` and
+//! `read_index`.
 
 use std::collections::VecDeque;
 
@@ -15,17 +15,17 @@ use ordeal_client::wire::NodeId;
 use super::{Event, Index, Message, ProposeError, Raft, State};
 use crate::mutant::mutant;
 
-/// Who wants to read.
+/// The origin of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reader {
-    /// The machine above, under this token.
+    /// A local read, with its token.
     Here(u64),
-    /// A member that answers its readers itself, in its request of this number.
+    /// A follower's read index request, with its number.
     Member(NodeId, u64),
 }
 
 impl Reader {
-    /// Its token, if it is ours. Other members find out by themselves what becomes of their reads.
+    /// The token of a local read. Followers time out their own reads.
     fn token(self) -> Option<u64> {
         match self {
             Reader::Here(token) => Some(token),
@@ -39,7 +39,7 @@ impl Reader {
 pub(super) struct Reads {
     /// Before an entry of this term is committed.
     early: Vec<Reader>,
-    /// Ticks since the first of those came.
+    /// Ticks since the first early read arrived.
     early_ticks: u32,
     /// By ascending round and index.
     waiting: VecDeque<Read>,
@@ -58,14 +58,14 @@ impl Reads {
         self.early.len() + self.waiting.len()
     }
 
-    /// All of our own, on the way out of leadership.
+    /// Removes all reads on stepping down, and returns the local tokens.
     pub(super) fn drain_tokens(&mut self) -> Vec<u64> {
         let waiting = self.waiting.drain(..).map(|read| read.reader);
         let all = self.early.drain(..).chain(waiting);
         all.filter_map(Reader::token).collect()
     }
 
-    /// A tick passes: gives back the early ones when nothing of this term was committed for so long.
+    /// Advances time. Returns the early reads once they have waited for `patience` ticks.
     fn tick(&mut self, patience: u32) -> Vec<Reader> {
         self.early_ticks = if self.early.is_empty() { 0 } else { self.early_ticks + 1 };
         if self.early_ticks < patience {
@@ -76,23 +76,22 @@ impl Reads {
     }
 }
 
-/// Reads that are confirmed and wait for their index to be applied, by ascending index. They hold whatever becomes of the
-/// leader.
+/// Confirmed reads that wait for their index to be applied, in index order. They survive a leader change.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Confirmed {
     reads: VecDeque<(Index, u64)>,
-    /// Ticks since the first of them became the first.
+    /// Ticks for which the front read has been at the front.
     waiting_ticks: u32,
 }
 
 impl Confirmed {
-    /// Takes a read in. Indexes of a leader, and of leaders one after the other, only grow.
+    /// Adds a read. Read indexes never decrease, even across leaders.
     pub(super) fn push(&mut self, index: Index, token: u64) {
         let newest = self.reads.back().map_or(0, |(index, _)| *index);
         self.reads.push_back((index.max(newest), token));
     }
 
-    /// How many wait.
+    /// The number of reads.
     pub(super) fn count(&self) -> usize {
         self.reads.len()
     }
@@ -104,7 +103,7 @@ impl Confirmed {
         Some(token)
     }
 
-    /// A tick passes: gives all of them back when none was reached for so long.
+    /// Advances time. Returns all reads if none has completed for `patience` ticks.
     fn tick(&mut self, patience: u32) -> VecDeque<(Index, u64)> {
         self.waiting_ticks = if self.reads.is_empty() { 0 } else { self.waiting_ticks + 1 };
         if self.waiting_ticks < patience {
@@ -116,7 +115,7 @@ impl Confirmed {
 }
 
 impl Raft {
-    /// Takes a read in, on the leader. Its round begins with the next [`Raft::ready`], if none is under way.
+    /// Queues a read on the leader. The next [`Raft::ready`] starts its round unless one is in flight.
     pub(super) fn queue_read(&mut self, reader: Reader) -> Result<(), ProposeError> {
         let committed_own_term = self.committed_own_term();
         let (index, round, confirmed) = (self.commit, self.round + 1, self.confirmed_reads.count());
@@ -134,12 +133,12 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether what is committed is known to be all that ever was (§6.4 of the thesis, and E2).
+    /// Whether an entry of this term is committed, which makes the commit index current (thesis §6.4).
     pub(super) fn committed_own_term(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.hard_state.term)
     }
 
-    /// An entry of our term is committed: the commit index is up to date from here on.
+    /// Admits the early reads after the first commit of this term.
     pub(super) fn admit_reads(&mut self) {
         let (index, round) = (self.commit, self.round + 1);
         let State::Leader(leader) = &mut self.state else { return };
@@ -147,7 +146,7 @@ impl Raft {
         leader.reads.waiting.extend(admitted);
     }
 
-    /// Begins a round when a read waits for one that has not begun, and no lease makes it superfluous.
+    /// Starts a round if a read needs one and there is no valid lease.
     pub(super) fn start_round_if_due(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         let Some(oldest) = leader.reads.waiting.front().map(|read| read.round) else { return };
@@ -159,8 +158,8 @@ impl Raft {
         }
     }
 
-    /// "The leader issues a new round of heartbeats and waits for their acknowledgments from a majority of the cluster"
-    /// (thesis §6.4). We answer our own at once.
+    /// "The leader issues a new round of heartbeats and waits for their acknowledgments from a majority of
+    /// the cluster" (thesis §6.4). We answer our own at once.
     pub(super) fn confirm_reads(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         if leader.reads.waiting.is_empty() && self.config.lease_ticks.is_none() {
@@ -183,8 +182,8 @@ impl Raft {
         self.confirm_reads_upto(round);
     }
 
-    /// Where nothing is applied any more, as the disk hangs or takes nothing, nobody waits for it: others can answer. Nor where nothing
-    /// is committed, as the disks of the others take nothing: then at least the client knows.
+    /// Fails reads that are stuck because nothing is being applied or committed, as with a stalled or full
+    /// disk, so that clients can try elsewhere.
     pub(super) fn tick_waiting_reads(&mut self) {
         let patience = 2 * self.config.election_ticks;
         for (_, token) in self.confirmed_reads.tick(patience) {
@@ -203,7 +202,7 @@ impl Raft {
             match read.reader {
                 Reader::Here(token) => self.confirmed_reads.push(read.index, token),
                 Reader::Member(to, number) => {
-                    // As in a heartbeat: what it may take for committed, so that it need not wait for the next one.
+                    // Include the commit index, so that the follower need not wait for a heartbeat.
                     let commit = leader.followers.get(&to).map_or(0, |f| f.match_index.min(commit));
                     let reply = Message::ReadIndexReply { term, number, index: read.index, commit };
                     self.output.send_now(to, reply);

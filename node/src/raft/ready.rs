@@ -1,4 +1,4 @@
-//! What a member wants done, in an order that the types say.
+//! The work that a replica asks of its driver. The fields encode the required order.
 //!
 //! ```text
 //!   send_now ──▶ (at any time)
@@ -15,14 +15,13 @@ use super::{Entry, Index, LogId, Message, Snapshot, Term};
 /// A batch of work. The driver does the fields in the order above and reports `persist` by its ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ready {
-    /// Promise nothing about this disk: may leave before anything is written (thesis §10.2.1).
+    /// Messages that may be sent before anything is written (thesis §10.2.1).
     pub send_now: Vec<(NodeId, Message)>,
     /// To be made durable, all of it in order, before `send_after_persist` leaves.
     pub persist: Option<Persist>,
-    /// Promise what `persist`, or one before it, writes: leaves when this Ready's `persist` is durable (when there is
-    /// none, when all earlier ones are).
+    /// Messages to send only after `persist` and all earlier writes are durable.
     pub send_after_persist: Vec<(NodeId, Message)>,
-    /// What happened to the state machine and its waiting clients, in order.
+    /// Events for the state machine and its waiting clients, in order.
     pub events: Vec<Event>,
 }
 
@@ -39,8 +38,8 @@ impl Ready {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub u64);
 
-/// One durable write, in this order: hard state, snapshot, truncation, entries, repairs. A snapshot replaces the whole log up to
-/// its last entry; when the log does not hold that entry with that term, also everything behind it.
+/// One durable write, in this order: hard state, snapshot, truncation, entries, repairs. A snapshot replaces
+/// the log through its last entry, or the whole log if the log lacks that entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Persist {
     /// Names this write in `persisted`.
@@ -51,53 +50,53 @@ pub struct Persist {
     pub snapshot: Option<Snapshot>,
     /// Everything from this index on is removed, before `entries` are appended.
     pub truncate_from: Option<Index>,
-    /// Appended behind what is there, without a gap.
+    /// Entries to append, contiguous with the log.
     pub entries: Vec<Entry>,
-    /// Written once more, in the places that they have in the log: what stood there is damaged. Nothing behind them goes.
+    /// Replacements for corrupt entries. Later entries are kept.
     pub repairs: Vec<Entry>,
-    /// The first index that the log still needs after this write: everything before it may go from the disk.
+    /// The first index still needed after this write. Earlier entries may be deleted.
     pub first: Index,
 }
 
-/// Term and vote: durable before anything is promised in that term (Figure 2, "Persistent state on all servers").
+/// Term and vote (Figure 2, "Persistent state on all servers"). Durable before any message relies on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HardState {
     /// Latest term seen.
     pub term: Term,
-    /// Whom this member voted for in it.
+    /// The vote cast in that term.
     pub vote: Option<NodeId>,
 }
 
-/// One stream for everything that concerns the state machine and those who wait for it.
+/// An event for the state machine or its waiting clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A committed entry: apply it.
     Apply(Entry),
-    /// A snapshot replaces the whole state: to be answered with `installed`, before which no entry comes.
+    /// A snapshot that replaces the whole state. No entry follows until `installed` is called.
     Install(Snapshot),
     /// This read may be answered from the state as it is now (ReadIndex, thesis §6.4).
     ReadReady {
         /// As given to `read`.
         token: u64,
     },
-    /// This read was not confirmed before leadership or the term changed: ask somebody else.
+    /// The read could not be confirmed and should be retried elsewhere.
     ReadFailed {
         /// As given to `read`.
         token: u64,
     },
-    /// Role, term or known leader changed. Proposals of earlier terms that were not applied before this event have an
-    /// unknown fate.
+    /// The role, term or known leader changed. Unapplied proposals of earlier terms now have an unknown
+    /// outcome.
     Role {
-        /// What this member is now.
+        /// The new role.
         role: Role,
-        /// In this term.
+        /// The current term.
         term: Term,
         /// The leader, if known.
         leader: Option<NodeId>,
     },
 }
 
-/// What a member is (Figure 4; the pre-candidate is from thesis §9.6).
+/// A replica's role (Figure 4; the pre-candidate is from thesis §9.6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(missing_docs, reason = "the paper's own names")]
 pub enum Role {
@@ -107,13 +106,13 @@ pub enum Role {
     Leader,
 }
 
-/// Why a proposal or a read was not taken. Nothing was appended.
+/// Why a proposal or read was refused. Nothing was appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// Who is, if known and heard lately.
+        /// The leader, if heard recently.
         leader: Option<NodeId>,
     },
     /// A limit of [`super::Config`] is reached.
@@ -121,7 +120,7 @@ pub enum ProposeError {
     Busy,
 }
 
-/// How a member is.
+/// A replica's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
     /// Role.
@@ -132,7 +131,7 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// Highest index known to be committed.
     pub commit: Index,
-    /// Highest index handed out in [`Event::Apply`], or said to be installed.
+    /// Highest index delivered in [`Event::Apply`] or installed from a snapshot.
     pub applied: Index,
     /// First index in the log.
     pub first: Index,
@@ -140,10 +139,10 @@ pub struct Status {
     pub last: LogId,
     /// Last entry of the newest snapshot.
     pub snapshot: LogId,
-    /// Entries whose content is damaged here and was not fetched from another member yet; a damaged snapshot counts for one.
+    /// Corrupt entries not yet repaired. A corrupt snapshot counts as one.
     pub lost: usize,
     /// Bytes of the commands in the log.
     pub log_bytes: usize,
-    /// Whether the group says nothing, because nothing happens in it.
+    /// Whether the group is quiesced.
     pub at_rest: bool,
 }

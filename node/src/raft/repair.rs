@@ -1,58 +1,50 @@
-//! Entries and snapshots that the disk lost, fetched from the other members (protocol-aware recovery, Alagappan et al., FAST'18: CTRL).
+//! Repairs corrupt entries and snapshots from other replicas (CTRL; Alagappan et al., "Protocol-Aware
+//! Recovery for Consensus-Based Storage", FAST '18).
 //!
-//! A disk that damages an entry leaves its place: index and term are known, the content is gone. That is neither a short log
-//! (to vote or acknowledge as if the entry had never been there may lose what a client was promised) nor a reason to stop.
-//! By log matching (§5.3) the id names one content: any intact copy is right, from any member, whatever its role and term.
+//! A *lost* entry has a known index and term but no payload. Truncating it could lose an acknowledged write.
+//! By log matching (§5.3), the id determines the payload, so an intact copy from any replica is correct.
 //!
-//! ```text
-//!   log here     … 7@2  8@2  ✗9@2  10@3  ✗11@3  12@3       ✗ lost: the id stands
-//!                          ▲
-//!   acknowledged, counted, applied up to here               compared, for elections and matching: all of it
-//!
-//!   every heartbeat    Fetch 9@2 11@3 ─▶ everybody
-//!   ordinary leader    takes back what it thought we had, and sends again from 9 on, or its snapshot
-//!   anybody else       ─▶ Fetched: 9@2 with its content │ 11@3 absent │ nothing about what is lost there, too, or is cut
-//!   here               the content is written in its place (a repair), and counts when that is durable
-//! ```
+//! At every heartbeat interval the replica sends `Fetch` to all peers. An intact leader rewinds its progress
+//! and resends entries or a snapshot. Any other peer replies `Fetched`, listing each entry as present or
+//! absent and omitting those that it has lost or compacted. A repaired entry counts once it is durable.
 //!
 //! # Rules
 //!
-//! 1. A lost entry counts in the comparison of logs (§5.4.1) and of `previous` (§5.3): we have promised it.
-//! 2. It is not acknowledged, sent or applied, and nothing behind it is acknowledged or applied. The leader may know a higher match
-//!    from before the damage, and keeps it until we ask it for the entry: what it committed with that is safe, as of rule 6.
-//! 3. A request of the leader refills it as it would append it, one that conflicts truncates it, a snapshot covers it. What
-//!    stands behind the end of a snapshot that covers it stays: it may be acknowledged, and committed with that.
-//! 4. Who lacks an entry gives others time: it campaigns two election timeouts later than they, and never when told to.
-//! 5. Whom the lost entries may have named as voters nobody knows: while one that may be a configuration stands behind
-//!    the last known one, this member does not campaign at all. It could win by a majority of those who decide nothing any
-//!    more. Who has cut the entry says what was in effect behind it.
+//! 1. A lost entry still counts when logs are compared, for elections (§5.4.1) and for matching (§5.3).
+//! 2. It is not acknowledged, sent or applied, and no later entry is acknowledged or applied. The leader may
+//!    keep an older, higher match index until the `Fetch` arrives; rule 6 makes that safe.
+//! 3. An append refills it, a conflict truncates it, and a snapshot covers it. Entries after that snapshot
+//!    are kept, because they may have been acknowledged.
+//! 4. A replica with lost entries campaigns two election timeouts late, and ignores `TimeoutNow`.
+//! 5. It does not campaign while a lost entry after its latest known configuration may be a configuration,
+//!    because it could win with an obsolete quorum. A peer that has compacted the entry supplies its
+//!    snapshot's configuration.
+//! 6. A leader discards a lost entry only if a majority of voters (of both halves, if joint), excluding
+//!    itself, report it absent **in the leader's term**.
 //!
-//! # A damaged snapshot
+//! Rule 6 is safe because an entry commits when a majority acknowledges it to one leader. A voter that
+//! reports it absent in our term has not acknowledged it in an earlier term and no longer can, and every
+//! majority includes such a voter. A report from an older term would not do: that voter could still
+//! acknowledge the entry to a leader that counts our acknowledgement from before the corruption. Members
+//! added by a later configuration need not be counted, since committing that configuration would have
+//! committed the entry.
 //!
-//! What it held was committed, and its last id stands in the disk's log. So its member knows what it promised, and votes. It does not know
-//! who belongs to the group, and does not campaign (rule 5); acknowledged and applied is nothing (rule 2). It tells its leader up to
-//! where its state is lost. Perhaps that one was elected by us alone and knows of no entry yet that is committed: now it does, up
-//! to there, and sends a snapshot that reaches so far, when it has one. Behind that our log goes on.
+//! # A corrupt snapshot
 //!
-//! # A leader that lacks entries
+//! The WAL still has the snapshot's last id, so the replica can vote. It does not campaign (rule 5),
+//! acknowledge or apply (rule 2). It reports the id to the leader, which thereby learns that the entry is
+//! committed and sends a snapshot that covers it.
 //!
-//! Entries that nobody else has may never have been committed, and then their ids would keep all shorter logs from winning
-//! for ever. So who has them may lead, to find out. It writes nothing, not even a no-op, takes no proposals and no reads, and
-//! asks as everybody does, in its term. It ends as one of these:
+//! # A leader with lost entries
 //!
-//! * all came back: it writes its no-op and leads;
-//! * a majority of the voters (of both halves, while joint), itself not among them, answered **in its term** that it has no such
-//!   id, neither whole nor lost nor before the begin of its log (rule 6): it steps down and truncates;
-//! * another voter acknowledged all of the log, so it lacks nothing: that one is to lead, and repairs us (by its snapshot, when
-//!   it has cut the entry);
-//! * nothing came back for two election timeouts: it steps down, and the group waits for whoever has the entry.
+//! A lost entry that was never replicated could keep all shorter logs from winning forever, so its holder may
+//! become leader to resolve it. That leader appends nothing and refuses proposals and reads until one of
+//! these happens:
 //!
-//! Why in its term: an entry is committed when a majority acknowledged it **to one leader**. Those who answered absent have not
-//! acknowledged it in any term before ours, for they would have it, and can no more, as they are in ours; any majority
-//! holds one of them. Had one answered in an older term, it could acknowledge the entry afterwards to that term's leader, who
-//! still counts our own word from before the damage. In terms to come our word is given anew. What a damaged member says is no
-//! answer: it promised the entry. Members that a configuration behind the entry brought in need no count: it was committed by a
-//! majority of ours, and with it all that it stands upon.
+//! * All entries are repaired: it appends its no-op and leads normally.
+//! * Rule 6 applies: it steps down and truncates.
+//! * Another voter acknowledges the whole log: it transfers leadership to that voter.
+//! * Nothing is repaired for two election timeouts: it steps down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,27 +55,26 @@ use super::log::weight;
 use super::transfer::Handover;
 use super::{Config, Entry, Index, Leader, LogId, Lost, Membership, Message, Payload, Raft, State, Term};
 
-/// Ids in one request: an answer takes a few messages of the usual length when entries are of some KiB, and the next
-/// request follows at once.
+/// Maximum ids per request. The next request follows as soon as a reply repairs something.
 pub(super) const FETCH_MAX: usize = 256;
 
-/// What a member knows of its losses beside the log's own marks.
+/// Repair state beyond the log's own record of lost entries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Repair {
-    /// Ticks since all were asked.
+    /// Ticks since the last `Fetch` broadcast.
     asked_ticks: u32,
-    /// Indexes of those that may have been configurations; some may be back, or truncated.
+    /// Indexes of lost entries that may be configurations. Some may since have been repaired or truncated.
     doubtful: BTreeSet<Index>,
     /// The last entry of a snapshot that is damaged.
     state: Option<LogId>,
 }
 
-/// What a leader knows that lacks entries.
+/// State of a leader that has lost entries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Repairing {
-    /// Ticks since something came back.
+    /// Ticks since the last repair.
     idle_ticks: u32,
-    /// Who said in our term that it holds no such entry.
+    /// The peers that reported each entry absent in our term.
     absent: BTreeMap<Index, BTreeSet<NodeId>>,
 }
 
@@ -95,12 +86,12 @@ impl Repair {
 }
 
 impl Raft {
-    /// Whether there are entries here without their content, or no state before them.
+    /// Whether any entry or the snapshot is lost.
     pub(super) fn lacks_entries(&self) -> bool {
         self.log.first_lost().is_some() || self.lacks_state()
     }
 
-    /// Whether the snapshot that the log begins behind is damaged.
+    /// Whether the snapshot is corrupt.
     pub(super) fn lacks_state(&self) -> bool {
         self.repair.state.is_some()
     }
@@ -110,12 +101,12 @@ impl Raft {
         self.repair.state
     }
 
-    /// A snapshot of the leader has come.
+    /// Records that the leader has replaced the corrupt snapshot.
     pub(super) fn state_is_back(&mut self) {
         self.repair.state = None;
     }
 
-    /// Whether this leader may not lead yet.
+    /// Whether this is a leader that still has lost entries.
     pub(super) fn is_repairing(&self) -> bool {
         matches!(&self.state, State::Leader(leader) if leader.repairing.is_some())
     }
@@ -126,7 +117,7 @@ impl Raft {
         !self.lacks_state() && !behind.into_iter().any(|&index| self.log.is_lost_at(index))
     }
 
-    /// Asks everybody, as often as a leader beats; as often as one sends again what nobody takes, where there is no space for the answers.
+    /// Broadcasts `Fetch` every heartbeat interval, or every election timeout while the disk is full.
     pub(super) fn tick_repair(&mut self) {
         if !self.lacks_entries() {
             return;
@@ -136,13 +127,13 @@ impl Raft {
         self.repair.asked_ticks += 1;
         if self.repair.asked_ticks >= pause_ticks {
             self.repair.asked_ticks = 0;
-            // The leader may be one that became a member by what is lost.
+            // The leader may have been added by a lost configuration entry.
             let known: BTreeSet<NodeId> = self.membership().members().chain(self.leader).collect();
             known.into_iter().for_each(|node| self.ask_for_lost(node));
         }
     }
 
-    /// Asks one for the first entries that are lost, if any are.
+    /// Asks `to` for the first lost entries, if there are any.
     pub(super) fn ask_for_lost(&mut self, to: NodeId) {
         if self.lacks_entries() && to != self.config.id {
             let ids = self.log.lost().take(FETCH_MAX).collect();
@@ -151,8 +142,8 @@ impl Raft {
         }
     }
 
-    /// A member lacks entries. An ordinary leader takes back what it thought that one had, and so sends it again. Anybody else
-    /// says what it has, and when all that it says stands on its disk, the term in which it says so above all (rule 6).
+    /// Handles `Fetch`. An intact leader rewinds the sender's progress. Any other replica replies once its
+    /// log and term are durable (rule 6).
     pub(super) fn on_fetch(&mut self, from: NodeId, term: Term, ids: &[LogId], state: Option<LogId>) {
         let lowest = ids.iter().chain(&state).map(|id| id.index).min().unwrap_or(0);
         if lowest == 0 || ids.len() > FETCH_MAX {
@@ -180,7 +171,7 @@ impl Raft {
 
     fn answer_fetch(&mut self, to: NodeId, ids: &[LogId]) {
         let (mut entries, mut absent, mut bytes) = (Vec::new(), Vec::new(), 0);
-        // What is cut was committed; what is lost here as well was promised: of neither there is anything to say.
+        // Compacted entries were committed and lost ones may have been, so neither kind is reported absent.
         for &id in ids.iter().filter(|id| id.index > self.log.base().index) {
             if !self.log.holds(id) {
                 absent.push(id);
@@ -200,7 +191,7 @@ impl Raft {
         }
     }
 
-    /// A member says what it has of what we lack.
+    /// Handles the reply to a `Fetch`.
     pub(super) fn on_fetched(
         &mut self,
         from: NodeId,
@@ -210,7 +201,8 @@ impl Raft {
         covered: Option<(LogId, Arc<Membership>)>,
     ) {
         entries.retain(|entry| self.log.is_lost(entry.id));
-        // A write without space for it holds up all behind it, the votes of other groups too. What is dropped is asked for again.
+        // A write that does not fit would block later ones, including other groups' votes. Dropped entries
+        // are fetched again.
         let entries = if self.finds_room(&entries) { entries } else { Vec::new() };
         if self.refill(entries) && absent.is_empty() {
             self.ask_for_lost(from);
@@ -227,7 +219,7 @@ impl Raft {
         self.count_absent(from, term, absent);
     }
 
-    /// Takes those back that are lost here; true if there were any.
+    /// Restores those of `entries` that are lost here. Returns whether there were any.
     pub(super) fn refill(&mut self, entries: Vec<Entry>) -> bool {
         let mut first = None;
         for entry in entries.into_iter().filter(|entry| is_sound(&entry.payload)) {
@@ -270,7 +262,7 @@ impl Raft {
         }
     }
 
-    /// A tick of a leader: one that lacks entries lets another lead that lacks nothing, and does not stay in its way for ever.
+    /// Makes a repairing leader transfer leadership to an intact voter, or eventually step down.
     pub(super) fn tick_repairing(&mut self) {
         let (last, own) = (self.log.last().index, self.config.id);
         let State::Leader(leader) = &mut self.state else { return };
@@ -279,7 +271,7 @@ impl Raft {
         if repairing.idle_ticks >= 2 * self.config.election_ticks {
             return self.become_follower(self.hard_state.term, None);
         }
-        // Two beats: what others have would be here by now.
+        // After two heartbeat intervals, any available copy would have arrived.
         if leader.handover.is_none() && repairing.idle_ticks >= 2 * self.config.heartbeat_ticks {
             let mut voters = self.memberships.latest().voters().iter().filter(|&&voter| voter != own);
             let whole = |voter: &&NodeId| leader.followers.get(voter).is_some_and(|f| f.match_index == last);
@@ -288,7 +280,7 @@ impl Raft {
     }
 }
 
-/// A configuration from the network may be none.
+/// Validates a payload from the network.
 fn is_sound(payload: &Payload) -> bool {
     match payload {
         Payload::Membership(membership) => membership.is_sound(),

@@ -1,7 +1,7 @@
-//! The leader's side of the log (§5.3): what to send to whom, and what the answers mean.
+//! The leader's side of log replication (§5.3).
 //!
-//! Sending is level-triggered: every [`Raft::ready`] fills each follower's window with what is waiting, so that one turn's
-//! proposals travel together and nothing waits for a batch to fill.
+//! Sending is level-triggered: every [`Raft::ready`] fills each follower's window. Proposals that arrive
+//! together are batched, and none waits for a batch to fill.
 
 use ordeal_client::wire::NodeId;
 
@@ -10,15 +10,15 @@ use super::{AppendResult, Entry, LogId, Message, Payload, Raft, Snapshot, State,
 use crate::mutant::mutant;
 
 impl Raft {
-    /// A tick of a leader: heartbeats, and CheckQuorum: "a leader steps down if an election timeout elapses without a
-    /// successful round of heartbeats to a majority of its cluster" (thesis §6.2). So does one whose disk stalls: its
-    /// heartbeats would hold off everybody who could go on.
+    /// Sends heartbeats and runs CheckQuorum: "a leader steps down if an election timeout elapses without a
+    /// successful round of heartbeats to a majority of its cluster" (thesis §6.2). A leader with a stalled
+    /// disk also steps down, since its heartbeats would only prevent an election.
     pub(super) fn tick_leader(&mut self) {
         self.tick_handover();
         self.tick_repairing();
         let (own, patience) = (self.config.id, self.config.election_ticks);
         let State::Leader(leader) = &mut self.state else { return };
-        // By the driver's ticks, and not by its own since it leads: the beats of all groups of a node go out together.
+        // Use the driver's tick count, so that all of a node's groups send heartbeats together.
         let beat =
             (self.config.ticks_before + self.now).is_multiple_of(u64::from(self.config.heartbeat_ticks));
         let last = self.log.last().index;
@@ -50,8 +50,8 @@ impl Raft {
         id
     }
 
-    /// "If last log index ≥ nextIndex for a follower: send AppendEntries RPC with log entries starting at nextIndex"
-    /// (Figure 2, Leaders), as many as its window holds.
+    /// "If last log index ≥ nextIndex for a follower: send AppendEntries RPC with log entries starting at
+    /// nextIndex" (Figure 2, Leaders), as many as its window holds.
     pub(super) fn replicate(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         let last = self.log.last().index;
@@ -98,7 +98,7 @@ impl Raft {
         }
     }
 
-    /// A follower answers an append.
+    /// Handles the reply to an append.
     pub(super) fn on_append_entries_reply(&mut self, from: NodeId, term: Term, result: AppendResult) {
         if !self.hear_follower(from, term) {
             return;
@@ -108,7 +108,7 @@ impl Raft {
         match result {
             AppendResult::Matched { upto } => {
                 let upto = if mutant("match-from-leaders-end") { self.log.last().index } else { upto };
-                // One of our own entries: nobody can match what was never sent.
+                // Ignore a match beyond the end of our log.
                 if upto <= self.log.last().index && follower.matched(upto, self.log.first()) {
                     self.commit_by_counting();
                 }
@@ -116,11 +116,12 @@ impl Raft {
             AppendResult::Conflict { previous, hint } => {
                 if hint.index < previous.saturating_add(1) && follower.concerns(previous) {
                     if previous == follower.match_index {
-                        // Its log came back shorter than what it had acknowledged. Or this is an answer of before it matched: then it
-                        // matches again with the next one.
+                        // The follower has lost acknowledged entries, or this reply is stale. In the second
+                        // case the next probe restores the match.
                         follower.match_index = 0;
                     }
-                    // Skip all of our entries of terms that the follower cannot have there (end of §5.3, both ways).
+                    // Skip all of our entries of terms that the follower cannot have there (end of §5.3, both
+                    // ways).
                     let upto = self.log.last_not_above(hint.index, hint.term);
                     follower.probe(upto.map_or(self.log.base().index, |id| id.index + 1));
                 }
@@ -128,8 +129,8 @@ impl Raft {
         }
     }
 
-    /// A message of a follower in `term` came. False when there is nothing more to do with it: it is of an old term, or
-    /// of a higher one, and then this is no leader any more, or of one that is no member, and then its term is not ours.
+    /// Checks the sender and term of a reply, stepping down on a member's higher term. Returns whether the
+    /// reply should be processed.
     pub(super) fn hear_follower(&mut self, from: NodeId, term: Term) -> bool {
         if !self.membership().addresses().contains_key(&from) {
             return false;
@@ -147,8 +148,9 @@ impl Raft {
         true
     }
 
-    /// "send initial empty AppendEntries RPCs (heartbeat) to each server; repeat during idle periods" (Figure 2), each
-    /// broadcast with a number of its own. Never a commit index beyond what the follower is known to hold.
+    /// "send initial empty AppendEntries RPCs (heartbeat) to each server; repeat during idle periods" (Figure
+    /// 2), each broadcast with a number of its own. Never a commit index beyond what the follower is known to
+    /// hold.
     pub(super) fn broadcast_heartbeat(&mut self) {
         let rest = self.proposes_rest(self.round + 1);
         let State::Leader(leader) = &mut self.state else { return };
@@ -163,7 +165,7 @@ impl Raft {
         }
     }
 
-    /// What is committed is told in a beat of its own, where followers act on it.
+    /// Announces a new commit index in an extra heartbeat, if configured.
     pub(super) fn tell_commit(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         if (self.config.tells_commits || mutant("control-eager-commit-notice"))
@@ -174,7 +176,7 @@ impl Raft {
         }
     }
 
-    /// What is under way to a follower was lost.
+    /// Retransmits whatever is in flight to a follower.
     pub(super) fn send_again(&mut self, to: NodeId) {
         let State::Leader(leader) = &mut self.state else { return };
         let Some(follower) = leader.followers.get_mut(&to).filter(|follower| follower.waits()) else {
@@ -191,7 +193,7 @@ impl Raft {
         }
     }
 
-    /// A follower answers a heartbeat: it is alive, so what it has not answered for long was lost, and is sent again.
+    /// Handles a heartbeat reply. The follower is alive, so long-unanswered appends were lost and are resent.
     pub(super) fn on_heartbeat_reply(
         &mut self,
         from: NodeId,

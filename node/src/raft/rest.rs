@@ -1,47 +1,40 @@
-//! Groups at rest. A group in which nothing happens says nothing: the beats of whole nodes stand for those of its leader and
-//! for the answers of its followers, so that a thousand idle groups cost a node no more messages than one does
-//! (CockroachDB's quiescence, TiKV's hibernation).
+//! Quiescence of idle groups, as in CockroachDB and TiKV. A quiesced group sends nothing and relies on
+//! node-level heartbeats, so a thousand idle groups cost no more messages than one.
 //!
-//! ```text
-//!   leader: idle for so long, everybody level ── Heartbeat, rest ──▶ follower: level, too ── HeartbeatReply, rest ──▶
-//!           all said so: at rest
+//! An idle leader whose followers are up to date proposes quiescence in a heartbeat, and quiesces once all
+//! have agreed. Node heartbeats then reset the followers' election timers and satisfy CheckQuorum. Any other
+//! message, a proposal, a read, a closed connection or a timeout wakes a replica.
 //!
-//!   at rest   beat of the leader's node    resets the follower's election timer
-//!             beat of a follower's node    is a sign of life for CheckQuorum
-//!   awake     by any other message, a proposal, a read, a closed connection, a timer that runs out, a node that is silent
-//! ```
-//!
-//! Why nobody sleeps for ever: who is at rest and hears no beat behaves as if it were awake. So there must be beats, and the
-//! leader be no leader any more. Then it is awake itself: it follows another, or its timer runs, and its pre-vote wakes
-//! whoever it reaches; or it may not campaign, as its disk stalls, and then its node does not beat ([`Raft::wants_silence`]).
-//! Nothing here decides what is safe: votes, commits and leases are as they were, and a lease is over long before its group is at
-//! rest.
+//! Liveness: without node heartbeats, timers expire as usual. If they continue although the leader has
+//! stepped down, that replica is awake. It follows a new leader, or its pre-vote wakes the others, or its
+//! disk is stalled and its node stops sending heartbeats ([`Raft::wants_silence`]). Safety is unaffected:
+//! votes and commits do not change, and a lease expires long before its group quiesces.
 
 use ordeal_client::wire::NodeId;
 
 use super::hint::HEARD_BEATS;
 use super::{Message, Raft, State};
 
-/// How far a member is on its way to rest.
+/// A replica's quiescence state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Rest {
-    /// Ticks that a leader has seen nothing to do for.
+    /// Ticks for which the leader has been idle.
     idle_ticks: u32,
-    /// The round in which this leader first proposed to rest.
+    /// The round in which the leader first proposed to quiesce.
     proposed: Option<u64>,
     at_rest: bool,
-    /// Whether it led a group at rest, and gave up for its disk.
+    /// Whether it stepped down from leading a quiesced group because its disk stalled.
     gave_up: bool,
 }
 
 impl Raft {
-    /// Whether this member sends nothing, and counts on [`Raft::node_alive`].
+    /// Whether this replica is quiesced and relies on [`Raft::node_alive`].
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.rest.at_rest
     }
 
-    /// Whom the beats of our node must reach, as long as this group is at rest: those whose timers count on them.
+    /// The peers that depend on our node heartbeats while this group is quiesced.
     #[must_use]
     pub fn counting_on_us(&self) -> Vec<NodeId> {
         if !self.rest.at_rest {
@@ -54,35 +47,36 @@ impl Raft {
         }
     }
 
-    /// Whether the beats of our node would keep others waiting: for a leader that gave up because its disk stalls, and says nothing.
+    /// Whether node heartbeats must stop, because they would hide that this leader stepped down with a
+    /// stalled disk.
     #[must_use]
     pub fn wants_silence(&self) -> bool {
         self.rest.gave_up && self.leader.is_none() && self.disk_stalls()
     }
 
-    /// A leader gives up for its disk. Who sleeps does not hear of it.
+    /// Steps down because the disk stalled. Quiesced followers are not notified.
     pub(super) fn give_up(&mut self) {
         let gave_up = self.rest.at_rest;
         self.become_follower(self.hard_state.term, None);
         self.rest.gave_up = gave_up;
     }
 
-    /// A beat of a whole node came: whatever rests with it is as it was.
+    /// Handles a node-level heartbeat from `node`.
     pub fn node_alive(&mut self, node: NodeId) {
         if self.rest.at_rest {
             self.sign_of_life(node);
         }
     }
 
-    /// Something happens: beats and timers of its own from here on. Whoever gave up and knows of no other leader has given up still: a
-    /// follower that sleeps may ask it for a read, and sleeps on.
+    /// Leaves quiescence. `gave_up` stays set until another leader is known, because a follower can send us a
+    /// read request without waking itself.
     pub(super) fn wake(&mut self) {
         let gave_up = self.rest.gave_up && self.leader.is_none();
         self.rest = Rest { gave_up, ..Rest::default() };
     }
 
-    /// A message wakes whoever gets it, but what leads to rest, and the wish of one who was removed and does not know it: that one
-    /// asks for ever, for votes or for what its disk lost, and a vote for it wakes by itself.
+    /// Wakes for any message except those of the quiescence protocol and the endless requests of a removed
+    /// node.
     pub(super) fn wake_for(&mut self, from: NodeId, message: &Message) {
         let is_restful =
             matches!(message, Message::Heartbeat { rest: true, .. } | Message::HeartbeatReply { .. });
@@ -93,7 +87,7 @@ impl Raft {
         }
     }
 
-    /// A tick of a leader.
+    /// Advances the leader's idle timer.
     pub(super) fn tick_rest(&mut self) {
         if self.config.rest_after_ticks.is_none() {
             return;
@@ -106,7 +100,7 @@ impl Raft {
         }
     }
 
-    /// Whether the broadcast that is about to leave, a round of this number, proposes to rest.
+    /// Whether heartbeat round `round` should propose quiescence.
     pub(super) fn proposes_rest(&mut self, round: u64) -> bool {
         let due = self.config.rest_after_ticks.is_some_and(|ticks| self.rest.idle_ticks >= ticks);
         if due {
@@ -115,14 +109,14 @@ impl Raft {
         due
     }
 
-    /// The leader proposes to rest. A follower that has all that is decided does.
+    /// Quiesces a follower if its whole log is committed and durable.
     pub(super) fn agrees_to_rest(&mut self) -> bool {
         let last = self.log.last().index;
         self.rest.at_rest = self.commit == last && self.durability.durable() == last;
         self.rest.at_rest
     }
 
-    /// What a follower says to it. One that is awake while we rest would wait for our beats in vain.
+    /// Handles a follower's response. An awake follower needs heartbeats, so it wakes the leader.
     pub(super) fn on_rest_reply(&mut self, from: NodeId, round: u64, rest: bool) {
         if !rest && self.rest.at_rest {
             self.wake();
@@ -139,7 +133,7 @@ impl Raft {
         self.rest.at_rest = leader.followers.values().all(|follower| follower.rested_round >= proposed);
     }
 
-    /// Whether everybody has everything, answers, and nobody waits for anything.
+    /// Whether all followers are responsive and up to date, and nothing is pending.
     fn has_nothing_to_do(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let last = self.log.last().index;

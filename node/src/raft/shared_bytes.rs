@@ -1,4 +1,4 @@
-//! Shared byte strings in messages, laid out as a whole and not byte by byte: for `#[serde(with = "shared_bytes")]`.
+//! Serializes `Arc<[u8]>` as one byte string, for `#[serde(with = "shared_bytes")]`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ pub(super) fn serialize<S: Serializer>(bytes: &Arc<[u8]>, serializer: S) -> Resu
     serde_bytes::serialize(&**bytes, serializer)
 }
 
-/// Copied once, from where they stand in the message.
+/// Deserializes with a single copy.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[u8]>, D::Error> {
     deserializer.deserialize_bytes(Bytes)
 }

@@ -1,7 +1,7 @@
-//! Snapshots (§7): sent in parts by the leader, collected by the follower, and the log cut behind those that are durable.
+//! Snapshot transfer and log compaction (§7).
 //!
-//! One part is under way at a time, the next leaves on its answer. A snapshot that is complete replaces the log at once in
-//! memory, goes to the disk with the next write, and only then to the machine above and, as installed, to the leader.
+//! One chunk is in flight at a time. A complete snapshot replaces the follower's in-memory log at once. It is
+//! installed in the state machine and acknowledged only after it is durable.
 
 use std::sync::Arc;
 
@@ -14,16 +14,15 @@ use super::progress::{Mode, Progress, Transfer};
 use super::{Entry, Index, Leader, LogId, Lost, Membership, Message, Raft, Snapshot, State, Term};
 use crate::mutant::mutant;
 
-/// No state is so long, as it is held in memory: a snapshot from the network that says so is damaged.
+/// Sanity limit on the size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
-/// No log gets this far (a billion entries a second for a century): indexes from the network above it are damage, and
-/// below it one may count on.
+/// Sanity limit on received indexes. It leaves enough headroom that index arithmetic cannot overflow.
 pub(super) const INDEX_MAX: Index = 1 << 62;
 
-/// Who has taken nothing for so many election timeouts will not soon.
+/// Election timeouts without progress after which the log is no longer retained for a follower.
 const STUCK_TIMEOUTS: u32 = 10;
 
-/// A part as it came.
+/// A received chunk.
 #[derive(Debug, Clone)]
 pub(super) struct Part {
     pub(super) last: LogId,
@@ -33,7 +32,7 @@ pub(super) struct Part {
     pub(super) data: Arc<[u8]>,
 }
 
-/// What has come of a snapshot so far. Gone after a restart, with its term, and with its leader.
+/// A partly received snapshot. Discarded on a restart or a change of term or leader.
 #[derive(Debug, Clone)]
 pub(super) struct Partial {
     from: NodeId,
@@ -43,9 +42,9 @@ pub(super) struct Partial {
     data: Vec<u8>,
 }
 
-/// The log as the disk remembered it, behind a snapshot that ends with `covered`, and whether nothing of it was good: then a crash came between
-/// the snapshot and the rest of its write, which is to be done again. When the log begins in the middle, the first entry is
-/// only good for being the base, as nothing else knows the term before it. What is lost stands behind the snapshot.
+/// Rebuilds the log after a snapshot that ends at `covered`. The flag is true if the whole log was discarded
+/// because a crash interrupted the snapshot's write, which must be repeated. In a compacted log the first
+/// entry becomes the base, since the term before it is unknown.
 pub(super) fn recovered_log(covered: LogId, entries: Vec<Entry>, lost: &[Lost]) -> (Log, bool) {
     let held = entries.iter().any(|entry| entry.id == covered);
     assert!(
@@ -80,7 +79,7 @@ pub(super) fn recovered_log(covered: LogId, entries: Vec<Entry>, lost: &[Lost]) 
 }
 
 impl Transfer {
-    /// The part under way.
+    /// The message for the current chunk.
     pub(super) fn part(&self, term: Term, chunk_bytes: usize) -> Message {
         let data = self.snapshot.state();
         let from = usize::try_from(self.offset).map_or(data.len(), |offset| offset.min(data.len()));
@@ -97,7 +96,7 @@ impl Transfer {
 }
 
 impl Progress {
-    /// The follower needs entries that are only in `snapshot`: gives the first part.
+    /// Starts sending `snapshot` and returns its first chunk.
     pub(super) fn begin_transfer(&mut self, snapshot: Snapshot, term: Term, chunk_bytes: usize) -> Message {
         let transfer = Transfer { snapshot, offset: 0 };
         let part = transfer.part(term, chunk_bytes);
@@ -187,8 +186,9 @@ impl Raft {
         self.output.send_now(to, reply);
     }
 
-    /// "If existing log entry has same index and term as snapshot's last included entry, retain log entries following it"
-    /// (Figure 13, step 6): something before it is lost, and what is behind it may be acknowledged.
+    /// "If existing log entry has same index and term as snapshot's last included entry, retain log entries
+    /// following it" (Figure 13, step 6). The snapshot repairs a lost entry, and later entries may have been
+    /// acknowledged.
     fn cover_log(&mut self, snapshot: Snapshot) {
         let last = snapshot.last.index;
         self.commit_upto(last);
@@ -199,7 +199,8 @@ impl Raft {
         self.durability.covered_by(snapshot);
     }
 
-    /// "Discard the entire log" (Figure 13, step 7). That the log does not hold the snapshot's last entry is known.
+    /// "Discard the entire log" (Figure 13, step 7). That the log does not hold the snapshot's last entry is
+    /// known.
     fn replace_log(&mut self, snapshot: Snapshot) {
         assert!(snapshot.last.index > self.commit, "{snapshot:?} is not ahead of commit {}", self.commit);
         self.log.reset(snapshot.last);
@@ -210,7 +211,7 @@ impl Raft {
         self.durability.replaced_by(snapshot);
     }
 
-    /// A snapshot is on the disk: now, not before, the log may be cut, and the machine above restored.
+    /// Compacts the log or schedules the installation, which is only safe once the snapshot is durable.
     pub(super) fn on_snapshot_durable(&mut self, snapshot: Snapshot, origin: Origin) {
         match origin {
             Origin::Taken => {
@@ -222,7 +223,7 @@ impl Raft {
         self.snapshot = Some(snapshot);
     }
 
-    /// Cuts the log of what a snapshot covers, but for what trails it and what somebody still needs.
+    /// Compacts through `covered`, keeping trailing entries and those that a follower needs.
     fn cut_behind(&mut self, covered: Index) {
         let kept_from = self.log.trailing_from(covered, &self.config).min(self.needed_from());
         if kept_from > self.log.first() {
@@ -230,7 +231,7 @@ impl Raft {
         }
     }
 
-    /// What was kept for somebody goes when that one has it.
+    /// Releases entries and snapshot data that followers no longer need.
     pub(super) fn tick_log(&mut self) {
         if !self.now.is_multiple_of(u64::from(self.config.heartbeat_ticks)) {
             return;
@@ -245,9 +246,9 @@ impl Raft {
         }
     }
 
-    /// The first entry that a follower still needs which is being brought up to date. Without it that one would need another snapshot as
-    /// soon as it has this one, and where much is written so on for ever. Nobody waits for who is silent, takes nothing (its disk may be
-    /// full) or is too far behind, and none does whose own disk is full.
+    /// The first entry that a catching-up follower needs. Compacting it would force another snapshot, under
+    /// heavy load forever. Followers that are silent, stuck or too far behind are ignored, and so are all if
+    /// our disk is full.
     pub(super) fn needed_from(&self) -> Index {
         let State::Leader(leader) = &self.state else { return Index::MAX };
         if self.refuses_entries() {
@@ -264,12 +265,12 @@ impl Raft {
         needed.min().unwrap_or(Index::MAX)
     }
 
-    /// Whether a follower waits for a snapshot that only the disk has: another is to be taken, and given to
-    /// [`compact`](Raft::compact) with its state.
+    /// Whether a follower needs a snapshot that is not in memory. The driver should take one and pass it,
+    /// with its data, to [`compact`](Raft::compact).
     #[must_use]
     pub fn needs_state(&self) -> bool {
         let State::Leader(Leader { needs_state: Some(reach), .. }) = &self.state else { return false };
-        // One that came a moment ago is on its way with the next `ready`.
+        // A snapshot that was just supplied is sent by the next `ready`.
         let is_here = |snapshot: &Snapshot| snapshot.data.is_some() && snapshot.last.index >= *reach;
         !self.snapshot.as_ref().is_some_and(is_here)
             && self.durability.newest_snapshot_index() <= self.snapshot_index()
@@ -280,7 +281,7 @@ impl Raft {
         self.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index)
     }
 
-    /// A follower answers a part: the next leaves, or it goes on with the log.
+    /// Handles the reply to a chunk: sends the next one or resumes replication.
     pub(super) fn on_install_snapshot_reply(
         &mut self,
         from: NodeId,
@@ -304,7 +305,7 @@ impl Raft {
             follower.replicate();
             return self.commit_by_counting();
         }
-        // The answer to a part sent twice says nothing new, and must not send another one twice.
+        // A duplicate reply must not cause a duplicate chunk.
         if received != transfer.offset {
             transfer.offset = received;
             follower.stalled_ticks = 0;

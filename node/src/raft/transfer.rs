@@ -1,18 +1,14 @@
-//! Leadership handed over (thesis §3.10): the leader takes nothing more in, brings its heir up to date, and asks it to
-//! campaign at once.
+//! Leadership transfer (thesis §3.10). The leader stops accepting proposals, brings the transferee up to date
+//! and sends it `TimeoutNow`.
 //!
-//! ```text
-//!   leader ── entries ──▶ heir ── matched ──▶ leader ── TimeoutNow ──▶ heir ── RequestVote (handed over) ──▶ everybody
-//! ```
-//!
-//! Voters grant such a vote although they hear a leader, for it is that leader's own wish. The heir asks no pre-vote. When
-//! nothing comes of it within an election timeout, the leader goes on as before.
+//! The transferee skips the pre-vote, and voters ignore leader stickiness for it. If the transfer does not
+//! finish within an election timeout, the leader resumes.
 
 use ordeal_client::wire::NodeId;
 
 use super::{Message, ProposeError, Raft, State, Term};
 
-/// Leadership under way to another.
+/// A transfer in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Handover {
     to: NodeId,
@@ -26,26 +22,26 @@ impl Handover {
     }
 }
 
-/// Why leadership was not handed over.
+/// Why a leadership transfer was not started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// Who is, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Only another voter can lead, and only one that answers.
+    /// The target is not a reachable voter, or there is none.
     #[error("no voter to hand over to that answers")]
     NoHeir,
 }
 
 impl Raft {
-    /// Begins to hand leadership over, to `to` or to whoever is best prepared. Gives the heir; the same wish again changes
-    /// nothing, another heir starts anew. Who leads in the end is told by [`super::Event::Role`].
+    /// Starts transferring leadership to `to`, or to the most up-to-date voter, and returns the transferee.
+    /// Idempotent for the same target. [`super::Event::Role`] reports the outcome.
     ///
     /// # Errors
-    /// [`TransferError`]; nothing was begun then.
+    /// See [`TransferError`]. Nothing was started.
     pub fn transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         if !matches!(self.state, State::Leader(_)) {
             return Err(TransferError::NotLeader { leader: self.leader_heard() });
@@ -75,18 +71,18 @@ impl Raft {
         leader.followers.get(&node).is_some_and(|follower| follower.answers(&self.config))
     }
 
-    /// Whether leadership is on its way to another.
+    /// Whether a leadership transfer is in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         matches!(&self.state, State::Leader(leader) if leader.handover.is_some())
     }
 
-    /// No proposals while leadership is on its way: the heir would never have all of the log; nor while entries are missing.
+    /// Refuses proposals during a transfer, so that the transferee can catch up, and during repair.
     pub(super) fn keeps_leading(&self) -> Result<(), ProposeError> {
         if self.is_handing_over() || self.is_repairing() { Err(ProposeError::Busy) } else { Ok(()) }
     }
 
-    /// The other voter of what comes that is nearest to our log, of those who answer.
+    /// The reachable voter of the new configuration with the highest match index.
     pub(super) fn best_heir(&self) -> Option<NodeId> {
         let State::Leader(leader) = &self.state else { return None };
         let voters = self.membership().voters();
@@ -96,8 +92,8 @@ impl Raft {
         heirs.max_by_key(|(_, follower)| follower.match_index).map(|(&node, _)| node)
     }
 
-    /// "The prior leader fully updates the target server's log … then sends a TimeoutNow request to the target server"
-    /// (thesis §3.10).
+    /// "The prior leader fully updates the target server's log … then sends a TimeoutNow request to the
+    /// target server" (thesis §3.10).
     pub(super) fn hand_over_when_ready(&mut self) {
         let last = self.log.last().index;
         let State::Leader(leader) = &mut self.state else { return };
@@ -114,8 +110,8 @@ impl Raft {
         self.output.send_now(heir, Message::TimeoutNow { term: self.hard_state.term });
     }
 
-    /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts the transfer and
-    /// resumes accepting client requests" (thesis §3.10).
+    /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts the
+    /// transfer and resumes accepting client requests" (thesis §3.10).
     pub(super) fn tick_handover(&mut self) {
         let patience = self.config.election_ticks;
         let State::Leader(leader) = &mut self.state else { return };
@@ -125,7 +121,7 @@ impl Raft {
         });
     }
 
-    /// The leader wants us to campaign now. One that could not lead, or is of another mind by now, does not (E17).
+    /// Handles `TimeoutNow`. Ignored if it is stale or this replica cannot lead.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, term: Term) {
         let ours = term == self.hard_state.term && self.leader.is_none_or(|leader| leader == from);
         let able = self.may_campaign() && !self.disk_stalls() && !self.lacks_entries();

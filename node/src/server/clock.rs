@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::limits::CATCH_UP_TICKS_MAX;
 use crate::mutant::mutant;
 
-/// The time in ticks of one length.
+/// Converts elapsed time to ticks.
 #[derive(Debug)]
 pub(super) struct Clock {
     tick: Duration,
@@ -18,7 +18,7 @@ pub(super) struct Clock {
 pub(super) struct Due {
     /// Ticks to deliver.
     pub ticks: u32,
-    /// Whether there were more.
+    /// Whether further ticks were dropped.
     pub lost: bool,
 }
 
@@ -27,7 +27,7 @@ impl Clock {
         Clock { tick, next: now + tick, started: (now, SystemTime::now()) }
     }
 
-    /// What to deliver. After a long time without a call the rest of the missed ticks is forgotten.
+    /// Returns the ticks that are due. After a long pause, the excess is dropped.
     pub(super) fn due(&mut self, now: Instant) -> Due {
         let now = self.reading(now);
         let mut ticks = 0;

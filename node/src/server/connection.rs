@@ -1,5 +1,4 @@
-//! One TCP connection: bytes in to messages, messages to bytes out, each within its limit. It knows nothing of what the
-//! messages mean.
+//! A non-blocking TCP connection that frames messages within bounded buffers. It does not interpret them.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -17,24 +16,24 @@ use serde::Serialize;
 
 use super::limits::{DESCRIPTORS_KEPT, HELLO_BYTES_MAX, READ_BYTES, READ_BYTES_PER_TURN, descriptors_max};
 
-/// Why a connection ends. None of these ends more than the connection.
+/// Why a connection ends. None of these is fatal to the node.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum End {
     /// The other side closed it.
     #[error("closed by the other side")]
     Closed,
-    /// The other side cannot be understood.
+    /// An invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// A body is not what its kind says.
+    /// An undecodable body.
     #[error("{kind:?}: {error}")]
     Body {
         /// Kind in the header.
         kind: Kind,
-        /// What is wrong with it.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// A message that has no place here.
+    /// An unexpected message kind.
     #[error("{0:?} has no place on this connection")]
     Kind(Kind),
     /// A message whose header and body are of different kinds.
@@ -45,16 +44,16 @@ pub(super) enum End {
         /// Kind of the body.
         body: Kind,
     },
-    /// No hello, however long.
+    /// Too many bytes before the handshake.
     #[error("{HELLO_BYTES_MAX} bytes and no hello among them")]
     NoHello,
-    /// Answers are not read.
+    /// The client does not read its replies.
     #[error("{bytes} bytes of answers unread")]
     Unread {
-        /// How many wait.
+        /// Bytes queued.
         bytes: usize,
     },
-    /// Nothing came in time, or nothing was taken.
+    /// A read or write timed out.
     #[error("nothing came or went in time")]
     Silent,
     /// Taken over by a newer connection of the same peer.
@@ -63,13 +62,13 @@ pub(super) enum End {
     /// The handshake went wrong.
     #[error("handshake: {0}")]
     Handshake(String),
-    /// The other side met us in another data directory.
+    /// The peer knows this node with a different data directory.
     #[error("handshake: knows this node with another data directory")]
     Disowned {
-        /// The highest id that it ever heard of.
+        /// The highest node id that it knows.
         newest: NodeId,
     },
-    /// The operating system.
+    /// An I/O error.
     #[error("{0}")]
     Io(#[from] io::Error),
 }
@@ -85,7 +84,7 @@ pub(super) struct Connection {
     outbox: FrameWriter,
     /// The socket may have bytes for us: set by an event, cleared by a read that would block.
     readable: bool,
-    /// An event said that the other side has closed: behind what is read there is an end to be read.
+    /// The other side has closed, so an end of file follows the buffered data.
     closing: bool,
     ended: bool,
     /// Bytes read before the first message.
@@ -96,8 +95,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Takes a stream into the loop. Events are edge-triggered: what is not read now must be remembered. Refused where too few
-    /// descriptors would be left for the log.
+    /// Registers a stream for edge-triggered events. Fails if too few descriptors would remain for the WAL.
     pub(super) fn new(
         mut stream: TcpStream,
         remote: SocketAddr,
@@ -128,7 +126,7 @@ impl Connection {
         self.remote
     }
 
-    /// An event came.
+    /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
         self.closing |= event.is_read_closed() || event.is_error();
         self.readable |= event.is_readable() || self.closing;
@@ -139,7 +137,7 @@ impl Connection {
         self.readable || !self.inbox.is_empty() || self.ended
     }
 
-    /// Whether the dialled connection stands; an error when it never will.
+    /// Whether the connection is established; an error if connecting failed.
     pub(super) fn connected(&self) -> io::Result<bool> {
         if let Some(error) = self.stream.take_error()? {
             return Err(error);
@@ -155,12 +153,12 @@ impl Connection {
         }
     }
 
-    /// Small messages must not wait for an acknowledgement of the one before.
+    /// Disables Nagle's algorithm.
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
         self.stream.set_nodelay(true)
     }
 
-    /// Notices, after some minutes, a client whose machine has vanished, which would hold its place for ever.
+    /// Enables TCP keepalive, so that a vanished client does not hold its slot forever.
     pub(super) fn set_keepalive(&self) -> io::Result<()> {
         use nix::sys::socket::{setsockopt, sockopt};
         setsockopt(&self.stream, sockopt::KeepAlive, &true)?;
@@ -180,7 +178,7 @@ impl Connection {
                 }
                 Ok(bytes) => {
                     budget = budget.saturating_sub(bytes);
-                    // Less than there was room for: that was all, and what comes later comes with an event of its own.
+                    // A short read drained the socket; further data raises a new event.
                     self.readable = bytes == room || self.closing;
                     self.take_in(&scratch[..bytes])?;
                 }
@@ -192,23 +190,23 @@ impl Connection {
         if self.ended && self.inbox.is_empty() { Err(End::Closed) } else { Ok(()) }
     }
 
-    /// Whether a message has begun to come and is not whole yet.
+    /// Whether a message is partly received.
     pub(super) fn is_receiving(&self) -> bool {
         self.reader.is_amid_frame()
     }
 
-    /// Whether something is half read or not yet written, and no byte has moved since this was asked last.
+    /// Whether a read or write is pending and has made no progress since the last call.
     pub(super) fn is_stuck(&mut self) -> bool {
         !std::mem::take(&mut self.has_moved) && (self.is_receiving() || self.waiting_bytes() > 0)
     }
 
-    /// Gives back memory that was needed for a moment.
+    /// Shrinks the buffers after a burst.
     pub(super) fn rest(&mut self) {
         self.reader.rest();
     }
 
-    /// Reads and forgets, until the other side has closed. For one that was refused: closing at once would make the
-    /// kernel throw away the refusal if anything that was sent is still unread.
+    /// Discards input until the other side closes. Closing with unread data would reset the connection and
+    /// lose our refusal.
     pub(super) fn discard(&mut self, scratch: &mut [u8; READ_BYTES]) -> Result<(), End> {
         self.inbox.clear();
         let mut budget = READ_BYTES_PER_TURN;
@@ -245,7 +243,7 @@ impl Connection {
         self.outbox.waiting_bytes()
     }
 
-    /// Gives the kernel as much as it takes.
+    /// Writes as much as the socket accepts.
     pub(super) fn flush(&mut self) -> Result<(), End> {
         while self.outbox.waiting_bytes() > 0 {
             match self.stream.write(self.outbox.sealed()) {
@@ -262,9 +260,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Says that nothing more will come from here.
+    /// Shuts down the writing side.
     pub(super) fn close_our_side(&self) {
-        // It may be gone already, and then there is nobody to tell.
+        // The other side may already be gone.
         let _gone = self.stream.shutdown(Shutdown::Write);
     }
 
@@ -292,7 +290,7 @@ impl Connection {
     }
 }
 
-/// Whether there are enough behind that of this stream: the kernel gives the lowest number that is free.
+/// Whether enough descriptors remain above this stream's. The kernel allocates the lowest free number.
 fn leaves_descriptors(stream: &TcpStream) -> bool {
     u64::try_from(stream.as_raw_fd()).is_ok_and(|number| number + DESCRIPTORS_KEPT < descriptors_max())
 }

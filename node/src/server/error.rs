@@ -1,4 +1,4 @@
-//! What ends a server, told apart by what a person can do about it.
+//! Fatal server errors, each with a hint for the operator.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use ordeal_client::wire::NodeId;
 use crate::engine::EngineError;
 use crate::storage::StorageError;
 
-/// A server that cannot start, or not go on.
+/// Why a server cannot start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// The address cannot be listened on.
@@ -16,35 +16,36 @@ pub enum ServerError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// The data directory.
+    /// A storage error.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What the data directory remembers does not fit the flags.
+    /// The recovered state does not fit the flags.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// Another node met this one in another data directory. What that held is lost, and with it what this node promised.
+    /// A peer knows this node with a different data directory, so its votes and acknowledged entries are
+    /// lost.
     #[error("{by} knows this node with another data directory: what it had promised is lost")]
     Disowned {
-        /// Who says so.
+        /// That peer.
         by: NodeId,
-        /// The highest id that the others ever heard of.
+        /// The highest node id that the peers know.
         newest: NodeId,
     },
     /// The event loop itself failed.
     #[error("event loop: {what}: {source}")]
     Loop {
-        /// What was tried.
+        /// The failed operation.
         what: &'static str,
-        /// What the operating system answered.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
 impl ServerError {
-    /// What a person can do about it.
+    /// A suggested remedy.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
@@ -71,7 +72,7 @@ impl ServerError {
     }
 }
 
-/// Turns the operating system's answer into ours, for use with `map_err`.
+/// Wraps an I/O error, for use with `map_err`.
 pub(super) fn loop_error(what: &'static str) -> impl FnOnce(io::Error) -> ServerError {
     move |source| ServerError::Loop { what, source }
 }

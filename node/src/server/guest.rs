@@ -1,4 +1,4 @@
-//! One connection that somebody else has dialled: who it is, what its messages come to, and for how long it may keep us waiting.
+//! One inbound connection: its role, the events that its messages become, and its timeouts.
 
 use std::time::Instant;
 
@@ -19,11 +19,11 @@ use crate::raft;
 pub(super) struct Guest {
     pub(super) connection: Connection,
     pub(super) role: GuestRole,
-    /// Whether it is in the lists of these names.
+    /// Whether it is in the `ready` and `unsent` lists.
     pub(super) ready: bool,
     pub(super) unsent: bool,
-    /// When it came or, of a peer, was last heard; of one that leaves, when it was told to; of a client, when it was
-    /// last seen not to be stuck.
+    /// Start of the current timeout: the accept, a peer's last message, the refusal, or a client's last
+    /// progress.
     pub(super) since: Instant,
 }
 
@@ -36,18 +36,18 @@ pub(super) enum GuestRole {
 }
 
 impl Guest {
-    /// One that has said nothing yet.
+    /// Wraps a connection that has not yet sent its handshake.
     pub(super) fn new(connection: Connection, now: Instant) -> Guest {
         Guest { connection, role: GuestRole::Stranger, ready: false, unsent: false, since: now }
     }
 
-    /// Whether it has kept us waiting for too long. To be asked every so often.
+    /// Whether the connection has timed out. Call it periodically.
     pub(super) fn is_overdue(&mut self, now: Instant) -> bool {
         let limit = match self.role {
             GuestRole::Stranger | GuestRole::Leaving => HANDSHAKE_TIMEOUT,
             GuestRole::Peer(_) => PEER_SILENCE_MAX,
             GuestRole::Client => {
-                // Who is listed waits for us.
+                // A listed connection is waiting for us, not stuck.
                 if !self.connection.is_stuck() || self.ready || self.unsent {
                     self.since = now;
                 }
@@ -57,12 +57,12 @@ impl Guest {
         now.saturating_duration_since(self.since) > limit
     }
 
-    /// A client that does not read its answers is not listened to either.
+    /// Backpressure: we stop reading from a client that does not read its replies.
     pub(super) fn is_paused(&self) -> bool {
         self.role == GuestRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
     }
 
-    /// Puts it into the lists that it belongs into.
+    /// Adds the connection to the work lists that apply.
     pub(super) fn list(&mut self, token: usize, ready: &mut Vec<usize>, unsent: &mut Vec<usize>) {
         self.list_ready(token, ready);
         if !self.unsent && self.connection.waiting_bytes() > 0 {
@@ -134,7 +134,7 @@ impl Guest {
             }
             events.push(Event::Peer { from, group: header.group, message });
         }
-        // A long message over a slow line: its sender hears that it is coming, or would give up on us in the middle, and begin anew.
+        // Acknowledge the progress of a large message, or its sender would time out and start over.
         if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= COMING_EVERY {
             self.since = now;
             self.pong();
@@ -144,7 +144,7 @@ impl Guest {
     }
 
     fn pong(&mut self) {
-        // Without room for it there are answers unread, and those say as well that we are here.
+        // If the queue is full, the queued replies also show that we are alive.
         let _queued = self.connection.send(Kind::Pong, GroupId(0), &(), CLIENT_OUT_BYTES_MAX);
     }
 }
@@ -153,7 +153,7 @@ pub(super) fn body<T: DeserializeOwned>(message: &Message) -> Result<T, End> {
     decode(&message.body).map_err(|error| End::Body { kind: message.kind, error })
 }
 
-/// Heartbeats of several groups in one message, and nothing else among them.
+/// Unpacks the coalesced heartbeats of several groups, rejecting any other message.
 fn take_beats(from: NodeId, header: &Message, kind: Kind, events: &mut Vec<Event>) -> Result<(), End> {
     let beats: Vec<(GroupId, raft::Message)> = body(header)?;
     for (group, message) in beats {
@@ -175,7 +175,8 @@ mod tests {
     use super::super::limits::READ_BYTES;
     use super::*;
 
-    /// Whether a client is overdue a long time after this has happened between us and its end, once or again and again.
+    /// Whether a client is overdue a long time after this has happened between us and its end, once or again
+    /// and again.
     fn is_let_go(times: u32, happen: impl Fn(&mut Guest, &mut TcpStream, &mut Poll)) -> bool {
         let (listener, mut poll) = (TcpListener::bind("127.0.0.1:0").unwrap(), Poll::new().unwrap());
         let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

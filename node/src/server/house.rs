@@ -1,4 +1,4 @@
-//! Who may come in, and what they are told.
+//! Admission control: validates handshakes and builds the reply.
 
 use std::net::SocketAddr;
 
@@ -11,23 +11,23 @@ use tracing::warn;
 use super::limits::clients_max;
 use crate::storage::{Acquaintances, Identity, StorageError};
 
-/// What is known at the door.
+/// The state needed to answer a handshake.
 #[derive(Debug)]
 pub(super) struct House {
-    /// Who we are.
+    /// This node's identity.
     pub us: Identity,
-    /// What welcome guests are told.
+    /// The reply to an accepted handshake.
     pub welcome: Welcome,
-    /// With whom our data directory was begun; nobody, where we joined later.
+    /// The initial members; empty if this node joined later.
     pub founders: Vec<NodeId>,
     /// The other nodes.
     pub acquaintances: Acquaintances,
-    /// Why one could not be remembered. A disk that fails is the end of the node.
+    /// A fatal error from persisting a peer's identity.
     pub failure: Option<StorageError>,
 }
 
 impl House {
-    /// Whether somebody may come in beside so many clients.
+    /// Decides whether to accept a handshake, given the current number of clients.
     pub(super) fn admit(&mut self, hello: &Hello, clients: usize) -> Result<(), HandshakeRefusal> {
         if hello.magic != MAGIC || hello.version != PROTOCOL_VERSION {
             return Err(HandshakeRefusal::Version { ours: PROTOCOL_VERSION });
@@ -37,13 +37,13 @@ impl House {
             _ if foreign => Err(HandshakeRefusal::Cluster { ours: self.us.cluster }),
             Role::Client if clients >= clients_max(self.welcome.members.len()) => Err(HandshakeRefusal::Full),
             Role::Client => Ok(()),
-            // A peer knows its cluster.
+            // A peer must name its cluster.
             Role::Peer { .. } if hello.cluster.is_none() => {
                 Err(HandshakeRefusal::Cluster { ours: self.us.cluster })
             }
-            // Member or not: it may know of a membership that we do not know yet (thesis §4.1).
+            // Accept non-members too, since they may have a newer configuration (thesis §4.1).
             Role::Peer { from, to, directory, layout } if to == self.us.node && from != to => {
-                // Who joined later began nothing.
+                // A node that joined later has no initial members to compare.
                 let both_began = !hello.founders.is_empty() && !self.founders.is_empty();
                 if layout != self.us.layout {
                     Err(HandshakeRefusal::Layout { ours: self.us.layout })
@@ -57,7 +57,7 @@ impl House {
         }
     }
 
-    /// The highest id that was ever heard of here.
+    /// The highest known node id.
     fn newest(&self) -> NodeId {
         let members = self.welcome.members.iter().map(|&(member, _)| member);
         members.chain(self.acquaintances.newest()).fold(self.us.node, NodeId::max)
@@ -84,7 +84,7 @@ impl House {
     }
 }
 
-/// An address that nobody could dial is refused before it gets into a log. Of a long one the beginning is told: the answer has to fit a frame.
+/// Refuses an invalid address before it enters a log. The message truncates it to fit a frame.
 pub(super) fn unfit(body: &RequestBody) -> Option<RefusalReason> {
     let addresses: Vec<&String> = match body {
         RequestBody::ChangeMembers {

@@ -1,4 +1,4 @@
-//! The connections that others dial: clients, and peers with what they have to say to us.
+//! All inbound connections, from clients and peers.
 //!
 //! ```text
 //!   accept ──▶ Hello ──┬─ welcome ──▶ Client   requests in, answers out
@@ -29,56 +29,56 @@ use crate::mover::Letter;
 use crate::raft;
 use crate::storage::StorageError;
 
-/// What came in.
+/// An event from the network.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A node of the cluster said something.
+    /// A Raft message.
     Peer { from: NodeId, group: GroupId, message: raft::Message },
-    /// The leader of a group says something to that of another.
+    /// A migration message.
     Letter { from: NodeId, group: GroupId, letter: Box<Letter> },
-    /// The leader of a group says something to the controller.
+    /// A controller command from a group's leader.
     Control(Arc<[u8]>),
-    /// A node of the cluster is there.
+    /// A node-level heartbeat.
     Beat(NodeId),
-    /// A long message is on its way from this node of the cluster to us, or from us to it.
+    /// A large message to or from this peer is in transit.
     LongMessage(NodeId),
-    /// A client asks for something.
+    /// A client request.
     Request { from: ClientKey, request: Request },
-    /// A client is gone.
+    /// A client disconnected.
     ClientGone(ClientKey),
-    /// A node of the cluster has dialled us; it says where it is.
+    /// A peer connected and advertised its address.
     PeerCame { from: NodeId, address: Option<String> },
     /// A peer closed its connection.
     PeerClosed(NodeId),
-    /// A peer has no connection any more, whoever ended it.
+    /// A peer's connection ended, from either side.
     PeerGone(NodeId),
 }
 
 /// All accepted connections.
 ///
-/// Invariants: whoever has something to be read and is not paused is in `ready`, or in `held` while the disk has too much to
-/// write; whoever has something to be written that the kernel has not refused is in `unsent`; each at most once. So a turn costs
-/// what happens in it, however many connections there are.
+/// Invariants: a readable, unpaused connection is in `ready`, or in `held` under disk backpressure. A
+/// writable one with queued output is in `unsent`. Each is listed at most once, so idle connections cost
+/// nothing per turn.
 #[derive(Debug)]
 pub(super) struct Incoming {
     house: House,
-    /// By token. Tokens grow and are never used twice, and so they name clients for the engine as well.
+    /// By token. Tokens are never reused, so they also identify clients to the engine.
     guests: BTreeMap<usize, Guest>,
     next_token: usize,
     ready: Vec<usize>,
     held: Vec<usize>,
     unsent: Vec<usize>,
-    /// When to look next for those who were silent for too long.
+    /// The next timeout check.
     sweep_at: Instant,
     clients: usize,
     /// The newest connection of each peer.
     peers: BTreeMap<NodeId, usize>,
-    /// Who was refused, and why, as far as that was told.
+    /// Rejections that have been logged.
     refused: Told,
 }
 
 impl Incoming {
-    /// No connections; their tokens are counted from `first_token` on.
+    /// Creates an empty set, with tokens starting at `first_token`.
     pub(super) fn new(house: House, first_token: usize, now: Instant) -> Self {
         Incoming {
             house,
@@ -94,7 +94,7 @@ impl Incoming {
         }
     }
 
-    /// Takes an accepted stream. Where there are too many, whoever has said nothing for the longest time goes.
+    /// Adds an accepted stream. At the limit, evicts the oldest unidentified connection.
     pub(super) fn accept(
         &mut self,
         stream: TcpStream,
@@ -123,17 +123,17 @@ impl Incoming {
         }
     }
 
-    /// What welcome guests are told from now on.
+    /// Updates the handshake reply.
     pub(super) fn tell(&mut self, welcome: Welcome) {
         self.house.welcome = welcome;
     }
 
-    /// Why the node must end, if it must.
+    /// Returns a pending fatal error.
     pub(super) fn failure(&mut self) -> Result<(), StorageError> {
         self.house.failure.take().map_or(Ok(()), Err)
     }
 
-    /// An event came for a connection.
+    /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
         let token = event.token().0;
         let Some(guest) = self.guests.get_mut(&token) else { return };
@@ -141,8 +141,8 @@ impl Incoming {
         guest.list(token, &mut self.ready, &mut self.unsent);
     }
 
-    /// Reads what a turn allows from whoever has something to read; not from clients while the disk `is_full`. Members say what it
-    /// has to say as well: how far they are, and that they are there.
+    /// Reads from the ready connections, within the per-turn limits. While the disk queue `is_full`, only
+    /// peers are read.
     pub(super) fn turn(
         &mut self,
         registry: &Registry,
@@ -173,7 +173,7 @@ impl Incoming {
         }
     }
 
-    /// Ends those who were silent for too long.
+    /// Closes connections that have timed out.
     fn sweep(&mut self, registry: &Registry, now: Instant, events: &mut Vec<Event>) {
         self.guests.values_mut().for_each(|guest| guest.connection.rest());
         let overdue = |(&token, guest): (&usize, &mut Guest)| guest.is_overdue(now).then_some(token);
@@ -183,7 +183,8 @@ impl Incoming {
         }
     }
 
-    /// Queues an answer. A client that reads nothing is let go; one that asks for more than its queue holds is told to ask again.
+    /// Queues a reply. If the client's queue is full, a large reply becomes a request to retry; a client that
+    /// reads nothing is disconnected.
     pub(super) fn reply(
         &mut self,
         to: ClientKey,
@@ -191,13 +192,13 @@ impl Incoming {
         registry: &Registry,
         events: &mut Vec<Event>,
     ) {
-        // A client that is gone waits for nothing.
+        // The client may have disconnected.
         let Ok(token) = usize::try_from(to.0) else { return };
         let Some(guest) = self.guests.get_mut(&token) else { return };
         let mut send = |answer, most| guest.connection.send(Kind::Reply, GroupId(0), answer, most);
         let ask_again = match answer.reply {
             Reply::Value(_) | Reply::Changes { .. } => Some(Reply::Refused(RefusalReason::Busy)),
-            // It may be done: who asks again is answered from memory.
+            // The write may have taken effect; a retry gets the cached reply.
             Reply::CasFailed { .. } | Reply::Txn { .. } => Some(Reply::Unknown),
             _ => None,
         };
@@ -216,12 +217,12 @@ impl Incoming {
         }
     }
 
-    /// Gives the kernel what it takes. Of what it does not take it says when it will.
+    /// Writes queued output. A blocked socket raises an event when it is writable again.
     pub(super) fn flush(&mut self, registry: &Registry, events: &mut Vec<Event>) {
         for token in std::mem::take(&mut self.unsent) {
             let Some(guest) = self.guests.get_mut(&token) else { continue };
             let flushed = guest.connection.flush();
-            // Only now, so that one which the kernel refused is not listed again before its event.
+            // Clear this last, so that a blocked connection is not listed again before its event.
             guest.unsent = false;
             guest.list_ready(token, &mut self.ready);
             if let Err(end) = flushed {
@@ -230,7 +231,7 @@ impl Incoming {
         }
     }
 
-    /// Whether there is more to read than a turn allows, also of those who were not read from while the disk was full.
+    /// Whether any connection has unread input, including those that were held back.
     pub(super) fn has_work(&self, is_full: bool) -> bool {
         !self.ready.is_empty() || (!is_full && !self.held.is_empty())
     }
@@ -283,7 +284,7 @@ impl Incoming {
         let Some(guest) = self.guests.get_mut(&token) else { return Ok(()) };
         let remote = guest.connection.remote();
         if let Err(refusal) = answer {
-            // Who is refused comes again, many times a second: each reason is told once.
+            // Rejected peers reconnect many times per second, so log each reason once.
             let role = match hello.role {
                 Role::Client => "client".to_owned(),
                 Role::Peer { from, .. } => from.to_string(),
@@ -292,7 +293,7 @@ impl Incoming {
             if self.refused.is_news(format!("{role}: {reason}")) {
                 warn!(%remote, %role, %reason, "handshake refused");
             }
-            // A stranger's outbox is empty: it takes a refusal.
+            // The queue is still empty, so the refusal fits.
             let _queued = guest.connection.send(Kind::Refused, GroupId(0), &refusal, CLIENT_OUT_BYTES_MAX);
             guest.connection.flush()?;
             guest.connection.close_our_side();
@@ -328,7 +329,7 @@ impl Incoming {
         match guest.role {
             GuestRole::Leaving => debug!(%remote, reason = %end, "refused connection ended"),
             GuestRole::Stranger if matches!(end, End::Closed) => debug!(%remote, "connection ended unused"),
-            // As often as they like: each host's reason is told once.
+            // Log each host's reason once.
             GuestRole::Stranger if self.refused.is_news(format!("{}: {end}", remote.ip())) => {
                 warn!(%remote, reason = %end, "connection of a stranger ended");
             }

@@ -1,4 +1,4 @@
-//! Who leads each group, told when that changes: what people look for first when something was slow.
+//! Logs each group's leader changes, the first thing to check after a latency spike.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use tracing::info;
 use crate::engine::Engine;
 use crate::raft::Term;
 
-/// Who led when it was last told.
+/// The last logged term and leader of each group.
 #[derive(Debug, Default)]
 pub(super) struct Leaders(BTreeMap<GroupId, (Term, Option<NodeId>)>);
 
 impl Leaders {
-    /// Tells what is new.
+    /// Logs the changes since the last call.
     pub(super) fn tell(&mut self, engine: &Engine) {
         for (group, term, leader) in engine.leaders() {
             let told = self.0.entry(group).or_default();

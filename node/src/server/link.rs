@@ -1,4 +1,4 @@
-//! One connection to another node, from the dial to its end.
+//! The lifecycle of one outbound connection to a peer.
 //!
 //! ```text
 //!                dial                connected             welcome
@@ -22,15 +22,15 @@ use super::limits::{DIAL_TIMEOUT, PEER_OUT_BYTES_MAX, PING_AFTER, PONG_TIMEOUT, 
 use crate::raft;
 use crate::storage::Identity;
 
-/// What this node says of itself when it dials.
+/// This node's side of the handshake.
 #[derive(Debug)]
 pub(super) struct Us {
     pub(super) identity: Identity,
-    /// By which others know us.
+    /// Our data directory's id.
     pub(super) directory: DirectoryId,
-    /// What we advertise ourselves as.
+    /// Our advertised address.
     pub(super) address: String,
-    /// With whom our data directory was begun.
+    /// The initial members.
     pub(super) founders: Vec<NodeId>,
 }
 
@@ -38,25 +38,25 @@ pub(super) struct Us {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) to: NodeId,
-    /// Where it may be: when a dial fails, the next one goes to the next of these.
+    /// Candidate addresses, tried round-robin.
     pub(super) addresses: Vec<SocketAddr>,
     /// Which of them is dialled.
     pub(super) place: usize,
     pub(super) phase: Phase,
-    /// Heartbeats of this turn, and answers to such: those of many groups leave as one message. At most a few a group.
+    /// This turn's heartbeats and replies, which are coalesced into one message.
     pub(super) beats: Vec<(GroupId, raft::Message)>,
-    /// Why the last dial was refused, and told.
+    /// The last logged rejection reason.
     pub(super) refused: String,
-    /// It said, unasked, that a long message of ours is on its way there.
+    /// Whether the peer reported that it is receiving a large message from us.
     pub(super) is_taking: bool,
     /// Messages dropped since the link was last up or full, for the log.
     pub(super) dropped: u64,
 }
 
-/// How far it is.
+/// The connection state.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Nobody's place.
+    /// An unused slot.
     Vacant,
     Resting {
         until: Instant,
@@ -77,7 +77,7 @@ pub(super) enum Phase {
 }
 
 impl Link {
-    /// Queues the heartbeats of this turn, and the answers to such.
+    /// Queues this turn's coalesced heartbeats and replies.
     pub(super) fn send_beats(&mut self) {
         if self.beats.is_empty() {
             return;
@@ -156,7 +156,7 @@ impl Link {
                     Some(pinged) => in_time(pinged, PONG_TIMEOUT, now),
                     None if now.saturating_duration_since(*heard) >= PING_AFTER => {
                         *pinged = Some(now);
-                        // A full outbox has no room for it, and is a sign of life in question all the same.
+                        // If the queue is full, the ping timeout still applies.
                         let _full = connection.send(Kind::Ping, GroupId(0), &(), PEER_OUT_BYTES_MAX);
                         Ok(())
                     }
@@ -207,7 +207,7 @@ fn in_time(since: Instant, limit: Duration, now: Instant) -> Result<(), End> {
     if now.saturating_duration_since(since) > limit { Err(End::Silent) } else { Ok(()) }
 }
 
-/// Whoever answers must be the node that was meant, as a forwarded port may lead anywhere.
+/// Verifies the peer's identity, since a forwarded port may lead anywhere.
 fn check_welcome(us: &Identity, to: NodeId, message: &Message) -> Result<(), End> {
     match message.kind {
         Kind::Welcome => {

@@ -1,7 +1,7 @@
-//! The connections that this node dials: one to each other member, for what it has to say to it; and one to each node of
-//! the cluster that has dialled us, member or not, for it may know more than we do and wants an answer (thesis §4.1).
+//! All outbound connections: one to each member, and one to each peer that connected to us, since it may have
+//! a newer configuration and need replies (thesis §4.1).
 //!
-//! A link that is not up drops what it is given: Raft sends again, and what is old by then is worth nothing.
+//! A link that is down drops its messages. Raft retransmits whatever is still relevant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,27 +25,27 @@ use crate::raft;
 #[derive(Debug)]
 pub(super) struct Links {
     us: Us,
-    /// Where some are dialled instead of where they are said to be.
+    /// Address overrides from `--dial`.
     dial: BTreeMap<NodeId, SocketAddr>,
-    /// Where the flags say that they are: of use where the log does not know that they have moved.
+    /// Addresses from `--member`, useful if the log's are out of date.
     flags: BTreeMap<NodeId, SocketAddr>,
-    /// Others that belong to our groups, and others that have dialled us, with where they say they are.
+    /// Advertised addresses of the members and, below, of the peers that connected to us.
     members: BTreeMap<NodeId, String>,
     guests: BTreeMap<NodeId, String>,
-    /// By place, from which their tokens follow. Places are used again.
+    /// Slots, which are reused. A slot's index determines its token.
     links: Vec<Link>,
     by_node: BTreeMap<NodeId, usize>,
     first_token: usize,
     chance: Pcg64,
-    /// Members that closed a link that was up, and members whose link came up, not told to anybody yet.
+    /// Unreported disconnections and, below, new connections.
     closed: Vec<NodeId>,
     up: Vec<NodeId>,
-    /// Who met us in another data directory, and the highest id that each of them ever heard of.
+    /// Peers that know us with a different data directory, and the highest id that each knows.
     disowned_by: BTreeMap<NodeId, NodeId>,
 }
 
 impl Links {
-    /// No links yet; their tokens are [`LINKS_MAX`] from `first_token` on.
+    /// Creates an empty set that uses [`LINKS_MAX`] tokens from `first_token`.
     pub(super) fn new(
         us: Us,
         dial: BTreeMap<NodeId, SocketAddr>,
@@ -69,15 +69,14 @@ impl Links {
         }
     }
 
-    /// These are the members now.
+    /// Updates the members.
     pub(super) fn follow(&mut self, members: &BTreeMap<NodeId, String>, registry: &Registry, now: Instant) {
         self.members.clone_from(members);
         self.members.remove(&self.us.identity.node);
         self.relink(registry, now);
     }
 
-    /// A node of the cluster has dialled us, and says where it is.
-    /// It is there, so a link to it that rests has rested long enough.
+    /// Records that a peer connected to us, and ends the reconnect delay of our link to it.
     pub(super) fn came(&mut self, guest: NodeId, address: Option<String>, registry: &Registry, now: Instant) {
         let link = self.by_node.get(&guest).and_then(|&place| self.links.get_mut(place));
         if let Some(Link { phase: Phase::Resting { until }, .. }) = link {
@@ -91,20 +90,20 @@ impl Links {
             self.relink(registry, now);
             let link = self.by_node.get(&guest).and_then(|&place| self.links.get_mut(place));
             if let Some(link) = link.filter(|link| matches!(link.phase, Phase::Resting { .. })) {
-                // Nobody knows better where it is than itself, a moment ago.
+                // Prefer the address that the peer has just advertised.
                 let place = link.addresses.iter().position(|address| Some(*address) == said);
                 link.place = place.unwrap_or(link.place);
             }
         }
     }
 
-    /// Its connection has ended.
+    /// Records that a peer's inbound connection ended.
     pub(super) fn gone(&mut self, guest: NodeId, registry: &Registry, now: Instant) {
         self.guests.remove(&guest);
         self.relink(registry, now);
     }
 
-    /// A link to each member and guest, where it is now, and to nobody else.
+    /// Opens and closes links to match the members and connected peers.
     fn relink(&mut self, registry: &Registry, now: Instant) {
         let mut wanted = self.wanted();
         for (node, place) in self.by_node.clone() {
@@ -112,7 +111,7 @@ impl Links {
             let known =
                 wanted.get(&node).and_then(|wanted| wanted.iter().position(|it| *it == link.address()));
             if let Some(place) = known {
-                // It may be elsewhere by now: then this link ends, and the next one leads there.
+                // If the peer has moved, this link fails and the next attempt uses the new address.
                 (link.place, link.addresses) = (place, wanted.remove(&node).expect("looked up just now"));
                 continue;
             }
@@ -157,7 +156,7 @@ impl Links {
         }
     }
 
-    /// Who is to be linked to, and where each may be: first as the log says, then as it says itself, then as the flags do.
+    /// Each peer's candidate addresses: from the log, from its handshake, then from the flags.
     fn wanted(&self) -> BTreeMap<NodeId, Vec<SocketAddr>> {
         let mut wanted: BTreeMap<NodeId, Vec<SocketAddr>> = BTreeMap::new();
         for (&node, text) in self.members.iter().chain(&self.guests) {
@@ -174,7 +173,7 @@ impl Links {
         wanted
     }
 
-    /// An event came for a link.
+    /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
         let place = event.token().0.checked_sub(self.first_token);
         if let Some(link) = place.and_then(|place| self.links.get_mut(place))
@@ -195,7 +194,7 @@ impl Links {
         self.post(to, message.kind(), group, &message);
     }
 
-    /// Queues what is no message of Raft, or drops it where the link is down or full: who wrote it writes again.
+    /// Queues a non-Raft message, or drops it if the link is down or full. The sender retries.
     pub(super) fn post(&mut self, to: NodeId, kind: Kind, group: GroupId, body: &impl Serialize) {
         let Some(link) = self.link_up(to) else { return };
         let Phase::Up { connection, .. } = &mut link.phase else { return };
@@ -206,7 +205,7 @@ impl Links {
     /// The link to a node, if something can be sent over it.
     fn link_up(&mut self, to: NodeId) -> Option<&mut Link> {
         let Some(link) = self.by_node.get(&to).and_then(|&place| self.links.get_mut(place)) else {
-            // No member any more, or one that has dialled us and is gone.
+            // A removed member, or a peer that has disconnected.
             debug!(%to, "message to somebody without a link");
             return None;
         };
@@ -217,7 +216,7 @@ impl Links {
         Some(link)
     }
 
-    /// Says that we are here, for all groups at rest. Raft does not miss a beat that finds no link, or a full one.
+    /// Sends a node-level heartbeat for the quiesced groups, if the link allows.
     pub(super) fn beat(&mut self, to: NodeId) {
         let link = self.by_node.get(&to).and_then(|&place| self.links.get_mut(place));
         if let Some(Link { phase: Phase::Up { connection, .. }, .. }) = link {
@@ -225,7 +224,7 @@ impl Links {
         }
     }
 
-    /// Reads what came back, moves handshakes on, dials, pings and gives up, as the time is.
+    /// Reads replies and runs handshakes, reconnects, pings and timeouts.
     pub(super) fn turn(
         &mut self,
         registry: &Registry,
@@ -252,7 +251,7 @@ impl Links {
         }
     }
 
-    /// Gives the kernel what it takes.
+    /// Writes queued output.
     pub(super) fn flush(&mut self, registry: &Registry, now: Instant) {
         for place in 0..self.links.len() {
             let link = &mut self.links[place];
@@ -267,26 +266,25 @@ impl Links {
         }
     }
 
-    /// Members that closed their end since this was asked last: perhaps they are gone.
+    /// The peers that closed their connection since the last call.
     pub(super) fn take_closed(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.closed)
     }
 
-    /// Members that can be told something since this was asked last.
+    /// The peers whose link came up since the last call.
     pub(super) fn take_up(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.up)
     }
 
-    /// One of those who do not listen to us, as our data directory is not the one that they know: when most of the others do not, for one
-    /// alone may be wrong. Not about a node that began with `nothing`: that one has no word of its own to set against theirs. And the
-    /// highest id that any of them ever heard of.
+    /// If a majority of peers reject our data directory, returns one of them and the highest id that they
+    /// know. One peer is enough if we started with `nothing`.
     pub(super) fn disowned_by(&self, nothing: bool) -> Option<(NodeId, NodeId)> {
         let disowned = nothing || 2 * self.disowned_by.len() > self.by_node.len();
         let newest = self.disowned_by.values().max().filter(|_| disowned)?;
         Some((*self.disowned_by.first_key_value()?.0, *newest))
     }
 
-    /// Whether there is more to read than a turn allows, or something to be told.
+    /// Whether there is unread input or an unreported event.
     pub(super) fn has_work(&self) -> bool {
         let untold = !self.closed.is_empty() || !self.up.is_empty();
         untold
@@ -323,7 +321,7 @@ impl Links {
                 if matches!(end, End::Closed | End::Silent | End::Io(_)) {
                     debug!(peer = %link.to, %address, reason = %end, "dial failed");
                 } else if std::mem::replace(&mut link.refused, end.to_string()) != end.to_string() {
-                    // Once, and not with each dial.
+                    // Log once, not at every attempt.
                     warn!(peer = %link.to, %address, reason = %end, "dial refused");
                 }
                 connection.close(registry);

@@ -1,5 +1,5 @@
-//! What the disk lost and the others have not sent back yet, told again and again: one line at the start scrolls away, and
-//! a group that waits for a disk which is switched off looks like one that is only slow.
+//! Periodically logs the entries that still await repair. Otherwise a group that waits for an offline replica
+//! would merely look slow.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::{GroupId, NodeStatus};
 use tracing::{info, warn};
 
-/// So often it is told: often enough to stand in the last page of any log, seldom enough to drown nothing.
+/// Logging interval.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// How many entries each group lacks: only those that lack any.
+/// The number of lost entries in each affected group.
 #[derive(Debug)]
 pub(super) struct Losses {
     lost: BTreeMap<GroupId, u64>,
@@ -18,17 +18,17 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// Those that a start has found, and told.
+    /// Starts with the losses found and logged at start-up.
     pub(super) fn found(status: &NodeStatus, now: Instant) -> Losses {
         Losses { lost: lacking(status), next: now + TELL_EVERY }
     }
 
-    /// Whether it is time to look. Nothing is lost but at a start, so that a healthy node never does.
+    /// Whether a check is due. Losses arise only at start-up, so never on a healthy node.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         !self.lost.is_empty() && self.next <= now
     }
 
-    /// Tells what is still missing, and what came back since.
+    /// Logs remaining losses and completed repairs.
     pub(super) fn tell(&mut self, status: &NodeStatus, now: Instant) {
         for (group, lost) in self.look(lacking(status), now) {
             if lost == 0 {
@@ -43,7 +43,7 @@ impl Losses {
         }
     }
 
-    /// What each that lacked something lacks now.
+    /// Returns the current count for each previously affected group.
     fn look(&mut self, lost: BTreeMap<GroupId, u64>, now: Instant) -> Vec<(GroupId, u64)> {
         let known = std::mem::replace(&mut self.lost, lost);
         self.next = now + TELL_EVERY;

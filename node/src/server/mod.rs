@@ -1,5 +1,5 @@
-//! The hands of a node: one event loop that moves bytes and events between sockets, clock, disk and engine, two threads that write
-//! the log (`disk/`), and one for snapshots (`snapshots.rs`). It decides nothing.
+//! The node's I/O: an event loop that connects the engine to sockets, the clock and the disk. Two threads
+//! write the WAL (`disk/`) and one handles snapshots (`snapshots.rs`). A *turn* is one iteration of the loop.
 //!
 //! ```text
 //!   one turn:   wait ──▶ what the disk has done ──▶ read links, peers, clients ──▶ ticks ──▶ drive the engine ──▶ write
@@ -9,9 +9,9 @@
 //!                             └─ Reply ───▶ the client's frame of this turn
 //! ```
 //!
-//! A read from a socket comes before the ticks of the same turn, so that a process that was stopped for a while hears what
-//! happened meanwhile before it feels the time. Every limit is named in `limits.rs`. What is wrong with a connection ends
-//! that connection; what is wrong with the disk, or with a promise of ours, ends the process.
+//! Sockets are read before ticks are delivered, so a process that was paused sees its messages before its
+//! timers fire. All limits are in `limits.rs`. A connection error closes that connection; a disk error or a
+//! violated invariant ends the process.
 
 mod clock;
 mod connection;
@@ -71,7 +71,7 @@ const FIRST_LINK: usize = 3;
 /// Events taken from the kernel at once; the rest come in the next turn.
 const EVENTS_PER_TURN: usize = 1_024;
 
-/// A node at work.
+/// A running node.
 pub struct Server {
     poll: Poll,
     listener: TcpListener,
@@ -80,22 +80,22 @@ pub struct Server {
     links: Links,
     incoming: Incoming,
     engine: Engine,
-    /// Before the disk, which holds the directory's lock: whoever starts there next finds nobody who still writes.
+    /// Declared before `disk`, so that it stops writing before the directory lock is released.
     snapshots: SnapshotThread,
     disk: Disk,
-    /// Whether the data directory remembered nothing.
+    /// Whether the data directory was empty at start-up.
     began_with_nothing: bool,
-    /// Whether the engine was told that the disk is full.
+    /// Whether the engine knows that the disk is full.
     lacks_space: bool,
     losses: Losses,
     leaders: Leaders,
     clock: Clock,
     started: Instant,
-    /// Whether somebody may be waiting to be accepted.
+    /// Whether connections may be waiting to be accepted.
     accepting: bool,
     accept_from: Instant,
     scratch: Box<[u8; READ_BYTES]>,
-    /// What came in during this turn.
+    /// Events received in this turn.
     came: Vec<Event>,
 }
 
@@ -124,24 +124,24 @@ impl StopHandle {
 }
 
 impl Server {
-    /// Listens on the configured address, opens the data directory, and is ready to run.
+    /// Binds the configured address and opens the data directory.
     ///
     /// # Errors
-    /// [`ServerError`], also for everything that is wrong with the data directory.
+    /// If either fails.
     pub fn bind(config: &NodeConfig) -> Result<Server, ServerError> {
         Server::bind_tuned(config, Tuning::default())
     }
 
     pub(crate) fn bind_tuned(config: &NodeConfig, tuning: Tuning) -> Result<Server, ServerError> {
         let listen = |source| ServerError::Listen { address: config.listen, source };
-        // First the address: whoever started the same node twice is told so before anything is touched.
+        // Bind first, so that starting a node twice fails before it touches any file.
         Server::open_tuned(config, tuning, StdListener::bind(config.listen).map_err(listen)?)
     }
 
-    /// As [`Server::bind`], on a listener that there is already.
+    /// Like [`Server::bind`], with an existing listener.
     ///
     /// # Errors
-    /// [`ServerError`], also for everything that is wrong with the data directory.
+    /// If the data directory or the event loop cannot be set up.
     pub fn open(config: &NodeConfig, listener: StdListener) -> Result<Server, ServerError> {
         Server::open_tuned(config, Tuning::default(), listener)
     }
@@ -173,7 +173,7 @@ impl Server {
         registry.register(&mut listener, LISTENER, Interest::READABLE).map_err(loop_error("listener"))?;
         let waker = Waker::new(registry, WAKER).map_err(loop_error("waker"))?;
 
-        // Two nodes of a cluster with one seed must not dial in step.
+        // Nodes that share a seed must not reconnect in lockstep.
         let chance = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
         let address = config.members.get(&us.node).map_or_else(String::new, ToString::to_string);
         let (dial, flags) = (config.dial.clone(), config.members.clone());
@@ -209,24 +209,24 @@ impl Server {
         })
     }
 
-    /// Where this node listens: the actual port, where 0 was asked for.
+    /// The bound address, with the actual port.
     ///
     /// # Errors
-    /// [`ServerError::Loop`] when the operating system does not say.
+    /// [`ServerError::Loop`] if the system call fails.
     pub fn address(&self) -> Result<SocketAddr, ServerError> {
         self.listener.local_addr().map_err(loop_error("listener"))
     }
 
-    /// Something to stop this server with.
+    /// Returns a handle that stops this server.
     #[must_use]
     pub fn stop_handle(&self) -> StopHandle {
         self.stop.clone()
     }
 
-    /// Takes SIGTERM and SIGINT of the process as a wish to stop.
+    /// Makes SIGTERM and SIGINT stop the server gracefully.
     ///
     /// # Errors
-    /// [`ServerError::Loop`] when the signals cannot be had.
+    /// [`ServerError::Loop`] if the handlers cannot be installed.
     pub fn stop_on_signals(&mut self) -> Result<(), ServerError> {
         let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(loop_error("signals"))?;
         self.poll
@@ -237,10 +237,10 @@ impl Server {
         Ok(())
     }
 
-    /// Works until it is told to stop.
+    /// Runs until stopped.
     ///
     /// # Errors
-    /// [`ServerError`] when the disk or the event loop fails: the node must not go on then, and nothing was tried twice.
+    /// If the disk or the event loop fails. Such errors are fatal and never retried.
     pub fn run(&mut self) -> Result<(), ServerError> {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         while !self.stop.stop.load(Ordering::Acquire) {
@@ -251,7 +251,7 @@ impl Server {
         Ok(())
     }
 
-    /// Lets others lead what is led here, so that nobody waits for an election timeout (thesis §3.10).
+    /// Transfers all leaderships before shutdown, which saves an election timeout (thesis §3.10).
     fn hand_over(&mut self, events: &mut Events) -> Result<(), ServerError> {
         let until = Instant::now() + HANDOVER_MAX;
         self.engine.handle(Input::HandOver);
@@ -281,14 +281,14 @@ impl Server {
         if let Some((by, newest)) = self.links.disowned_by(self.began_with_nothing) {
             return Err(ServerError::Disowned { by, newest });
         }
-        // What is not read waits with the sockets' buffers, and then with those who write to us.
+        // Backpressure: unread data fills the socket buffers and then blocks the senders.
         let is_full = self.disk.is_full();
         self.incoming.turn(self.poll.registry(), &mut self.scratch, now, is_full, &mut self.came);
         self.incoming.failure()?;
-        // Behind those who say who they are: where there are too many, others go.
+        // Accept after reading handshakes, because new connections may evict unidentified ones.
         self.accept(now);
         self.take_in(now);
-        // A clock that was read after the requests were: no read is confirmed by a lease that ended before it came.
+        // Read the clock after the requests, so that an expired lease cannot confirm a read.
         let due = self.clock.due(Instant::now());
         for _ in 0..due.ticks {
             self.engine.handle(Input::Tick);
@@ -306,7 +306,7 @@ impl Server {
         Ok(())
     }
 
-    /// Tells when the disk is full, and when there is space again.
+    /// Reports when the disk fills up and when it has space again.
     fn look_at_space(&mut self) {
         let lacks = self.disk.lacks_space();
         if lacks == self.lacks_space {
@@ -382,7 +382,7 @@ impl Server {
         }
     }
 
-    /// Hands the engine what came in during this turn.
+    /// Passes this turn's events to the engine.
     fn take_in(&mut self, now: Instant) {
         for event in std::mem::take(&mut self.came) {
             match event {
@@ -418,7 +418,7 @@ impl Server {
                 Event::PeerClosed(peer) => self.engine.handle(Input::PeerClosed(peer)),
             }
         }
-        // Behind what the member said before it went.
+        // After the peer's last messages.
         for peer in self.links.take_closed() {
             self.engine.handle(Input::PeerClosed(peer));
         }
@@ -427,7 +427,7 @@ impl Server {
         }
     }
 
-    /// Does what the engine wants, until it wants nothing more.
+    /// Executes the engine's outputs until there are none.
     fn drive(&mut self, now: Instant) {
         while let Some(output) = self.engine.poll() {
             match output {
@@ -492,7 +492,7 @@ impl Store for Storage {
     }
 }
 
-/// Another number for each start: the time, and for two within a nanosecond, or with a clock set back, the process.
+/// A number that differs at every start. The process id guards against a clock that was set back.
 fn incarnation() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX) ^ (u64::from(std::process::id()) << 40)

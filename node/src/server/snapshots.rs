@@ -1,5 +1,5 @@
-//! The thread that turns states into snapshots and writes them aside, and likewise those of a leader, and turns them into
-//! states, one at a time, while the loop and the log go on: the state it is given is a copy that shares what was not changed since.
+//! The background thread that serializes, stores and restores snapshots, one at a time. It works on
+//! copy-on-write clones of the state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::engine::{Input, RestoreJob, SnapshotJob, StoreJob, TakenSnapshot};
 use crate::shard::Leftover;
 use crate::storage::{SnapshotFiles, Snapshots, StorageError};
 
-/// So many shards wait to be dropped: while a long snapshot is written, hundreds may leave.
+/// Discarded shards that may queue up while a large snapshot is written.
 const LEFTOVERS_MAX: usize = 512;
 
-/// A group takes one snapshot at a time, stores one, and restores one, and so does the controller's.
+/// Each group has at most one job of each kind.
 const JOBS_MAX: usize = 3 * (GROUPS_MAX as usize + 1) + LEFTOVERS_MAX;
 
-/// The loop goes first, where cores are few: a state of 100 MB takes a core for a tenth of a second.
+/// Lower priority than the event loop: a 100 MB state takes a core for 100 ms.
 const NICE: i32 = 10;
 
-/// What the thread does.
+/// A job for the thread.
 #[derive(Debug)]
 enum Job {
     Take(Box<SnapshotJob>),
@@ -37,10 +37,10 @@ enum Job {
 /// How many jobs wait for the thread.
 #[derive(Debug, Default)]
 struct Waiting {
-    /// Snapshots of leaders, behind which a group's votes may wait, and those to be made states.
+    /// Jobs for received snapshots, which block their group.
     urgent: AtomicUsize,
     leftovers: AtomicUsize,
-    /// Whether the one at work is late.
+    /// Whether the current job is overdue.
     is_late: AtomicBool,
 }
 
@@ -54,7 +54,7 @@ impl Waiting {
     }
 }
 
-/// The loop's end of the thread. Dropped, it has the thread give up what it has, and waits for that.
+/// The event loop's handle. Dropping it aborts the current job and joins the thread.
 #[derive(Debug)]
 pub(super) struct SnapshotThread {
     files: Snapshots,
@@ -65,10 +65,10 @@ pub(super) struct SnapshotThread {
 }
 
 impl SnapshotThread {
-    /// Starts the thread; it wakes the loop with `waker`.
+    /// Starts the thread, which wakes the loop with `waker`.
     ///
     /// # Errors
-    /// [`ServerError::Loop`] when there is no thread to be had.
+    /// [`ServerError::Loop`] if it cannot be spawned.
     pub(super) fn start(files: Snapshots, waker: Arc<Waker>) -> Result<SnapshotThread, ServerError> {
         let (jobs, theirs) = sync_channel(JOBS_MAX);
         let (theirs_done, done) = channel();
@@ -81,30 +81,30 @@ impl SnapshotThread {
         Ok(SnapshotThread { files: ours, jobs: Some(jobs), waiting, done, thread: Some(thread) })
     }
 
-    /// Hands a state over, to be made a snapshot.
+    /// Queues a state for serialization.
     pub(super) fn take(&self, job: SnapshotJob) {
         self.give(Job::Take(Box::new(job)));
     }
 
-    /// Hands a snapshot of a leader over, to be made durable.
+    /// Queues a received snapshot for storing.
     pub(super) fn store(&self, job: StoreJob) {
         self.give(Job::Store(job));
     }
 
-    /// Hands a snapshot over, to be made a state.
+    /// Queues a snapshot for decoding.
     pub(super) fn restore(&self, job: RestoreJob) {
         self.give(Job::Restore(job));
     }
 
-    /// Hands over what is to be dropped.
+    /// Queues data to be dropped.
     pub(super) fn discard(&self, leftover: Leftover) {
-        // What is too much is dropped here: that holds the loop up, and nothing else.
+        // Over the limit, drop it here, which only delays the loop.
         if self.waiting.leftovers.load(Ordering::Relaxed) < LEFTOVERS_MAX {
             self.give(Job::Discard(leftover));
         }
     }
 
-    /// Has the thread do without rests, or not.
+    /// Disables throttling while `is_late`.
     pub(super) fn hurry(&self, is_late: bool) {
         self.waiting.is_late.store(is_late, Ordering::Relaxed);
     }
@@ -117,10 +117,10 @@ impl SnapshotThread {
         assert!(sent, "there is room for all jobs, and the thread lives as long as the server");
     }
 
-    /// A snapshot that is done, and durable; or a state.
+    /// Returns a finished job, if any.
     ///
     /// # Errors
-    /// When it could not be written. The process must end.
+    /// A fatal write error.
     pub(super) fn news(&self) -> Result<Option<Input>, ServerError> {
         match self.done.try_recv() {
             Ok(done) => Ok(Some(done?)),
@@ -137,9 +137,9 @@ fn work(
     done: &Sender<Result<Input, StorageError>>,
     waker: &Waker,
 ) {
-    // Of this thread alone, as Linux has it. If that is refused, it is as urgent as the others.
+    // On Linux this affects only the calling thread. Failure is harmless.
     let _ = rustix::process::setpriority_process(None, NICE);
-    // One a group, at most.
+    // At most one per group.
     let mut stuck: VecDeque<StoreJob> = VecDeque::new();
     while let Some(job) = next(jobs, waiting, &mut stuck).filter(|_| !files.is_ending()) {
         let result = match job {
@@ -154,7 +154,7 @@ fn work(
                 }
             }
             Job::Store(job) => match files.write(job.group, &job.snapshot) {
-                // The member has none of what it replaces any more: it waits for space.
+                // The snapshot has already replaced the log, so it must wait for space.
                 Err(error) if error.is_no_space() => {
                     stuck.push_back(job);
                     continue;
@@ -171,7 +171,7 @@ fn work(
             return;
         }
         if let Err(error) = waker.wake() {
-            // The next tick, 10 ms later, looks as well.
+            // The loop also checks at the next tick.
             tracing::warn!(reason = %error, "snapshot done without a wake-up");
         }
     }
@@ -192,13 +192,13 @@ fn take(files: &Snapshots, job: SnapshotJob, waiting: &Waiting) -> Result<TakenS
         })?;
         return Ok(job.written(bytes));
     }
-    // It is short, or a follower waits for it.
+    // The snapshot is small, or a follower needs it in memory.
     let taken = job.run();
     files.write(taken.group, &taken.snapshot)?;
     Ok(taken)
 }
 
-/// The next job; while one waits for space, that one after a while. None when it is time to end.
+/// The next job, periodically retrying those that wait for space. `None` at shutdown.
 fn next(jobs: &Receiver<Job>, waiting: &Waiting, stuck: &mut VecDeque<StoreJob>) -> Option<Job> {
     let job = if stuck.is_empty() {
         jobs.recv().ok()?
@@ -220,7 +220,7 @@ impl Drop for SnapshotThread {
         self.files.end();
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
-            // A thread that panicked has said so already.
+            // The panic has already been reported.
             let _panicked = thread.join();
         }
     }

@@ -1,15 +1,15 @@
-//! What the log has told of whom this node turned away: those come again, many times a second.
+//! Logs each reason for rejecting a connection once, because rejected peers reconnect many times per second.
 
 use std::collections::BTreeSet;
 
 use super::limits::REFUSALS_TOLD_MAX;
 
-/// Each reason, once.
+/// The reasons already logged.
 #[derive(Debug, Default)]
 pub(super) struct Told(BTreeSet<String>);
 
 impl Told {
-    /// Whether this was not told yet. Beyond so many nothing is any more.
+    /// Records `reason` and returns whether to log it. Always false once the set is full.
     pub(super) fn is_news(&mut self, reason: String) -> bool {
         self.0.len() < REFUSALS_TOLD_MAX && self.0.insert(reason)
     }

@@ -1,30 +1,30 @@
-//! What a watcher is told of a shard: its changes behind a mark, and up to where that is all.
+//! Reads a shard's changes after a mark, for watches.
 //!
-//! A replica tells only what it has applied while its group owned the shard, and that never becomes untrue: its state is what every
-//! other one is or was after the same entries. One that is behind, or does not own the shard any more without knowing it yet,
-//! tells less, and nothing wrong: `upto` is the last entry that it has applied, in the epoch in which it owns the shard, and later
-//! changes have later versions, here and at later owners.
+//! A replica reports only entries that it applied while its group owned the shard, so a stale replica reports
+//! less but nothing wrong. `upto` is its last applied entry in that epoch, and every later change, at any
+//! owner, has a later version.
 
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Version};
 
 use super::machine::{Machine, refusal};
 
-/// What there is to tell.
+/// A batch of changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     /// The changes, in order.
     pub changes: Vec<Change>,
-    /// Up to here they are all.
+    /// The position up to which the batch is complete.
     pub upto: Mark,
     /// Bytes of their keys and values.
     pub bytes: usize,
 }
 
 impl Machine {
-    /// The changes of a shard behind a mark, until so many bytes are reached; without a mark none, and how far the shard is.
+    /// Returns a shard's changes after a mark, up to a byte limit. Without a mark, returns only the current
+    /// position.
     ///
     /// # Errors
-    /// Why it is not told here.
+    /// If the shard is not served here or the changes are no longer retained.
     pub fn changes(
         &self,
         shard: ShardId,

@@ -1,4 +1,4 @@
-//! What stands in the log of a data group: a closed set of commands.
+//! The commands in a data group's log.
 //!
 //! ```text
 //!   command  :=  version u8 | head | payload
@@ -10,7 +10,7 @@
 //!             |  parcel …                          of a part of a shard that moves
 //! ```
 //!
-//! Keys and values stand at the end and as they are, so that the state shares a put's bytes with the log.
+//! Keys and values come last and unencoded, so that the state can share a put's bytes with the log.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::kv::Op;
 /// Version of the encoding: the first byte of every command.
 pub const COMMAND_VERSION: u8 = 3;
 
-/// What a command takes beside its keys and values, at most: numbers of up to 9 bytes each.
+/// Upper bound on a command's size without its keys and values.
 const COMMAND_BYTES: usize = 64;
 
 /// A change of a data group's state.
@@ -38,22 +38,22 @@ pub enum Command<'a> {
     Write {
         /// The shard of the key.
         shard: ShardId,
-        /// Who writes.
+        /// The client's session.
         session: SessionId,
-        /// Which of the session's writes.
+        /// The write's sequence number.
         sequence: u64,
-        /// No write of the session up to this one will be asked for again.
+        /// The client will not retry writes up to this number.
         settled: u64,
         /// The key.
         key: &'a [u8],
-        /// What to do with it.
+        /// The modification.
         op: Op<'a>,
     },
-    /// A step of a move.
+    /// A step of a migration.
     Move {
         /// The shard.
         shard: ShardId,
-        /// The move.
+        /// The migration.
         id: MoveId,
         /// The step.
         step: Step<'a>,
@@ -68,7 +68,7 @@ enum Head {
     Move { shard: ShardId, id: MoveId, step: StepHead },
 }
 
-/// A step without its parcel, of which it holds the length.
+/// A step with only the length of its chunk.
 #[derive(Serialize, Deserialize)]
 enum StepHead {
     ExportBegin { epoch: u64, to: GroupId },
@@ -92,22 +92,22 @@ enum OpHead {
     Txn(usize),
 }
 
-/// Bytes that are no command of this build.
+/// Why a command cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Of another build.
+    /// Unsupported format version.
     #[error("command of version {found}, this build reads {COMMAND_VERSION}")]
     Version {
         /// Its first byte.
         found: u8,
     },
-    /// Not even a version.
+    /// The command is empty.
     #[error("command without a byte")]
     Empty,
     /// The head does not decode.
     #[error(transparent)]
     Head(#[from] DecodeError),
-    /// The payload is not what the head says.
+    /// The payload's length differs from the header's.
     #[error("payload of {found} bytes, of which its head says something else")]
     Payload {
         /// Its length.
@@ -116,7 +116,7 @@ pub enum CommandError {
 }
 
 impl<'a> Command<'a> {
-    /// The bytes for the log.
+    /// Encodes the command.
     #[must_use]
     pub fn encode(&self) -> Arc<[u8]> {
         let (head, payload) = self.parts();
@@ -128,10 +128,10 @@ impl<'a> Command<'a> {
         bytes.into()
     }
 
-    /// Reads what [`Command::encode`] wrote.
+    /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
-    /// [`CommandError`] when it did not.
+    /// If the bytes are not a valid command.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, CommandError> {
         let (&version, body) = bytes.split_first().ok_or(CommandError::Empty)?;
         if version != COMMAND_VERSION {
@@ -161,7 +161,7 @@ impl<'a> Command<'a> {
         Ok(command)
     }
 
-    /// The shard that it is about.
+    /// The command's shard.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match *self {
@@ -210,7 +210,7 @@ fn step_parts(step: Step<'_>) -> (StepHead, &[u8]) {
     }
 }
 
-/// What is left of a payload.
+/// The unread part of a payload.
 struct Payload<'a> {
     rest: &'a [u8],
     found: usize,

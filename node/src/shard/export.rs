@@ -1,4 +1,4 @@
-//! The donor's side of a move: what has changed since it began, and the next part of the copy.
+//! The donor's replicated migration state: tracks changes since the export began, and builds chunks.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +14,11 @@ use super::records::{Record, push, push_event, push_items, push_session};
 use crate::kv::{Item, Kv, REPLY_BYTES, Session, digest};
 use crate::mutant::mutant;
 
-/// A move of a shard that is owned here.
+/// An export in progress.
 ///
-/// Invariants
-/// * `latest` and `in_order` hold the same pairs; all their indexes are above `begun`
-/// * a key or session that an entry above `begun` has changed is in them, under the last such entry
+/// Invariants:
+/// * `latest` and `in_order` hold the same pairs, all with indexes above `begun`.
+/// * Every key or session changed after `begun` is listed under its last change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Export {
     pub(super) id: MoveId,
@@ -33,10 +33,10 @@ pub(super) struct Export {
     digest: u64,
 }
 
-/// Each time that a value is so long it counts for one change more.
+/// A value counts as one more change per this many bytes.
 const CHANGE_BYTES: usize = 2 << 10;
 
-/// What an entry changed.
+/// A dirty key or session.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Changed {
     Session(SessionId),
@@ -57,7 +57,7 @@ impl Export {
         Export { id, to, begun, frozen: None, latest: BTreeMap::new(), in_order: BTreeSet::new(), digest: 0 }
     }
 
-    /// The entry at `index` changed this.
+    /// Records that the entry at `index` changed `what`.
     pub(super) fn note(&mut self, index: u64, what: Changed) {
         self.digest = self.digest.wrapping_add(what.digest(index));
         if let Some(before) = self.latest.insert(what.clone(), index) {
@@ -69,13 +69,13 @@ impl Export {
         }
     }
 
-    /// Checksum of all of it.
+    /// Digest of the export state.
     pub(super) fn digest(&self) -> u64 {
         let Export { id, to, begun, frozen, digest, .. } = self;
         digest::mix(&[id.0, to.0.into(), *begun, frozen.unwrap_or(0), *digest])
     }
 
-    /// What was changed, by the last entry that did.
+    /// The dirty keys and sessions, in order of their last change.
     pub(super) fn changes(&self) -> impl Iterator<Item = &(u64, Changed)> {
         self.in_order.iter()
     }
@@ -110,13 +110,14 @@ impl Export {
     fn behind(&self, upto: u64, part: Option<&Part>) -> impl Iterator<Item = &(u64, Changed)> {
         let from = match part {
             Some(Part::Key { index, key }) => Bound::Excluded((*index, Changed::Key(key.as_slice().into()))),
-            // The least of all changes of an entry.
+            // The smallest possible change of the next entry.
             Some(Part::Session { .. }) | None => Bound::Included((upto + 1, Changed::Session(SessionId(0)))),
         };
         self.in_order.range((from, Bound::Unbounded))
     }
 
-    /// The next part of the copy of `kv`, of about so many bytes: a reply and an item at most beyond them, which a frame holds.
+    /// Builds the next chunk. It exceeds the byte limit by at most one reply and one item, and so fits a
+    /// frame.
     pub(super) fn parcel(
         &self,
         (shard, epoch): (ShardId, u64),
@@ -129,7 +130,7 @@ impl Export {
             Cursor::Items { after } => packing.items(kv, after.as_deref()),
             Cursor::Sessions { after } => packing.sessions(kv, *after, self.begun),
             Cursor::Changes { upto, part, told } => {
-                // What is further behind comes first; the other finds room behind it, when little is left of both.
+                // Start with whichever stream lags more. Near the end, both fit one chunk.
                 let history_first = told.version.index <= *upto || told.version.epoch < epoch;
                 let mut told = *told;
                 if history_first {
@@ -150,7 +151,7 @@ impl Export {
     }
 }
 
-/// A parcel while it is filled. It is full when it has reached its length, so that it always holds something.
+/// A chunk being filled. The limit is checked after adding, so that every chunk makes progress.
 struct Packing {
     contents: Vec<u8>,
     bytes_max: usize,
@@ -185,7 +186,7 @@ impl Packing {
     fn sessions(&mut self, kv: &Kv, after: Option<(SessionId, Option<u64>)>, begun: u64) -> Cursor {
         if let Some((id, Some(sequence))) = after {
             let Some(session) = kv.sessions().get(id) else {
-                // It has expired meanwhile.
+                // The session has since expired.
                 return Cursor::Sessions { after: Some((id, None)) };
             };
             return Cursor::Sessions { after: Some((id, self.session(id, session, sequence))) };
@@ -207,7 +208,7 @@ impl Packing {
         }
     }
 
-    /// A session with its replies behind `sequence`; says up to which they are here, when they are not all.
+    /// Adds a session and its replies after `sequence`. Returns the last one added, unless all fit.
     fn session(&mut self, id: SessionId, session: &Session, sequence: u64) -> Option<u64> {
         let room = self.bytes_max.saturating_sub(self.contents.len());
         let mut bytes = 0;
@@ -229,7 +230,7 @@ impl Packing {
         cut.then_some(last)
     }
 
-    /// The changes of the shard's history behind a mark, as long as there is room; says up to where.
+    /// Adds retained history after a mark while it fits, and returns the new position.
     fn history(&mut self, kv: &Kv, behind: Mark) -> Mark {
         let mut told = behind;
         let history = kv.history();
@@ -247,7 +248,7 @@ impl Packing {
         told
     }
 
-    /// What was changed behind there, as long as there is room; says up to where.
+    /// Adds dirty keys and sessions while they fit, and returns the new position.
     fn changes(&mut self, kv: &Kv, export: &Export, upto: u64, part: Option<&Part>) -> (u64, Option<Part>) {
         if self.is_full() {
             return (upto, part.cloned());
@@ -295,7 +296,7 @@ impl Packing {
     }
 }
 
-/// Up to which of its replies the session came that the entry at this index changed.
+/// The last reply already sent of the session that entry `of` changed.
 fn sequence(part: Option<&Part>, of: u64) -> u64 {
     match part {
         Some(&Part::Session { index, sequence }) if index == of => sequence,
@@ -303,7 +304,7 @@ fn sequence(part: Option<&Part>, of: u64) -> u64 {
     }
 }
 
-/// What a reply takes in a parcel, roughly.
+/// A reply's approximate encoded size.
 fn weight(reply: &Reply) -> usize {
     match reply {
         Reply::Written { .. } => REPLY_BYTES,

@@ -1,4 +1,4 @@
-//! The recipient's side of a move: the copy as far as it has come.
+//! The recipient's replicated migration state: the partly received shard.
 
 use std::collections::BTreeMap;
 
@@ -10,35 +10,35 @@ use super::snapshot::SnapshotError;
 use crate::kv::{Event, Item, Kept, Kv, Session, digest};
 use crate::mutant::mutant;
 
-/// A shard that is on its way here.
+/// An import in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Import {
     pub(super) id: MoveId,
-    /// In which it will be owned here.
+    /// The epoch in which the recipient will own the shard.
     pub(super) epoch: u64,
     pub(super) from: GroupId,
     /// How far the copy has come.
     pub(super) cursor: Cursor,
-    /// Its items. Sessions are put in when the shard is whole: until then there may be more of them than a table holds.
+    /// The items. Sessions are added at adoption, because until then they may exceed the table's limits.
     pub(super) kv: Kv,
     pub(super) sessions: BTreeMap<SessionId, Session>,
 }
 
-/// What a parcel holds.
+/// A decoded chunk.
 pub(super) struct Contents {
     from: Cursor,
     to: Cursor,
     items: Vec<Item>,
     removed: Vec<Vec<u8>>,
     sessions: Vec<(SessionId, Session)>,
-    /// Up to where the donor keeps no changes any more.
+    /// The floor of the donor's change history.
     floor: Mark,
     events: Vec<Event>,
 }
 
-/// A piece of a parcel, as it stands there.
+/// A borrowed element of a chunk.
 enum Piece<'a> {
-    /// Of items.
+    /// A run of items.
     Run(&'a [u8]),
     Removed(&'a [u8]),
     Session(SessionId, Session),
@@ -47,7 +47,7 @@ enum Piece<'a> {
 }
 
 impl Contents {
-    /// Reads a parcel of a shard.
+    /// Reads a chunk of a shard.
     pub(super) fn read(bytes: &[u8], shard: ShardId, shards: u32) -> Result<Self, SnapshotError> {
         let (mut items, mut removed, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
         let (mut floor, mut events) = (Mark::BEGINNING, Vec::new());
@@ -67,12 +67,12 @@ impl Contents {
     }
 }
 
-/// From where to where a parcel of a shard leads; an error where [`Contents::read`] would say one. Nothing is copied.
+/// Validates a chunk like [`Contents::read`], without copying, and returns its range.
 pub(super) fn way_of(bytes: &[u8], shard: ShardId, shards: u32) -> Result<(Cursor, Cursor), SnapshotError> {
     read_pieces(bytes, shard, shards, |_| Ok(()))
 }
 
-/// Hands over the pieces of a parcel, in order.
+/// Visits a chunk's elements in order.
 fn read_pieces<'a>(
     bytes: &'a [u8],
     shard: ShardId,
@@ -134,7 +134,7 @@ impl Import {
         Import { id, epoch, from, cursor: Cursor::START, kv: Kv::new(kept), sessions: BTreeMap::new() }
     }
 
-    /// Takes a part over, if it is the next one.
+    /// Applies a chunk if it is the next one.
     pub(super) fn take(&mut self, parcel: Contents) -> bool {
         if parcel.from != self.cursor {
             return false;
@@ -142,7 +142,7 @@ impl Import {
         self.cursor = parcel.to;
         parcel.items.into_iter().for_each(|item| self.kv.stage(item));
         parcel.removed.iter().for_each(|key| self.kv.unstage(key));
-        // What does not fit makes another shard of it than the one that was frozen, which is seen in the end.
+        // A mismatch changes the digest, so the seal will catch it.
         let _fits = self.kv.stage_history(parcel.floor, parcel.events);
         for (id, session) in parcel.sessions {
             self.stage_session(id, session);
@@ -150,7 +150,7 @@ impl Import {
         true
     }
 
-    /// The shard, if it is what its donor froze. The entry at `index` makes it ours: moments go on from there.
+    /// Returns the shard if it matches the seal. Its logical time continues from `index`.
     pub(super) fn adopt(mut self, seal: Seal, index: u64) -> Option<Kv> {
         for (id, session) in self.sessions {
             if session.used() >= seal.oldest_use && !mutant("moves-sessions-stay-behind") {
@@ -167,7 +167,7 @@ impl Import {
         Some(self.kv)
     }
 
-    /// Checksum of what has come.
+    /// Digest of the import state.
     pub(super) fn digest(&self) -> u64 {
         let of = |(&id, session): (&SessionId, &Session)| session.digest(id);
         let sessions = self.sessions.iter().map(of).fold(0, u64::wrapping_add);
@@ -175,7 +175,7 @@ impl Import {
         digest::mix(&[self.id.0, self.epoch, u64::from(self.from.0), cursor, self.kv.digest(), sessions])
     }
 
-    /// A session as it is now, or a part of its replies.
+    /// Merges a session's newer state or further replies.
     fn stage_session(&mut self, id: SessionId, now: Session) {
         let Some(staged) = self.sessions.get_mut(&id) else {
             self.sessions.insert(id, now);

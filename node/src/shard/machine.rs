@@ -1,13 +1,11 @@
-//! The state of a data group, and what a command does to it.
+//! The state machine of a data group.
 //!
-//! Invariants
-//! * `applied` and the effect change together: the state is that of exactly the entries up to `applied`
-//! * entries are applied by index without a gap, each once
-//! * a key stands in the shard that [`shard_of`] gives it, and nowhere else
-//! * a shard that is held is neither arriving nor away
+//! Invariants:
+//! * The state reflects exactly the entries through `applied`, each applied once and in order.
+//! * A key is stored only in the shard given by [`shard_of`].
+//! * A held shard is neither arriving nor away.
 //!
-//! A copy of a machine costs nothing to speak of: it shares each shard until one of the two writes to it. So a snapshot
-//! is made of a copy, on another thread, while the machine goes on.
+//! Clones are copy-on-write, so another thread can serialize a snapshot while entries are applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,14 +29,14 @@ pub struct Machine {
     pub(super) applied: u64,
     /// Shards of the whole cluster.
     pub(super) shards: u32,
-    /// What each of them keeps of its changes.
+    /// Change retention per shard.
     pub(super) kept: Kept,
     pub(super) held: BTreeMap<ShardId, Arc<Held>>,
-    /// Shards on their way here.
+    /// Shards being imported.
     pub(super) arriving: BTreeMap<ShardId, Arc<Import>>,
-    /// Shards that were here once, and are not now.
+    /// Shards that have migrated away.
     pub(super) away: BTreeMap<ShardId, Away>,
-    /// Moves of a shard up to this one are over here: they begin nothing any more.
+    /// The latest finished migration of each shard. Steps of it and of earlier ones start nothing.
     pub(super) spent: BTreeMap<ShardId, MoveId>,
 }
 
@@ -48,7 +46,7 @@ pub(super) struct Held {
     /// How often it has changed its owner.
     pub(super) epoch: u64,
     pub(super) kv: Kv,
-    /// On its way to another group, perhaps frozen.
+    /// Set while the shard is being exported.
     pub(super) leaving: Option<Export>,
 }
 
@@ -60,16 +58,16 @@ pub(super) struct Away {
     pub(super) to: GroupId,
 }
 
-/// What came of a command.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// An answer for whoever waits for it, the same on every replica.
+    /// The reply for the client, the same on every replica.
     Reply(Reply),
-    /// A step of a move: see how the shard stands. What it left behind is given away: to drop it may take long.
+    /// A migration step. Discarded data is returned, because dropping it may be slow.
     Step(Option<Leftover>),
 }
 
-/// The data of a shard that is not here any more, or never came whole.
+/// The data of an exported shard or an aborted import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leftover(pub(super) LeftoverOf);
 
@@ -80,13 +78,13 @@ pub(super) enum LeftoverOf {
 }
 
 impl Machine {
-    /// The state before the first entry: these shards, of `shards` in the whole cluster, all empty.
+    /// Creates the initial state, which owns the empty shards `owned` out of `shards`.
     #[must_use]
     pub fn new(shards: u32, owned: impl IntoIterator<Item = ShardId>) -> Self {
         Machine::keeping(shards, Kept::of(shards), owned)
     }
 
-    /// The same, where each shard keeps so many of its last changes.
+    /// Like [`Machine::new`], with the given change retention.
     #[must_use]
     pub fn keeping(shards: u32, kept: Kept, owned: impl IntoIterator<Item = ShardId>) -> Self {
         assert!(shards > 0, "a cluster has at least one shard");
@@ -108,8 +106,8 @@ impl Machine {
     /// Applies the command at `index`.
     ///
     /// # Panics
-    /// When the index is not the next one, or the bytes are no command: both were checked when it was proposed, so
-    /// a replica that finds this must not go on.
+    /// If `index` is not the next one, or the command is invalid. Commands are validated before they are
+    /// proposed.
     pub fn apply(&mut self, index: u64, bytes: &Arc<[u8]>) -> Applied {
         let command = Command::decode(bytes)
             .unwrap_or_else(|error| panic!("entry {index} was validated before it was proposed: {error}"));
@@ -142,8 +140,8 @@ impl Machine {
         }
     }
 
-    /// Looks at what some commands will touch, before they are applied one by one: most of the time that this takes in a large
-    /// state is waiting for memory. It changes nothing, and the number says nothing.
+    /// Prefetches the memory that the commands will touch, since cache misses dominate in a large state. The
+    /// result is meaningless and only defeats the optimizer.
     pub fn look_ahead<'a>(&'a self, commands: impl Iterator<Item = &'a [u8]>) -> u64 {
         let place = |bytes| match Command::decode(bytes) {
             Ok(Command::Write { shard, key, .. }) => self.held.get(&shard).map(|held| (held.kv.parts(), key)),
@@ -239,8 +237,7 @@ impl Held {
         self.leaving.as_ref().is_some_and(|export| export.frozen.is_some())
     }
 
-    /// Notes what a write has changed, while the shard is being copied: its session, if there is such a one, whatever came of
-    /// it; and its keys, if it took effect now.
+    /// During an export, marks a write's session as dirty, and also its keys if it took effect now.
     fn note_write(
         &mut self,
         version: Version,

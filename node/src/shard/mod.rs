@@ -1,13 +1,12 @@
-//! The replicated state machine of a data group: the shards that the group owns, changed by commands from its log alone.
+//! The replicated state machine of a data group: its shards, changed only by commands from its log.
 //!
-//! Never done here: waiting, asking anybody, failing on one replica only. Ownership is checked when a command is applied,
-//! since what was true when it was proposed may have changed before its turn.
+//! Applying is deterministic and never blocks. Ownership is checked at apply time, because it may change
+//! after a command is proposed.
 //!
-//! * [`command`]: what stands in the log, and its encoding.
-//! * [`machine`]: the state, and what a command does to it; [`changes`]: what watchers are told of it.
-//! * [`moving`]: a shard on its way to another group: the story, the steps; `steps` does them, `export` has the donor's side,
-//!   `import` the recipient's.
-//! * [`snapshot`]: the whole state as bytes, and back; `records` are what it and the parcels of a move are made of.
+//! * [`command`]: log commands and their encoding.
+//! * [`machine`]: the state machine; [`changes`]: reads for watches.
+//! * [`moving`]: the migration protocol, implemented in `steps`, `export` and `import`.
+//! * [`snapshot`]: serialization; `records`: the format shared with migration chunks.
 
 pub mod changes;
 pub mod command;

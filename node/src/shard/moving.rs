@@ -1,5 +1,5 @@
-//! A shard on its way from one group, the donor, to another, the recipient: copy first, freeze last, and the recipient's log
-//! decides. What a group knows of a move is replicated; who drives it, sends and asks again is the business of leaders.
+//! The shard migration protocol between a *donor* and a *recipient* group: copy first, freeze last, and let
+//! the recipient's log decide. Migration state is replicated; the leaders drive the steps.
 //!
 //! ```text
 //!   donor       Owned(e) ──ExportBegin──▶ Leaving ──Freeze──▶ Frozen ──ExportDone──▶ Away(e + 1)
@@ -11,24 +11,24 @@
 //!                                    └───────Refuse─────────▶ never again this move
 //! ```
 //!
-//! Why nothing is lost, done twice, or owned twice:
-//! * A parcel begins at a cursor. The recipient takes it only if it has come exactly so far, so copies, late ones and those of
-//!   a deposed leader do nothing. Keys and sessions come in the order of their places first, which is fuzzy; then what was changed
-//!   since the move began, in the order of the log, until nothing is left: every change is behind the place that it was
-//!   copied to, or comes later. The history comes along beside them, in its own order. So any leader of the donor can go on from wherever the recipient is.
-//! * Frozen, nothing changes at the donor, and it answers nothing: writes and reads of the shard have no effect from there on.
-//! * [`Step::Adopt`] counts only if digest and count of what came are those of the frozen shard, else the move is refused.
-//! * The recipient's log makes one of `Adopt` and `Refuse` effective, never both; the donor unfreezes only after `Refuse`, and
-//!   gives up its data only after `Adopt`. No clock decides.
-//! * A donor's data are an object of (shard, epoch): a shard that comes back is another one.
+//! Safety:
+//! * The recipient accepts a chunk only at its exact cursor, so duplicate, late and deposed leaders' chunks
+//!   have no effect, and any donor leader can resume.
+//! * A fuzzy scan of keys and sessions is followed by everything changed since the export began, in log
+//!   order. The watch history is sent alongside.
+//! * A frozen shard serves neither reads nor writes.
+//! * [`Step::Adopt`] succeeds only if the copy's digest and key count match the frozen shard's.
+//! * Exactly one of `Adopt` and `Refuse` takes effect. The donor unfreezes only after `Refuse` and deletes
+//!   only after `Adopt`. No clock is involved.
+//! * Data belongs to a (shard, epoch) pair, so a shard that returns is distinct.
 
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId};
 use serde::{Deserialize, Serialize};
 
-/// How far the copy of a shard has come: everything before it has been taken over.
+/// A position in a shard's copy. Everything before it has been received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cursor {
-    /// Items up to that of this key, in the order of their places; without a key none.
+    /// Items up to this key, in hash order; none for `None`.
     Items {
         /// The key.
         #[serde(with = "serde_bytes")]
@@ -36,24 +36,24 @@ pub enum Cursor {
     },
     /// All items, and sessions up to this one's reply.
     Sessions {
-        /// The session, and the last sequence number whose reply came; `None`: all of it came.
+        /// The session and its last received sequence number, or `None` if it is complete.
         after: Option<(SessionId, Option<u64>)>,
     },
-    /// All sessions, and what was last changed by the donor's entries up to this one.
+    /// All sessions, and the donor's changes up to an entry.
     Changes {
         /// Its index.
         upto: u64,
-        /// What came of the entry that changed something next, when not all of it did.
+        /// Progress within the next entry's changes, if they were split.
         part: Option<Part>,
-        /// And all that is kept of the shard's history, up to here.
+        /// Position in the watch history.
         told: Mark,
     },
 }
 
-/// How far the changes of one entry have come: its session first, then its keys in their order.
+/// Progress within one entry's changes: first its session, then its keys in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// Of the session, the replies up to a sequence number.
+    /// The session's replies up to a sequence number.
     Session {
         /// Index of the entry.
         index: u64,
@@ -71,135 +71,135 @@ pub enum Part {
 }
 
 impl Cursor {
-    /// Nothing has been taken over.
+    /// The start of a copy.
     pub const START: Cursor = Cursor::Items { after: None };
 }
 
-/// What a log says about a move. Each step is harmless to repeat, and has no effect where it does not fit.
+/// A migration step in a log. Steps are idempotent, and have no effect if their precondition fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// Donor: note from here on what changes.
+    /// Donor: start tracking changes.
     ExportBegin {
         /// The epoch in which it owns the shard.
         epoch: u64,
-        /// Who is to have it.
+        /// The recipient.
         to: GroupId,
     },
-    /// Donor: change and answer nothing from here on.
+    /// Donor: stop serving the shard.
     Freeze,
     /// Donor: the recipient has adopted the shard.
     ExportDone,
-    /// Donor: the move is off, whether it has begun or not. Not any more when the shard is frozen.
+    /// Donor: cancel the migration, started or not. No effect once the shard is frozen.
     ExportCancel,
-    /// Donor: the recipient has refused, and never takes it by this move.
+    /// Donor: resume serving, because the recipient has refused.
     Unfreeze,
-    /// Recipient: make room.
+    /// Recipient: start an import.
     ImportBegin {
         /// The epoch in which it is to own the shard.
         epoch: u64,
-        /// From whom it comes.
+        /// The donor.
         from: GroupId,
     },
-    /// Recipient: take a part of the copy.
+    /// Recipient: apply a chunk.
     Parcel {
-        /// It, see `parcel`.
+        /// The encoded chunk.
         bytes: &'a [u8],
     },
-    /// Recipient: take the last part, and own the shard if it is whole.
+    /// Recipient: apply the final chunk, and take ownership if the copy is complete.
     Adopt {
-        /// What the whole must be.
+        /// The summary that the complete copy must match.
         seal: Seal,
-        /// The last part.
+        /// The final chunk.
         bytes: &'a [u8],
     },
-    /// Recipient: never take the shard by this move, unless that has happened.
+    /// Recipient: permanently refuse this migration, unless it is already adopted.
     Refuse {
         /// The epoch in which it would own the shard.
         epoch: u64,
     },
 }
 
-/// What a frozen shard is: its copy must be the same.
+/// A summary of a frozen shard, which its copy must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {
-    /// Of keys, values, versions, sessions and the last changes.
+    /// Digest of the items, sessions and retained changes.
     pub digest: u64,
     /// How many keys there are.
     pub keys: u64,
-    /// The moment of the shard in which it was frozen: moments go on behind it.
+    /// The shard's logical time when it was frozen.
     pub moment: u64,
     /// Sessions that were not used since this moment have expired.
     pub oldest_use: u64,
 }
 
-/// How a shard stands in a group.
+/// A shard's migration stage in one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
     /// It is not here, and never was.
     Absent,
     /// It is served here.
     Owned {
-        /// In this epoch.
+        /// The epoch.
         epoch: u64,
     },
     /// It is served here, and being copied.
     Leaving {
-        /// In this epoch.
+        /// The epoch.
         epoch: u64,
-        /// By this move.
+        /// The migration.
         id: MoveId,
-        /// To this group.
+        /// The recipient.
         to: GroupId,
     },
     /// It is here, complete, and not served.
     Frozen {
-        /// In this epoch.
+        /// The epoch.
         epoch: u64,
-        /// For this move.
+        /// The migration.
         id: MoveId,
-        /// To this group.
+        /// The recipient.
         to: GroupId,
     },
-    /// It is coming.
+    /// It is being imported.
     Arriving {
         /// In which epoch it will be owned here.
         epoch: u64,
-        /// By this move.
+        /// The migration.
         id: MoveId,
-        /// From this group.
+        /// The donor.
         from: GroupId,
         /// How far its copy has come.
         cursor: Cursor,
     },
-    /// It was here, and was taken over by another group, or by others since.
+    /// It has migrated away.
     Away {
-        /// The epoch in which the other owned it.
+        /// The epoch in which the recipient owned it.
         epoch: u64,
-        /// The other.
+        /// The recipient.
         to: GroupId,
     },
 }
 
-/// What became of a move at its recipient.
+/// The recipient's decision on a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
-    /// Nothing yet.
+    /// Undecided.
     Open,
     /// The recipient owns the shard, or did.
     Adopted,
-    /// It never will by this move.
+    /// The recipient has permanently refused.
     Refused,
 }
 
-/// A part of a shard, on its way.
+/// A chunk of a migrating shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parcel {
     /// The shard.
     pub shard: ShardId,
     /// Where it begins.
     pub from: Cursor,
-    /// Where it ends; where it begins, when nothing is left.
+    /// Where it ends; equal to `from` if nothing is left.
     pub to: Cursor,
-    /// It, for [`Step::Parcel`] or [`Step::Adopt`].
+    /// The payload for [`Step::Parcel`] or [`Step::Adopt`].
     pub bytes: Vec<u8>,
 }

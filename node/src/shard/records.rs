@@ -1,9 +1,10 @@
-//! What snapshots and parcels are made of: records, one behind the other.
+//! The record format shared by snapshots and migration chunks.
 //!
 //! ```text
-//!   record := length u32 | bincode of Record       keys and values stand in runs, behind a record that announces them:
-//!           | … of Record::Run | run of `bytes`    see `kv/item.rs`
+//! record := length u32 | bincode of Record
 //! ```
+//!
+//! A `Record::Run` is followed by that many bytes of items (see `kv/item.rs`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,39 +17,39 @@ use super::moving::Cursor;
 use super::snapshot::SnapshotError;
 use crate::kv::{Event, Item, Kv, RUN_BYTES, Session};
 
-/// One of them. Which stand where is told by `snapshot` and `parcel`.
+/// A record. `snapshot` and `export` define the order.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Record<'a> {
     /// Begins a snapshot.
     Head { applied: u64, shards: u32, kept_changes: u32 },
-    /// What follows, up to the next of these, belongs to this shard, which the group owns.
+    /// Starts the section of an owned shard.
     Shard { shard: ShardId, epoch: u64, moments: u64 },
-    /// A run of items of so many bytes follows. The items of a shard ascend, from run to run as well.
+    /// Announces a run of items. A shard's items ascend across runs.
     Run { bytes: u32 },
-    /// So many replies that it remembers follow, in the order of their sequence numbers.
+    /// A session, followed by `replies` cached replies in sequence order.
     Session { id: SessionId, settled: u64, used: u64, replies: u32 },
-    /// A reply of the session before.
+    /// A cached reply of the preceding session.
     Remembered { sequence: u64, reply: Cow<'a, Reply> },
-    /// The shard before is on its way to another group; frozen, perhaps. All `Changed` of it follow, by index.
+    /// The current shard is being exported. Its `Changed` records follow, by index.
     Leaving { id: MoveId, to: GroupId, begun: u64, frozen: Option<u64> },
-    /// What the entry at an index changed last, since the move of its shard began.
+    /// A dirty key or session, with the index of its last change.
     Changed { index: u64, what: Cow<'a, super::export::Changed> },
-    /// What follows, up to the next of these, is what came so far of a shard that is on its way here.
+    /// Starts the section of a partly imported shard.
     Arriving { shard: ShardId, id: MoveId, epoch: u64, from: GroupId, cursor: Cow<'a, Cursor> },
-    /// A shard that was here once.
+    /// A shard that has migrated away.
     Away { shard: ShardId, epoch: u64, to: GroupId },
-    /// Moves of this shard up to this one are over, as far as this group goes.
+    /// The shard's latest finished migration.
     Spent { shard: ShardId, id: MoveId },
-    /// Begins a parcel: which part of its shard it is, and how many bytes follow.
+    /// Starts a chunk, with its range and length.
     Way { from: Cow<'a, Cursor>, to: Cow<'a, Cursor>, bytes: u32 },
-    /// A key that is there no more.
+    /// A deleted key.
     Removed {
         #[serde(borrow)]
         key: &'a Bytes,
     },
     /// Ends a snapshot: the digest of its state.
     End { digest: u64 },
-    /// Up to here the history of the shard before is forgotten. All `Event` of it that are kept, or come next, follow.
+    /// The floor of the current shard's history. Its `Event` records follow.
     History { floor: Mark },
     /// A change of a key, one of several of its version.
     Event {
@@ -61,12 +62,12 @@ pub(super) enum Record<'a> {
     },
 }
 
-/// What a change made of its key.
+/// The new value in a change.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Made<'a> {
     /// This value.
     Value(#[serde(borrow)] &'a Bytes),
-    /// What stands there: nobody has changed it since.
+    /// The key's current value, which is not repeated.
     Standing,
     /// It was removed.
     Nothing,
@@ -74,10 +75,10 @@ pub(super) enum Made<'a> {
 
 /// Where records go.
 pub(super) trait Sink {
-    /// Behind all that is there.
+    /// The buffer to append to.
     fn end(&mut self) -> &mut Vec<u8>;
 
-    /// Something was added there, and may be taken away.
+    /// Called after an append; may drain the buffer.
     fn added(&mut self) {}
 }
 
@@ -124,7 +125,7 @@ pub(super) fn push_session<'a>(
     }
 }
 
-/// Adds a change; `standing`: it is what its key is now.
+/// Adds a change. `standing` means that it is the key's current value.
 pub(super) fn push_event(sink: &mut impl Sink, event: &Event, standing: bool) {
     let item = event.item();
     let made = match standing {
@@ -136,11 +137,11 @@ pub(super) fn push_event(sink: &mut impl Sink, event: &Event, standing: bool) {
     push(sink, &Record::Event { key, made, version, part });
 }
 
-/// Adds all that is kept of a shard's history, behind its items.
+/// Adds a shard's retained history. Its items must come first.
 pub(super) fn push_history(sink: &mut impl Sink, kv: &Kv) {
     let history = kv.history();
     push(sink, &Record::History { floor: history.floor() });
-    // Changes come by their versions, and so do these: no key is looked for whose version stands nowhere any more.
+    // Merge by version, which avoids a key lookup per change.
     let mut recent: Vec<(Version, &Item)> = kv
         .iter()
         .map(|item| (item.version(), item))
@@ -157,7 +158,7 @@ pub(super) fn push_history(sink: &mut impl Sink, kv: &Kv) {
     }
 }
 
-/// A change as it stands in a record; none, where it is said to stand in a state in which it does not.
+/// Decodes a change. Returns `None` if it refers to a current value that does not exist.
 pub(super) fn event_of(
     key: &[u8],
     made: &Made<'_>,
@@ -168,7 +169,7 @@ pub(super) fn event_of(
     let item = match made {
         Made::Value(value) => Item::new(key, value, version),
         Made::Nothing => Item::new(key, &[], version),
-        // A run of items is not to be held on to by what is forgotten at another time.
+        // Copy, so that the history does not pin a whole run.
         Made::Standing => kv?.item(key).filter(|item| item.version() == version)?.alone(),
     };
     Some(Event::new(item, matches!(made, Made::Nothing), part))
@@ -186,7 +187,7 @@ pub(super) fn items_of(run: &[u8]) -> Result<Vec<Item>, SnapshotError> {
     Ok(items)
 }
 
-/// Their keys alone.
+/// The keys of a run.
 pub(super) fn keys_of(mut run: &[u8]) -> impl Iterator<Item = Result<&[u8], SnapshotError>> {
     std::iter::from_fn(move || {
         if run.is_empty() {
@@ -200,7 +201,7 @@ pub(super) fn keys_of(mut run: &[u8]) -> impl Iterator<Item = Result<&[u8], Snap
 
 const CUT_ITEM: SnapshotError = SnapshotError::Nonsense("a run ends within an item");
 
-/// Records as they stand in bytes from outside.
+/// A reader of untrusted records.
 pub(super) struct Records<'a> {
     rest: &'a [u8],
     bytes: usize,
@@ -228,7 +229,7 @@ impl<'a> Records<'a> {
         Ok(record)
     }
 
-    /// A run of so many bytes, which stands next.
+    /// Reads a run of `bytes`.
     pub(super) fn run(&mut self, bytes: u32) -> Result<&'a [u8], SnapshotError> {
         let cut_short = SnapshotError::CutShort { bytes: self.bytes };
         let (run, rest) = self.rest.split_at_checked(bytes as usize).ok_or(cut_short)?;
@@ -236,7 +237,7 @@ impl<'a> Records<'a> {
         Ok(run)
     }
 
-    /// The replies of a session, which stand next.
+    /// Reads a session's cached replies.
     pub(super) fn replies(&mut self, count: u32, session: &mut Session) -> Result<(), SnapshotError> {
         for _ in 0..count {
             let Record::Remembered { sequence, reply } = self.pull()? else {

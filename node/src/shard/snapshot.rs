@@ -1,12 +1,11 @@
-//! The whole state as bytes, and back.
+//! Serializes and restores a data group's state.
 //!
 //! ```text
 //! snapshot := version u32 | record+                see `records`; the last one is the end, nothing follows it
 //! ```
 //!
-//! A snapshot is all of the machine: applied index, shards with their epochs, keys, sessions with their remembered
-//! replies, the last changes, and how the moves of shards stand. Its end holds the digest of the state that it was taken from, which the restored
-//! state must have as well.
+//! A snapshot holds the applied index, shards and epochs, items, sessions with cached replies, retained
+//! changes and migration state. It ends with a digest, which the restored state must match.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,16 +25,16 @@ use crate::mutant::mutant;
 /// Version of the format: the first four bytes.
 pub const SNAPSHOT_VERSION: u32 = 6;
 
-/// Bytes that are no snapshot of this build.
+/// Why a snapshot cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// Of another build.
+    /// Unsupported format version.
     #[error("snapshot of version {found}, this build reads {SNAPSHOT_VERSION}")]
     Version {
         /// Its version.
         found: u32,
     },
-    /// It ends before its end.
+    /// The snapshot is truncated.
     #[error("snapshot of {bytes} bytes is cut short")]
     CutShort {
         /// Its length.
@@ -44,19 +43,19 @@ pub enum SnapshotError {
     /// A record does not decode.
     #[error("snapshot holds a damaged record: {0}")]
     Record(#[from] DecodeError),
-    /// The records do not make a state.
+    /// The records are inconsistent.
     #[error("snapshot makes no sense: {0}")]
     Nonsense(&'static str),
 }
 
 impl Machine {
-    /// The whole state.
+    /// Serializes the whole state.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         self.snapshot_of_about(0)
     }
 
-    /// The same, where it is known how long it will be, more or less: a long one is not moved about while it grows.
+    /// Like [`Machine::snapshot`], preallocating `bytes`.
     #[must_use]
     pub fn snapshot_of_about(&self, bytes: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(bytes);
@@ -64,7 +63,7 @@ impl Machine {
         bytes
     }
 
-    /// The same, a little at a time.
+    /// Like [`Machine::snapshot`], streaming the output to `take`.
     pub fn snapshot_in_pieces(&self, take: &mut dyn FnMut(&[u8])) {
         let mut pieces = Pieces { take, bytes: Vec::new() };
         self.push_all(&mut pieces);
@@ -97,11 +96,10 @@ impl Machine {
         push(sink, &Record::End { digest: self.digest() });
     }
 
-    /// The state that a snapshot was taken from.
+    /// Restores a state from untrusted bytes.
     ///
     /// # Errors
-    /// [`SnapshotError`] when the bytes are not exactly one snapshot of this version. They come from a disk or a
-    /// leader; nothing of them is taken on trust.
+    /// If `bytes` is not exactly one valid snapshot of this version.
     pub fn restore(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let cut_short = SnapshotError::CutShort { bytes: bytes.len() };
         let (version, rest) = bytes.split_first_chunk::<4>().ok_or(cut_short)?;
@@ -139,7 +137,7 @@ impl Machine {
         }
     }
 
-    /// What begins something, or says something about what it began.
+    /// Restores a record that starts a section or adds metadata to it.
     fn restore_other(&mut self, at: At, record: Record<'_>) -> Result<At, SnapshotError> {
         match record {
             Record::Shard { shard, epoch, moments } => {
@@ -271,7 +269,7 @@ impl Machine {
     }
 }
 
-/// What the records that come next belong to.
+/// The section that the next records belong to.
 #[derive(Clone, Copy)]
 enum At {
     Nothing,
@@ -279,7 +277,7 @@ enum At {
     Arriving(ShardId),
 }
 
-/// A snapshot that is taken away piece by piece.
+/// A sink that streams a snapshot to a callback.
 struct Pieces<'a> {
     take: &'a mut dyn FnMut(&[u8]),
     bytes: Vec<u8>,

@@ -1,4 +1,4 @@
-//! What each step of a move does to the state, and how a shard stands: the tables of [`moving`](super::moving) as code.
+//! Applies migration steps to the state machine. [`moving`](super::moving) describes the protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::moving::{Cursor, Fate, Parcel, Seal, Stage, Step};
 use crate::mutant::mutant;
 
 impl Machine {
-    /// Applies a step. Where it does not fit, it has no effect.
+    /// Applies a step. A step whose precondition fails has no effect.
     pub(super) fn step(
         &mut self,
         index: u64,
@@ -48,7 +48,7 @@ impl Machine {
         None
     }
 
-    /// How a shard stands here.
+    /// The shard's migration stage in this group.
     #[must_use]
     pub fn stage(&self, shard: ShardId) -> Stage {
         if let Some(held) = self.held.get(&shard) {
@@ -69,13 +69,13 @@ impl Machine {
         }
     }
 
-    /// Shards that are on their way from or to here.
+    /// The shards being exported or imported.
     pub fn on_their_way(&self) -> impl Iterator<Item = ShardId> {
         let leaving = self.held.iter().filter(|(_, held)| held.leaving.is_some()).map(|(&shard, _)| shard);
         leaving.chain(self.arriving.keys().copied())
     }
 
-    /// The shards on their way, by ascending shard.
+    /// The status of each migration, in shard order.
     #[must_use]
     pub fn moves(&self) -> Vec<MoveStatus> {
         let of = |shard: ShardId| {
@@ -95,13 +95,13 @@ impl Machine {
         shards.into_iter().filter_map(of).collect()
     }
 
-    /// Whether there are shards on their way to here.
+    /// Whether any shard is being imported.
     #[must_use]
     pub fn has_arrivals(&self) -> bool {
         !self.arriving.is_empty()
     }
 
-    /// What became of a move to here, by which the shard would be owned in this epoch.
+    /// The outcome of an inbound migration that would give this group the shard in `epoch`.
     #[must_use]
     pub fn fate(&self, shard: ShardId, id: MoveId, epoch: u64) -> Fate {
         if self.known_epoch(shard) >= epoch {
@@ -113,19 +113,20 @@ impl Machine {
         }
     }
 
-    /// Whether a move is over, as far as this group goes: it begins nothing here any more.
+    /// Whether the migration has finished in this group.
     #[must_use]
     pub fn is_spent(&self, shard: ShardId, id: MoveId) -> bool {
         self.spent.get(&shard).is_some_and(|&spent| id <= spent)
     }
 
-    /// Whether these bytes are a part of the shard that leads from there to there: what is not, must never be proposed.
+    /// Whether `bytes` is a valid chunk of the shard between `from` and `to`. Only valid chunks may be
+    /// proposed.
     #[must_use]
     pub fn is_parcel(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
         way_of(bytes, shard, self.shards).is_ok_and(|way| (&way.0, &way.1) == (from, to))
     }
 
-    /// The next part of a shard that is on its way from here, of about so many bytes.
+    /// The next chunk of an exported shard, of about `bytes_max`.
     #[must_use]
     pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Parcel> {
         let held = self.held.get(&shard)?;
@@ -133,22 +134,22 @@ impl Machine {
         Some(export.parcel((shard, held.epoch), &held.kv, from, bytes_max))
     }
 
-    /// How many changes are still to be sent of a shard that is on its way from here, a long value as several, counted up to a
-    /// limit; the limit, as long as its keys and sessions are being sent.
+    /// Counts an export's unsent changes up to `limit`, weighting large values more. Returns `limit` during
+    /// the initial scan.
     #[must_use]
     pub fn left_to_send(&self, shard: ShardId, cursor: &Cursor, limit: usize) -> Option<usize> {
         let held = self.held.get(&shard)?;
         Some(held.leaving.as_ref()?.left(&held.kv, cursor, limit))
     }
 
-    /// How many keys and sessions were changed of a shard since it began to leave: so much is kept of it beside its data.
+    /// The number of keys and sessions changed since the export began.
     #[must_use]
     pub fn noted(&self, shard: ShardId) -> usize {
         let export = self.held.get(&shard).and_then(|held| held.leaving.as_ref());
         export.map_or(0, Export::noted)
     }
 
-    /// What a frozen shard is.
+    /// The seal of a frozen shard.
     #[must_use]
     pub fn seal(&self, shard: ShardId) -> Option<Seal> {
         let held = self.held.get(&shard)?;
@@ -181,7 +182,7 @@ impl Machine {
         Some(Leftover(LeftoverOf::Held(held)))
     }
 
-    /// The shard stays here, and this move is over for good.
+    /// Ends the migration and keeps the shard.
     fn stay(&mut self, shard: ShardId, id: MoveId) {
         let held: &mut Held = Arc::make_mut(self.held.get_mut(&shard).expect("it is leaving"));
         held.leaving = None;
@@ -255,7 +256,7 @@ impl Machine {
         Arc::make_mut(held).leaving.as_mut()
     }
 
-    /// The newest epoch in which the shard was owned, as far as it was from or by here.
+    /// The shard's latest epoch that this group knows.
     fn known_epoch(&self, shard: ShardId) -> u64 {
         let held = self.held.get(&shard).map_or(0, |held| held.epoch);
         held.max(self.away.get(&shard).map_or(0, |away| away.epoch))

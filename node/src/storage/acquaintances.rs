@@ -1,9 +1,8 @@
-//! In which data directory each other node of the cluster was when it was first met.
+//! Records each peer's data directory id at first contact.
 //!
-//! A node that has lost its data and begins with an empty directory does not know what it promised: votes, and entries that were
-//! committed with its word. To its flags it is as new as on the first day, and with its vote somebody might lead who lacks what clients
-//! were told is written. But those who met it before know its directory (an id that is drawn when it is begun), and do not listen to it under
-//! another one. Who comes back without its data comes as a new node, under an id that was never used.
+//! A node that restarts with an empty directory has forgotten its votes and acknowledged entries, and could
+//! help elect a leader that lacks committed writes. It cannot detect this itself, but its peers see the new
+//! directory id and reject it. It must rejoin under an unused node id.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use super::roll::Roll;
 
 const PEERS: Roll = Roll { file: "peers", title: "ordeal data directories of peers" };
 
-/// The other nodes, as this one met them.
+/// The directory ids of known peers.
 #[derive(Debug)]
 pub struct Acquaintances {
     dir: PathBuf,
@@ -24,10 +23,10 @@ pub struct Acquaintances {
 }
 
 impl Acquaintances {
-    /// Those of the node whose data directory this is. A damaged list keeps no node from its work: it is begun anew.
+    /// Loads the list from a data directory. A corrupt list is replaced by an empty one.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be read.
+    /// If the file cannot be read.
     pub fn of(dir: &Path) -> Result<Self, StorageError> {
         let met = match PEERS.read(dir) {
             Err(error @ StorageError::Damaged { .. }) => {
@@ -45,10 +44,10 @@ impl Acquaintances {
         self.met.keys().next_back().copied()
     }
 
-    /// Whether this node is who it was. One that was never met is remembered, durably, before this says so.
+    /// Whether `node` still has the same directory. An unknown node is durably recorded first.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be remembered: then it must not be listened to yet.
+    /// If it cannot be recorded; the peer must then be rejected.
     pub fn recognize(&mut self, node: NodeId, directory: DirectoryId) -> Result<bool, StorageError> {
         if let Some(&known) = self.met.get(&node) {
             return Ok(known == directory);

@@ -1,4 +1,4 @@
-//! Files and names that are there after any crash, whole, or not at all.
+//! Atomic, crash-safe creation of files and directories.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,24 +11,22 @@ use super::StorageError;
 use super::error::io_error;
 use crate::mutant::mutant;
 
-/// The end of the name of a file that is being written.
+/// Suffix of a temporary file.
 pub(super) const ASIDE: &str = ".tmp";
 
-/// A long file goes to the disk in portions, so that the log's syncs, which come meanwhile, wait for one of them only.
+/// Large files are written in portions, so that a concurrent WAL sync waits for at most one.
 pub(super) const PORTION: usize = 256 << 10;
 
-/// Where a portion begins in memory and in the file, and how long it is, are multiples of this: no disk wants more of who
-/// writes past the system's cache.
+/// Alignment of a portion's address, offset and length, sufficient for direct I/O on any disk.
 const BLOCK: usize = 64 << 10;
 
-/// After a portion nothing is written for so many times as long as it took: most of the disk's time is left, also where three nodes
-/// have one disk.
+/// After a portion, sleep for this multiple of its write time. That leaves most of the bandwidth to the WAL,
+/// even if three nodes share a disk.
 const REST_SHARE: u32 = 8;
-/// But no longer: so 100 MB take 8 s at worst beside what the disk takes.
+/// Cap on that sleep, which adds at most 8 s per 100 MB.
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// Writes a file so that after any crash there is either nothing or all of it under its name: aside, sync, rename,
-/// sync of the directory. Gives what `content` gives.
+/// Writes a file atomically: temporary file, sync, rename, directory sync. Returns the result of `content`.
 pub(super) fn write_durably<T>(
     dir: &Path,
     name: &str,
@@ -37,21 +35,21 @@ pub(super) fn write_durably<T>(
     write_with_rests(dir, name, &|| true, content)
 }
 
-/// As [`write_durably`], with rests between portions, in which the disk is the log's; none while somebody `is_waiting`.
+/// Like [`write_durably`], but throttled in favour of the WAL unless `is_waiting`.
 pub(super) fn write_with_rests<T>(
     dir: &Path,
     name: &str,
     is_waiting: &dyn Fn() -> bool,
     content: impl FnOnce(&mut dyn Write) -> io::Result<T>,
 ) -> Result<T, StorageError> {
-    // Before there is a name that it could not make durable for want of a descriptor.
+    // Open the directory first, so that running out of descriptors cannot leave an unsynced name.
     let names = File::open(dir).map_err(io_error("open", dir))?;
     let aside = dir.join(format!("{name}{ASIDE}"));
     let mut file = Portions::new(File::create(&aside).map_err(io_error("create", &aside))?, is_waiting);
     let written = content(&mut file).and_then(|given| file.end().map(|()| given));
     let written = written.map_err(io_error("write", &aside));
     if written.as_ref().is_err_and(StorageError::is_no_space) {
-        // Half a file counts for nothing, and somebody needs the space. If that fails, the next start does it.
+        // Free the space. If this fails, the next start removes the file.
         let _left = fs::remove_file(&aside);
     }
     let given = written?;
@@ -66,13 +64,13 @@ pub(super) fn write_with_rests<T>(
 struct Portions<'a> {
     file: File,
     is_waiting: &'a dyn Fn() -> bool,
-    /// Room for a portion that begins at a multiple of [`BLOCK`].
+    /// Buffer for one portion, with slack for alignment to [`BLOCK`].
     room: Vec<u8>,
     begin: usize,
     filled: usize,
     /// Bytes in the file already.
     put: u64,
-    /// Whether writes go past the system's cache: then a portion is with the disk without a sync.
+    /// Whether direct I/O is in use, so that portions need no sync of their own.
     is_direct: bool,
 }
 
@@ -83,11 +81,11 @@ impl<'a> Portions<'a> {
         Portions { file, is_waiting, room, begin, filled: 0, put: 0, is_direct: false }
     }
 
-    /// Puts what there is into the file, in whole blocks.
+    /// Writes the buffer, padded to whole blocks.
     fn put(&mut self) -> io::Result<()> {
         if self.put == 0 {
-            // Nobody reads it soon, and a copy in the system's cache costs more than all else. A file system that has no such
-            // writes says so, and makes one.
+            // Bypass the page cache where supported: the file is not read soon, and the copy is the main
+            // cost.
             self.is_direct = fcntl_setfl(&self.file, OFlags::DIRECT).is_ok();
         }
         let begun = Instant::now();
@@ -103,7 +101,7 @@ impl<'a> Portions<'a> {
         Ok(())
     }
 
-    /// That was all of it.
+    /// Writes the remainder and syncs.
     fn end(mut self) -> io::Result<()> {
         if self.put == 0 {
             self.file.write_all(&self.room[self.begin..][..self.filled])?;
@@ -126,7 +124,7 @@ impl Write for Portions<'_> {
         Ok(taken)
     }
 
-    /// It is durable when it has ended, and not before.
+    /// Does nothing; only `end` makes the file durable.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

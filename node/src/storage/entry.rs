@@ -1,4 +1,4 @@
-//! What of an entry lies in the log, byte for byte: index and term are the log's own matter, as are length and checksum.
+//! The encoding of an entry's payload in the WAL, which stores index, term, length and checksum itself.
 //!
 //! ```text
 //!  payload u8: 0 no-op, 1 command, 2 membership | command … or membership …, in the encoding of the wire
@@ -18,12 +18,12 @@ const MEMBERSHIP: u8 = 2;
 /// How a batch takes an entry: [`Batch::entry`] or [`Batch::repair`].
 type Put = fn(&mut Batch, u64, u64, u64, &[&[u8]]);
 
-/// Puts an entry of a group behind what a batch has of it.
+/// Appends an entry to a batch.
 pub(super) fn put(batch: &mut Batch, group: u64, entry: &Entry) {
     put_as(Batch::entry, batch, group, entry);
 }
 
-/// Puts an entry where the log has its place already, and nothing readable in it.
+/// Adds the replacement for a corrupt entry to a batch.
 pub(super) fn put_again(batch: &mut Batch, group: u64, entry: &Entry) {
     put_as(Batch::repair, batch, group, entry);
 }
@@ -39,7 +39,7 @@ fn put_as(put: Put, batch: &mut Batch, group: u64, entry: &Entry) {
     }
 }
 
-/// The entry with this content; the error says what is wrong with it.
+/// Decodes an entry.
 pub(crate) fn decode(id: LogId, content: &[u8]) -> Result<Entry, String> {
     let (kind, rest) = content.split_first().ok_or("cut short")?;
     let payload = match *kind {

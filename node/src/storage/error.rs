@@ -1,4 +1,4 @@
-//! What can go wrong with a data directory, told apart by what a person can do about it.
+//! Storage errors, each with a hint for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,21 +8,20 @@ use ordeal_wal::{Shortage, WalError};
 
 use super::Identity;
 
-/// A data directory that cannot be used, or not any more.
+/// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The directory is that of another node or cluster. Nothing was touched.
+    /// The directory belongs to another node or cluster. Nothing was modified.
     #[error("data directory {} belongs to {found}, not to {expected}", dir.display())]
     Foreign {
         /// The directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The stored identity.
         found: Identity,
-        /// Who wants it.
+        /// The requested identity.
         expected: Identity,
     },
-    /// The directory is ours, of a cluster with other groups or shards: keys would not be where they are looked for.
-    /// Nothing was touched.
+    /// The directory was created with a different layout of groups and shards. Nothing was modified.
     #[error(
         "data directory {} was begun with {}, not with {}",
         dir.display(), found.layout, expected.layout
@@ -30,25 +29,25 @@ pub enum StorageError {
     Layout {
         /// The directory.
         dir: PathBuf,
-        /// What it was begun with.
+        /// The stored identity.
         found: Identity,
-        /// What is asked for.
+        /// The requested identity.
         expected: Identity,
     },
-    /// The directory holds something, but nothing of ours. Nothing was touched.
+    /// The directory is neither empty nor a data directory. Nothing was modified.
     #[error("directory {} holds {found} and is no data directory of a node", dir.display())]
     NotOurs {
         /// The directory.
         dir: PathBuf,
-        /// Name of something in it.
+        /// The name of a file in it.
         found: String,
     },
-    /// Another process works in the directory.
+    /// Another process holds the directory's lock.
     #[error("data directory {} is in use by process {holder}", dir.display())]
     Locked {
         /// The directory.
         dir: PathBuf,
-        /// What the holder wrote about itself: its process id.
+        /// That process's id.
         holder: String,
     },
     /// Too little space to start with.
@@ -56,103 +55,102 @@ pub enum StorageError {
     NoSpace {
         /// The directory.
         dir: PathBuf,
-        /// What is left.
+        /// Free space.
         free_bytes: u64,
-        /// What is needed.
+        /// Required space.
         needed_bytes: u64,
     },
-    /// The directory was written by a newer build. Nothing was touched.
+    /// The directory was written by a newer build. Nothing was modified.
     #[error("data directory {} has format {found}, this build reads format {expected}", dir.display())]
     Format {
         /// The directory.
         dir: PathBuf,
         /// Its format.
         found: u32,
-        /// Ours.
+        /// The supported format.
         expected: u32,
     },
-    /// A file that was durable is damaged or gone. Nothing was touched.
+    /// A file that was durable is damaged or gone. Nothing was modified.
     #[error("{}: {what}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         what: String,
     },
-    /// What a node needs to go on from where it was cannot be read: a snapshot, or the head of the log's last segment.
+    /// An essential file is unreadable: a snapshot, or the header of the newest WAL segment.
     #[error("{}: {what}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         what: String,
     },
-    /// Entries that were durable are gone, and so are their terms: nobody can be asked for them. Nothing was removed.
+    /// Durable entries are lost along with their terms, so they cannot be repaired. Nothing was removed.
     #[error(
         "log in {}: {group}: {} damaged or gone, though durable", dir.display(), slots(*first, *last, *term)
     )]
     LostEntries {
         /// The directory of the log.
         dir: PathBuf,
-        /// Whose entries.
+        /// The group.
         group: GroupId,
-        /// The first that is gone.
+        /// The first lost index.
         first: u64,
-        /// The last behind it that is gone without one between them that is not.
+        /// The last index of that contiguous range.
         last: u64,
         /// Their term, if it is known.
         term: Option<u64>,
     },
-    /// A part of the log that was durable cannot be read, and nothing tells whether it held something of this group.
+    /// A durable part of the WAL is unreadable and may have held state of this group.
     #[error(
         "log in {}: {group} may have forgotten {}", dir.display(), if *vote { "a vote" } else { "its last entries" }
     )]
     Forgot {
         /// The directory of the log.
         dir: PathBuf,
-        /// Who may have forgotten something.
+        /// The group.
         group: GroupId,
         /// Whether it may have been a vote.
         vote: bool,
     },
-    /// A part of the log that was durable cannot be read, and there may have been groups of which nothing else is left.
+    /// A durable part of the WAL is unreadable, and entire groups may be lost.
     #[error("log in {}: a part that was durable cannot be read", dir.display())]
     Holes {
         /// The directory of the log.
         dir: PathBuf,
     },
-    /// The log can be read, but what it says makes no sense.
+    /// The WAL is readable but inconsistent.
     #[error("log in {}: {group}: {what}", dir.display())]
     Inconsistent {
         /// The directory of the log.
         dir: PathBuf,
-        /// Whose records.
+        /// The group.
         group: GroupId,
-        /// What is wrong with them.
+        /// The problem.
         what: String,
     },
     /// The log failed.
     #[error("{}", before_hint(source))]
     Log {
-        /// Why.
+        /// The cause.
         #[from]
         source: WalError,
     },
-    /// The operating system refused.
+    /// An I/O error.
     #[error("{what} {}: {source}", path.display())]
     Io {
-        /// What was tried, such as `write`.
+        /// The failed operation, such as `write`.
         what: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What it answered.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl StorageError {
-    /// Whether it is only that there is no space, no descriptor or no memory left: what was there is as it was, and the same may be tried
-    /// again.
+    /// Whether space, descriptors or memory ran out. No data was harmed, and the operation may be retried.
     #[must_use]
     pub fn is_no_space(&self) -> bool {
         match self {
@@ -162,7 +160,8 @@ impl StorageError {
         }
     }
 
-    /// Whether the node may have forgotten what it promised, or has lost what it needs to go on: it must never vote again under its id.
+    /// Whether the node may have lost votes or acknowledged entries, and so must never vote again under its
+    /// id.
     #[must_use]
     pub fn forgot(&self) -> bool {
         matches!(
@@ -174,7 +173,7 @@ impl StorageError {
         )
     }
 
-    /// What a person can do about it.
+    /// A suggested remedy.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
@@ -213,7 +212,7 @@ fn io_hint(path: &Path, source: &io::Error) -> String {
     }
 }
 
-/// Turns the operating system's answer into ours, for use with `map_err`.
+/// Wraps an I/O error, for use with `map_err`.
 pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { what, path: path.to_owned(), source }
 }
@@ -231,7 +230,7 @@ fn slots(first: u64, last: u64, term: Option<u64>) -> String {
 const DAMAGED_HINT: &str = "keep the directory for a look at it; its disk has lost or changed what was durable, \
                             and a member that forgot must not vote again under the same id";
 
-/// The log's errors carry their hints behind a line break.
+/// Separates a WAL error from its hint.
 const HINT: &str = "\nhint: ";
 
 fn before_hint(error: &WalError) -> String {
@@ -248,7 +247,7 @@ fn log_hint(error: &WalError) -> String {
         WalError::Version { .. } | WalError::Flags { .. } => {
             "start it with the build that wrote it, or a newer one".to_owned()
         }
-        // Found by a node at work. One that begins takes it for what it is, and fetches what is damaged from the others.
+        // Found at run time. Recovery handles the corruption and repairs it from peers.
         WalError::Damaged { .. } | WalError::Poisoned { .. } | WalError::TooLarge { .. } => {
             "start the node again: what is damaged it fetches from the others".to_owned()
         }

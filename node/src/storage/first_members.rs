@@ -1,5 +1,5 @@
-//! With whom a data directory was begun, written once. From then on the log says who belongs to the groups, and flags that name
-//! others begin nothing anew. A node that joined was begun with nobody.
+//! The initial members of a data directory, written once so that later flags cannot bootstrap a different
+//! cluster. Empty for a node that joined.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,12 +11,12 @@ use super::roll::Roll;
 
 const MEMBERS: Roll = Roll { file: "members", title: "ordeal first members" };
 
-/// Whom the directory was begun with, if it was.
+/// The initial members, if they have been recorded.
 pub(super) fn known(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {
     MEMBERS.read(dir)
 }
 
-/// Whom the directory was begun with. A new one is begun with `ours`.
+/// Returns the initial members, recording `ours` in a new directory.
 pub(super) fn remember(
     dir: &Path,
     ours: &BTreeMap<NodeId, String>,

@@ -1,5 +1,5 @@
-//! Whose data directory is it, and how is its data laid out? A small text file says so, written once; a lock file keeps a
-//! second process out.
+//! The `identity` file, which records a data directory's owner and layout once, and the lock that keeps out a
+//! second process.
 //!
 //! ```text
 //! ordeal data directory
@@ -29,21 +29,21 @@ use super::error::io_error;
 pub const FORMAT: u32 = 10;
 
 const FILE: &str = "identity";
-/// Replicas of a group that all nodes belong to.
+/// The stored value for "a replica on every node".
 const ALL: &str = "all";
-/// Changes that are kept where nobody said how many.
+/// The stored value for the default change retention.
 const USUAL: &str = "usual";
 const LOCK: &str = "lock";
 const TITLE: &str = "ordeal data directory";
 
-/// Whose a data directory is.
+/// The owner of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
-    /// How the cluster was created. What is there is what came of it: with another one it would not be found.
+    /// The cluster's layout, which determines where keys are stored.
     pub layout: Layout,
 }
 
@@ -61,7 +61,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Makes the directory if need be and takes its lock, which ends with the process.
+/// Creates the directory if necessary and locks it until the process ends.
 pub(super) fn lock(dir: &Path) -> Result<File, StorageError> {
     create_dir_durably(dir)?;
     refuse_strange(dir)?;
@@ -82,15 +82,14 @@ pub(super) fn lock(dir: &Path) -> Result<File, StorageError> {
         }
         Err(TryLockError::Error(source)) => return Err(io_error("lock", &path)(source)),
     }
-    // Only for the message of whoever comes second; nothing depends on it.
+    // The pid is only used in another process's error message.
     file.set_len(0)
         .and_then(|()| writeln!(file, "{}", std::process::id()))
         .map_err(io_error("write", &path))?;
     Ok(file)
 }
 
-/// Compares the directory's identity with ours, and writes ours where there is none yet. Gives the directory's own id, drawn when it
-/// was begun.
+/// Verifies the directory's identity, or writes ours if it is new. Returns the directory's random id.
 pub(super) fn claim(dir: &Path, ours: &Identity) -> Result<DirectoryId, StorageError> {
     let path = dir.join(FILE);
     match fs::read_to_string(&path) {
@@ -124,14 +123,14 @@ pub(super) fn claim(dir: &Path, ours: &Identity) -> Result<DirectoryId, StorageE
     }
 }
 
-/// A directory that holds something but no identity is somebody's home or worse: nothing is written there.
+/// Refuses a non-empty directory without an identity, so that a wrong path is never written to.
 fn refuse_strange(dir: &Path) -> Result<(), StorageError> {
     if dir.join(FILE).exists() {
         return Ok(());
     }
     for item in fs::read_dir(dir).map_err(io_error("list", dir))? {
         let name = item.map_err(io_error("list", dir))?.file_name().to_string_lossy().into_owned();
-        // What a first start that died early leaves behind, and what a fresh ext4 holds.
+        // Allow the leftovers of an interrupted first start, and a fresh ext4's `lost+found`.
         if ![LOCK, "identity.tmp", "lost+found"].contains(&name.as_str()) {
             return Err(StorageError::NotOurs { dir: dir.to_owned(), found: name });
         }

@@ -1,7 +1,7 @@
-//! What a node remembers, over any media: the log of all its groups, and the snapshots that it names.
+//! A node's durable state on any media: the WAL of all groups and the snapshots that it refers to.
 //!
-//! [`super::Storage`] puts one into a directory; the simulator puts one on a disk of its own that forgets and fails. So what
-//! is tried there with every loss of power is what runs here: entries byte for byte, the order of writes, recovery.
+//! [`super::Storage`] uses a real directory and the simulator a faulty in-memory disk, so both exercise the
+//! same encoding, write order and recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,28 +17,29 @@ use super::{SnapshotFiles, StorageError, entry};
 use crate::engine::Batch;
 use crate::raft::{Entry, LogId, Payload, Persist, Recovered};
 
-/// A turn with more than this is written in several frames, so that they fit into segments of the usual length.
+/// A turn with more than this is written in several frames, so that they fit into segments of the usual
+/// length.
 const FRAME_BYTES: usize = 4 << 20;
 
-/// Beside the log of each group is another one under its number and this, without entries: its term is the highest index at
-/// which the group's log ever held a configuration. So of an entry that was lost it is known that it was none, and its
-/// member may look for votes (`raft/repair.rs`, rule 5). It changes as rarely as members do, in the same frame as they.
+/// Offset of each group's auxiliary WAL group, which has no entries. Its term is the highest index that ever
+/// held a configuration, written in the same frame. A lost entry above it is known not to be one
+/// (`raft/repair.rs`, rule 5).
 pub(super) const CONFIGURED: u64 = 1 << 32;
 
-/// An open log with its snapshots. The order in which the two are written is the promise of this type:
+/// An open WAL with its snapshots. It guarantees this order:
 ///
-/// * a snapshot's file is durable before the log names it;
-/// * the log names it durably before the one before it is removed;
-/// * entries go only in the same frame that names the snapshot which covers them, or later.
+/// * A snapshot file is durable before the WAL refers to it.
+/// * That reference is durable before the previous snapshot is removed.
+/// * Entries are dropped no earlier than the frame that refers to a covering snapshot.
 #[derive(Debug)]
 pub struct Journal<S> {
     wal: Wal,
     snapshots: S,
     /// The frame that is being filled.
     frame: ordeal_wal::Batch,
-    /// So many writes of the batches that did not all find space are durable.
+    /// Writes that were already durable when their batches ran out of space.
     written: usize,
-    /// What the logs under [`CONFIGURED`] say.
+    /// The values stored under [`CONFIGURED`].
     configured: BTreeMap<GroupId, u64>,
     /// Groups with entries that are damaged.
     damaged: BTreeSet<GroupId>,
@@ -46,11 +47,11 @@ pub struct Journal<S> {
 }
 
 impl<S: SnapshotFiles> Journal<S> {
-    /// Opens the log on these media, and returns what each group in it remembers. All of it is durable. Unless the node is `alone`, a
-    /// damaged snapshot is one that others will send.
+    /// Opens the WAL and returns each group's durable state. Unless the node is `alone`, a corrupt snapshot
+    /// is left for peers to repair.
     ///
     /// # Errors
-    /// [`StorageError`]: log or snapshots are somebody else's, in use, damaged, or on a full disk.
+    /// If the data belongs to another node, is in use or corrupt, or the disk is full.
     pub fn open(
         media: Arc<dyn Media>,
         options: ordeal_wal::Options,
@@ -61,7 +62,7 @@ impl<S: SnapshotFiles> Journal<S> {
         let (mut wal, found) = Wal::open_on(media, options).map_err(found_at_start)?;
         recovery::log_report(&found.report);
         let memory = recovery::groups(&dir, &wal, &found, &snapshots, alone);
-        // Each start makes a segment, and whoever refuses may be started again and again. Why it refuses is what is told first.
+        // Every open adds a segment, so reclaim even if recovery failed. The recovery error takes precedence.
         let tidied = unless_full(wal.reclaim().map_err(StorageError::from));
         let Memory { groups: recovered, configured } = memory?;
         tidied?;
@@ -78,16 +79,14 @@ impl<S: SnapshotFiles> Journal<S> {
         Ok((Journal { wal, snapshots, frame, written: 0, configured, damaged, failed: false }, recovered))
     }
 
-    /// Makes batches durable, in order, all of them and all their groups with one sync. When this returns, they and all
-    /// before them are.
+    /// Makes batches durable, in order, with one sync for all groups.
     ///
     /// # Errors
-    /// Of no space ([`StorageError::is_no_space`]): to be called again with the same batches, when there may be some; a part of
-    /// them may be durable, and is not written again. Any other error is the end: stop the process, and let the next start
-    /// find out what the disk holds.
+    /// After [`StorageError::is_no_space`], retry with the same batches; any part that is durable is skipped.
+    /// All other errors are fatal.
     ///
     /// # Panics
-    /// When called again after such an end, or when a batch does not fit what was persisted before: both are mistakes of ours.
+    /// If called after a fatal error, or if a batch is inconsistent with earlier ones.
     pub fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError> {
         assert!(!self.failed, "nothing is persisted after a failure");
         let persisted = self.try_persist(batches);
@@ -98,21 +97,21 @@ impl<S: SnapshotFiles> Journal<S> {
         persisted
     }
 
-    /// What was to be written and was not is not known yet.
+    /// Rolls back the bookkeeping for a frame that was not written.
     fn forget_unwritten(&mut self) {
         for (group, index) in &mut self.configured {
             *index = self.wal.group(CONFIGURED | u64::from(group.0)).map_or(0, |log| log.term);
         }
     }
 
-    /// Begins to make batches durable, with one sync, which is the caller's; [`Journal::end`] is to be told of it. Meanwhile others can
-    /// begin. None, and nothing done, where that cannot be: then [`Journal::persist_all`] does it, when nothing else is under way.
+    /// Starts a commit that may overlap another. The caller syncs it and calls [`Journal::end`]. `None` means
+    /// that nothing was done: wait for running commits, then use [`Journal::persist_all`].
     ///
     /// # Errors
-    /// Any is the end, as of [`Journal::persist_all`].
+    /// All errors are fatal.
     ///
     /// # Panics
-    /// As there.
+    /// As [`Journal::persist_all`].
     pub fn begin(&mut self, batches: &[Batch]) -> Result<Option<Begun>, StorageError> {
         assert!(!self.failed, "nothing is persisted after a failure");
         let writes = || batches.iter().flat_map(|batch| &batch.groups);
@@ -139,13 +138,13 @@ impl<S: SnapshotFiles> Journal<S> {
         }
     }
 
-    /// Ends what began. When this returns, its batches and all before them are durable.
+    /// Ends a commit. On return, its batches and all earlier ones are durable.
     ///
     /// # Errors
-    /// Any is the end, as of [`Journal::persist_all`].
+    /// All errors are fatal.
     ///
     /// # Panics
-    /// When something that began before has not ended, or after an error.
+    /// If an earlier commit has not ended, or after an error.
     pub fn end(&mut self, synced: Synced) -> Result<(), StorageError> {
         assert!(!self.failed, "nothing is persisted after a failure");
         let ended = self.wal.end(synced).map_err(StorageError::from);
@@ -177,12 +176,11 @@ impl<S: SnapshotFiles> Journal<S> {
         Ok(())
     }
 
-    /// Frees what no group needs any more, and says whether there is space for what comes; while there is not, entries are to be
-    /// refused, so that what is left is for what is under way and for votes. To be called after every write, when it was said that it is
-    /// durable: it may write some MB itself.
+    /// Frees obsolete data and returns whether there is space. If not, the caller must refuse entries and
+    /// keep the reserve for votes. Call it after reporting each write, since it may itself write megabytes.
     ///
     /// # Errors
-    /// Any is the end, as of [`Journal::persist_all`].
+    /// All errors are fatal.
     pub fn make_room(&mut self) -> Result<bool, StorageError> {
         let has_room = unless_full(self.wal.reclaim().map_err(StorageError::from))
             .and_then(|()| Ok(self.wal.has_room()?));
@@ -191,7 +189,7 @@ impl<S: SnapshotFiles> Journal<S> {
         has_room
     }
 
-    /// Says when nothing of what was damaged is missing any more.
+    /// Logs groups whose repair is complete.
     fn tell_repaired(&mut self) {
         let wal = &self.wal;
         self.damaged.retain(|&group| {
@@ -203,14 +201,13 @@ impl<S: SnapshotFiles> Journal<S> {
         });
     }
 
-    /// Makes sure that damage to the newest frame would be known for damage. To be called when nothing was persisted for
-    /// some time; without anything new it does nothing.
+    /// Makes corruption of the last frame distinguishable from a torn write. Call it when idle.
     ///
     /// # Errors
     /// As [`Journal::persist_all`].
     ///
     /// # Panics
-    /// When called after an error.
+    /// If called after an error.
     pub fn mark(&mut self) -> Result<(), StorageError> {
         assert!(!self.failed, "nothing is persisted after a failure");
         let marked = unless_full(self.wal.mark().map_err(StorageError::from));
@@ -224,7 +221,7 @@ impl<S: SnapshotFiles> Journal<S> {
         self.wal.disk_bytes()
     }
 
-    /// Where snapshots may be written aside, on another thread, before a batch names them.
+    /// The snapshot store, for writing snapshots on another thread before a batch refers to them.
     pub fn snapshots(&self) -> &S {
         &self.snapshots
     }
@@ -261,13 +258,13 @@ impl<S: SnapshotFiles> Journal<S> {
     }
 }
 
-/// What cannot be read when a node starts was durable once: nobody knows what it promised there.
+/// Classifies an error during recovery, where unreadable data may have been acknowledged.
 fn found_at_start(error: WalError) -> StorageError {
     match error {
         WalError::Damaged { path, offset, what } => {
             StorageError::Unreadable { path, what: format!("damaged {what} at {offset}") }
         }
-        // The log never writes there again, so that a sector that stays unreadable would keep the node from starting for ever.
+        // The WAL never rewrites that sector, so the error would recur at every start.
         WalError::Io { what: "read", path, source } if source.raw_os_error() == Some(Errno::EIO as i32) => {
             StorageError::Unreadable {
                 path,
@@ -278,7 +275,7 @@ fn found_at_start(error: WalError) -> StorageError {
     }
 }
 
-/// What is only done to tidy up waits until there is space for it.
+/// Ignores a lack of space during housekeeping.
 fn unless_full(done: Result<(), StorageError>) -> Result<(), StorageError> {
     match done {
         Err(error) if !error.is_no_space() => Err(error),

@@ -1,33 +1,29 @@
-//! The node's disk: makes what the engine asks for durable, and after a start says what was.
+//! The data directory: persists the engine's writes and recovers them at start-up.
 //!
 //! ```text
-//!  data/1/                      --dir of node n1
-//!  ├── lock                     held while a process works here; holds its id
-//!  ├── identity                 cluster and node, written once: a directory of somebody else is refused
-//!  ├── members                  with whom it was begun, written once
-//!  ├── peers                    the data directories of the other nodes, as they were first met
-//!  ├── holes                    there if the log once had a hole that may have hidden a group: no start any more
-//!  ├── snapshots/
-//!  │   ├── g0-812-4.snap        the newest snapshot of group 0, up to entry 812@4: one a group
-//!  │   ├── g1-10042-7.snap
-//!  │   └── g1-20051-7.snap.tmp  being written; removed at the next start
-//!  └── wal/                     one log for all groups, see the crate ordeal-wal
-//!      ├── 0000000000000007.wal
-//!      ├── 0000000000000008.wal
-//!      └── 0000000000000005.wal.damaged   set aside, as something in it could not be read; may go when all is whole again
+//! data/1/                              --dir of node n1
+//! ├── lock                             locked by the running process; holds its pid
+//! ├── identity                         cluster and node, written once
+//! ├── members                          initial members, written once
+//! ├── peers                            each peer's directory id at first contact
+//! ├── holes                            present if the WAL may have lost a group; prevents a start
+//! ├── snapshots/
+//! │   ├── g0-812-4.snap                latest snapshot of group 0, through entry 812@4
+//! │   └── g1-20051-7.snap.tmp          being written; removed at the next start
+//! └── wal/                             one log for all groups (ordeal-wal)
+//!     ├── 0000000000000007.wal
+//!     └── 0000000000000005.wal.damaged quarantined; may be deleted after repair
 //! ```
 //!
-//! `journal.rs` is what of this works over any media; this file adds the directory: its lock, identity and free space.
+//! `journal.rs` works over any media. This file adds the lock, the identity and the free-space check.
 //!
-//! One [`Storage::persist_all`] is one frame of the log, for all groups of some turns, and one sync. A snapshot's file is
-//! durable before the log names it, and the log names the new one before the old one is removed; so at any moment the two
-//! fit.
+//! Each [`Storage::persist_all`] is a group commit: one frame and one sync for all groups. A snapshot file is
+//! durable before the WAL refers to it, and the old one is removed only afterwards.
 //!
-//! What a group no longer needs is freed by whole segments. A quiet group may hold on to an old one: when the log has
-//! grown beyond [`Options::slack_bytes`] and twice what is live, what is live in the oldest segment moves to the end.
+//! Space is freed in whole segments. An idle group can pin an old segment, so once the WAL exceeds twice its
+//! live data plus [`Options::slack_bytes`], the oldest segment's live data is rewritten at the end.
 //!
-//! Any failed write or sync is an error that the caller must take as the end of the process: what the disk holds then is
-//! only found out by the next start. Nothing is tried twice.
+//! A failed write or sync is fatal and never retried. Only recovery can determine what reached the disk.
 
 mod acquaintances;
 mod durable;
@@ -60,16 +56,16 @@ pub use snapshots::{SnapshotFiles, Snapshots};
 use crate::engine::Batch;
 use crate::raft::Recovered;
 
-/// How a data directory is kept.
+/// Storage settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// Whether a sync reaches the disk.
     pub sync: SyncMode,
     /// Length of the log's first segment after a start; each later one is twice as long.
     pub segment_bytes_first: u64,
-    /// Where that ends.
+    /// Maximum segment size.
     pub segment_bytes_max: u64,
-    /// The log may be longer by this than twice what is live in it.
+    /// The WAL may grow to twice its live data plus this.
     pub slack_bytes: u64,
     /// A start with less free space than this is refused.
     pub free_bytes_min: u64,
@@ -88,8 +84,7 @@ impl Default for Options {
     }
 }
 
-/// The log may never hold more. Far above anything that the slack and the live entries come to; it keeps a mistake of
-/// ours from filling a disk that others use too.
+/// Hard limit on the WAL's size, which keeps a bug from filling a shared disk.
 const LOG_BYTES_MAX: u64 = 16 << 30;
 
 /// A file that says that the log had a hole when it was opened.
@@ -101,15 +96,15 @@ pub struct Storage {
     dir: PathBuf,
     directory: DirectoryId,
     journal: Journal<Snapshots>,
-    /// Last, so that it is let go after everything else.
+    /// Declared last, so that it is released last.
     _lock: File,
 }
 
 impl Storage {
-    /// Opens the data directory, made if it is missing, and returns what each group in it remembers. All of it is durable.
+    /// Opens or creates the data directory, and returns each group's durable state.
     ///
     /// # Errors
-    /// [`StorageError`]: the directory is somebody else's, in use, damaged, or on a full disk.
+    /// If the directory belongs to another node, is in use or corrupt, or the disk is full.
     pub fn open(
         dir: &Path,
         identity: &Identity,
@@ -120,7 +115,7 @@ impl Storage {
         let snapshots = Snapshots::open(dir.join("snapshots"))?;
         let log = dir.join("wal");
         let media = Arc::new(Directory::new(&log, options.sync));
-        // What we had not finished writing may be what fills the disk.
+        // Our own temporary files may be filling the disk.
         snapshots.remove_unfinished()?;
         media.remove_unfinished().map_err(error::io_error("tidy up", &log))?;
         check_space(dir, options.free_bytes_min)?;
@@ -133,13 +128,13 @@ impl Storage {
             sync: options.sync,
         };
         let begun = first_members::known(dir)?;
-        // Who does not sync has been told that a log may go with the power.
+        // Without syncs, a power failure may legitimately lose the whole log.
         if begun.is_some() && options.sync == SyncMode::Always && !has_log(dir) {
             let what = "holds no log, though this node has worked here: is its disk mounted?".to_owned();
             return Err(StorageError::Unreadable { path: log, what });
         }
         let alone = begun.is_some_and(|members| members.len() == 1);
-        // The log would tell of its hole once more, and begin a segment each time that it is asked.
+        // Opening the WAL would report the hole again and add a segment at every attempt.
         if dir.join(HOLES).exists() {
             return Err(StorageError::Holes { dir: dir.to_owned() });
         }
@@ -152,16 +147,16 @@ impl Storage {
         Ok((storage, recovered))
     }
 
-    /// The directory's own id, drawn when it was begun.
+    /// The directory's random id, assigned at creation.
     #[must_use]
     pub fn directory(&self) -> DirectoryId {
         self.directory
     }
 
-    /// With whom the directory was begun: with these, if that is now.
+    /// Returns the initial members, recording `ours` if the directory is new.
     ///
     /// # Errors
-    /// [`StorageError`] when the file that says so is damaged, or cannot be read or written.
+    /// If the `members` file is corrupt or inaccessible.
     pub fn first_members(
         &self,
         ours: &BTreeMap<NodeId, String>,
@@ -169,70 +164,58 @@ impl Storage {
         first_members::remember(&self.dir, ours)
     }
 
-    /// The other nodes, as this one met them.
+    /// Returns the known peer identities.
     ///
     /// # Errors
-    /// [`StorageError`] when the file that says so cannot be read.
+    /// If the `peers` file cannot be read.
     pub fn acquaintances(&self) -> Result<Acquaintances, StorageError> {
         Acquaintances::of(&self.dir)
     }
 
-    /// Makes a batch durable, see [`Journal::persist_all`].
+    /// Makes a batch durable.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Journal::persist_all`].
     pub fn persist(&mut self, batch: &Batch) -> Result<(), StorageError> {
         self.persist_all(std::slice::from_ref(batch))
     }
 
-    /// Makes batches durable, see [`Journal::persist_all`].
+    /// Makes batches durable.
     ///
     /// # Errors
-    /// As there.
-    ///
-    /// # Panics
-    /// As there.
+    /// See [`Journal::persist_all`], also for panics.
     pub fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError> {
         self.journal.persist_all(batches)
     }
 
-    /// Begins to make batches durable, see [`Journal::begin`].
+    /// Starts a commit.
     ///
     /// # Errors
-    /// As there.
-    ///
-    /// # Panics
-    /// As there.
+    /// See [`Journal::begin`], also for panics.
     pub fn begin(&mut self, batches: &[Batch]) -> Result<Option<Begun>, StorageError> {
         self.journal.begin(batches)
     }
 
-    /// Ends what began, see [`Journal::end`].
+    /// Ends a commit.
     ///
     /// # Errors
-    /// As there.
-    ///
-    /// # Panics
-    /// As there.
+    /// See [`Journal::end`], also for panics.
     pub fn end(&mut self, synced: Synced) -> Result<(), StorageError> {
         self.journal.end(synced)
     }
 
-    /// Makes sure that damage to the newest frame would be known for damage, see [`Journal::mark`].
+    /// Makes corruption of the last frame distinguishable from a torn write.
     ///
     /// # Errors
-    /// As there.
-    ///
-    /// # Panics
-    /// As there.
+    /// See [`Journal::mark`], also for panics.
     pub fn mark(&mut self) -> Result<(), StorageError> {
         self.journal.mark()
     }
 
-    /// Frees what is not needed any more, and says whether there is space for what comes, see [`Journal::make_room`].
+    /// Frees obsolete data and returns whether there is space for further writes.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Journal::make_room`].
     pub fn make_room(&mut self) -> Result<bool, StorageError> {
         self.journal.make_room()
     }
@@ -243,7 +226,7 @@ impl Storage {
         self.journal.log_disk_bytes()
     }
 
-    /// Where snapshots may be written aside, on another thread, before a batch names them.
+    /// The snapshot store, for writing snapshots on another thread before a batch refers to them.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         self.journal.snapshots().clone()
@@ -253,7 +236,7 @@ impl Storage {
 /// Whether the log has any segment: each start that succeeds leaves one.
 fn has_log(dir: &Path) -> bool {
     match fs::read_dir(dir.join("wal")) {
-        // Whoever opens it says what is wrong.
+        // Opening the WAL will report the error.
         Err(error) => error.kind() != io::ErrorKind::NotFound,
         Ok(mut names) => names
             .any(|name| name.map_or(true, |name| name.path().extension().is_some_and(|end| end == "wal"))),
@@ -280,7 +263,8 @@ mod tests {
 
     use super::*;
 
-    /// Killed on a nearly full disk, a node was refused for want of the very space that its own leftovers took.
+    /// Killed on a nearly full disk, a node was refused for want of the very space that its own leftovers
+    /// took.
     #[test]
     fn what_was_never_finished_gives_its_space_back_before_a_start_asks_for_some() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
-//! What the log of the last life comes to: each group's memory, or why the node must not start with it.
+//! Rebuilds each group's state from the WAL, or refuses to start.
 //!
-//! The log tells damage from a torn tail, and names each entry that is gone. A member starts without those, and gets them from
-//! the others (`raft/repair.rs`), as it gets a snapshot that is damaged; what one covers it needs no more. It does not start when it may have forgotten a vote, or
-//! entries of which not even the ids are left: nobody could tell it what it promised.
+//! A replica starts without corrupt entries or a corrupt snapshot, and repairs them from its peers
+//! (`raft/repair.rs`). It refuses to start if it may have lost a vote or even the ids of entries, because no
+//! peer can know what it acknowledged.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::journal::CONFIGURED;
 use super::{SnapshotFiles, StorageError, entry};
 use crate::raft::{Entry, HardState, Index, LogId, Lost, Recovered, Snapshot};
 
-/// Says on stderr what the log had to say about itself.
+/// Logs the WAL's recovery report.
 pub(super) fn log_report(report: &Report) {
     if let Some(torn) = &report.torn {
         tracing::warn!(
@@ -34,16 +34,16 @@ pub(super) fn log_report(report: &Report) {
     }
 }
 
-/// What the log comes to.
+/// The recovered state.
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// What each group remembers.
+    /// Each group's state.
     pub(super) groups: BTreeMap<GroupId, Recovered>,
     /// The highest index at which the log of each ever held a configuration, see [`CONFIGURED`].
     pub(super) configured: BTreeMap<GroupId, Index>,
 }
 
-/// What each group remembers. A node that is `alone` has nobody to send it a damaged snapshot again.
+/// Recovers all groups. A node that is `alone` cannot repair a corrupt snapshot.
 pub(super) fn groups(
     dir: &Path,
     wal: &Wal,
@@ -89,7 +89,7 @@ fn group_of(dir: &Path, id: u64) -> Result<GroupId, StorageError> {
     })
 }
 
-/// What is damaged behind the snapshot. One whose term is unknown has no name to ask for it by.
+/// The corrupt entries after the snapshot. One with an unknown term cannot be fetched.
 fn lost(
     dir: &Path,
     group: GroupId,
@@ -133,10 +133,10 @@ fn remember(
     let last = state.snapshot.map_or(LogId::ZERO, |(index, term)| LogId::new(index, term));
     let snapshot = if last.index > 0 { snapshot_at(last)? } else { None };
     let state_lost = Some(last).filter(|last| last.index > 0 && snapshot.is_none());
-    // Where the snapshot covers something that is damaged, nothing before its end is of use.
+    // If the snapshot covers a corrupt entry, discard everything that it covers.
     let is_torn = state.faulty.iter().any(|faulty| faulty.first <= last.index);
     let from = if is_torn { last.index + 1 } else { state.first };
-    // A log without its state begins behind an entry that it knows: others may have lost what it still holds.
+    // Without its snapshot, the log needs a known base. Keep its entries, since peers may need them.
     let from = if state_lost.is_some() { from.max(2) } else { from };
     wal.read(u64::from(group.0), from, |index, term, content| {
         let id = LogId::new(index, term);
@@ -153,7 +153,7 @@ fn remember(
     Ok(Recovered { hard_state, snapshot, entries, lost, state_lost })
 }
 
-/// Whether it makes sense together; the error says what does not.
+/// Checks that the log, snapshot and term are consistent.
 fn check(state: &GroupState, snapshot: LogId, ids: &[LogId]) -> Result<(), String> {
     let first = state.first;
     if first > snapshot.index + 1 {

@@ -1,4 +1,4 @@
-//! Small text files with a line for each of some nodes, written whole or not at all.
+//! Small checksummed text files with one line per node, written atomically.
 //!
 //! ```text
 //! ordeal first members
@@ -20,7 +20,7 @@ use super::StorageError;
 use super::durable::write_durably;
 use super::error::io_error;
 
-/// Such a file: its name, and its first line.
+/// A file's name and title line.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Roll {
     pub(super) file: &'static str,
@@ -28,7 +28,7 @@ pub(super) struct Roll {
 }
 
 impl Roll {
-    /// What it says, if it is there.
+    /// Reads the file, if it exists.
     pub(super) fn read<T: FromStr + Display>(
         self,
         dir: &Path,
@@ -43,7 +43,7 @@ impl Roll {
         }
     }
 
-    /// Has it say this, durably.
+    /// Durably replaces the file.
     pub(super) fn write<T: Display>(
         self,
         dir: &Path,

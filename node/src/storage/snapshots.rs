@@ -1,4 +1,5 @@
-//! Snapshot files: one a group, written aside and renamed, so that under its name a file is whole or not there.
+//! Snapshot files, one per group. Each is written to a temporary file and renamed, so it is complete or
+//! absent.
 //!
 //! ```text
 //!  g1-42-5.snap:   group 1, up to entry 42@5
@@ -29,36 +30,35 @@ const MAGIC: &[u8; 8] = b"ORDSNAP3";
 const MEMBERS_AT: usize = 8 + 4 + 8 + 8;
 const HEADER_BYTES: usize = MEMBERS_AT + 4;
 const SUM_BYTES: usize = 4;
-/// What is added to the name of one that is damaged.
+/// Suffix of a quarantined corrupt file.
 const DAMAGED: &str = ".damaged";
 
-/// Where the snapshots of a node are. Clones are the same place.
+/// A node's snapshot store. Clones share it.
 pub trait SnapshotFiles: Clone {
-    /// Makes a snapshot durable, unless it is already. Only then may the log name it. Until it does, the file counts for
-    /// nothing, and so this may be done long before, by another thread.
+    /// Makes a snapshot durable, unless it already is. The WAL may refer to it only afterwards. Until then
+    /// the file has no effect, so another thread can write it early.
     ///
     /// # Errors
-    /// Any is the end of the process, see [`super::Journal::persist_all`].
+    /// Errors are fatal; see [`super::Journal::persist_all`].
     fn write(&self, group: GroupId, snapshot: &Snapshot) -> Result<(), StorageError>;
 
-    /// Reads the snapshot that the log names.
+    /// Reads a snapshot that the WAL refers to.
     ///
     /// # Errors
-    /// [`StorageError::Unreadable`] when it is not there as it was written.
+    /// [`StorageError::Unreadable`] if it is missing or corrupt.
     fn read(&self, group: GroupId, last: LogId) -> Result<Snapshot, StorageError>;
 
-    /// Removes every file but the given snapshots: older ones, and those that were never finished or never named. Damaged ones are put
-    /// aside until there is a newer one: it may be that nobody else has what they held.
+    /// Removes all files except the `kept` snapshots. `damaged` ones are quarantined until a newer one
+    /// exists, since they may be the only copy.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn keep_only(&self, kept: &[(GroupId, LogId)], damaged: &[(GroupId, LogId)]) -> Result<(), StorageError>;
 
-    /// Removes the files of a group's older snapshots: the one that this one replaces, and any that were overtaken before
-    /// the log named them. What is still being written is left alone.
+    /// Removes a group's finished snapshots that are older than `last`.
     ///
     /// # Errors
-    /// Those of the system.
+    /// I/O errors.
     fn remove_before(&self, group: GroupId, last: LogId) -> Result<(), StorageError>;
 }
 
@@ -66,18 +66,18 @@ pub trait SnapshotFiles: Clone {
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     dir: PathBuf,
-    /// The node stops: what is being written is given up.
+    /// Set at shutdown to abort writes in progress.
     ending: Arc<AtomicBool>,
 }
 
 impl Snapshots {
-    /// Makes the directory if need be.
+    /// Creates the directory if necessary.
     pub(super) fn open(dir: PathBuf) -> Result<Self, StorageError> {
         create_dir_durably(&dir)?;
         Ok(Snapshots { dir, ending: Arc::default() })
     }
 
-    /// Removes what was never finished: its space is needed now, and not bit by bit.
+    /// Removes temporary files and frees their space at once.
     pub(super) fn remove_unfinished(&self) -> Result<(), StorageError> {
         for item in fs::read_dir(&self.dir).map_err(io_error("list", &self.dir))? {
             let path = item.map_err(io_error("list", &self.dir))?.path();
@@ -88,21 +88,21 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Has whoever is writing give up: what is half written counts for nothing, and goes at the next start.
+    /// Aborts writes in progress. The next start removes their files.
     pub(crate) fn end(&self) {
         self.ending.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the node stops.
+    /// Whether the node is shutting down.
     pub(crate) fn is_ending(&self) -> bool {
         self.ending.load(Ordering::Relaxed)
     }
 
-    /// Makes a snapshot durable whose state `write` writes, a little at a time; gives the length of that. Between portions the disk
-    /// is left to the log, unless somebody `is_waiting`.
+    /// Durably stores the state that `write` streams, and returns its length. Throttled in favour of the WAL
+    /// unless `is_waiting`.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// I/O errors.
     pub(crate) fn write_state(
         &self,
         group: GroupId,
@@ -124,7 +124,7 @@ impl Snapshots {
     }
 }
 
-/// What goes through here is counted, and in the checksum.
+/// A writer that counts and checksums its bytes.
 struct Summed<'a> {
     to: &'a mut dyn Write,
     sum: Hasher,
@@ -150,7 +150,7 @@ impl Write for Summed<'_> {
 
 impl SnapshotFiles for Snapshots {
     fn write(&self, group: GroupId, snapshot: &Snapshot) -> Result<(), StorageError> {
-        // Under its name a file is whole, and of this very state: no two states have the same last entry.
+        // An existing file is complete, and the last entry determines the state.
         let path = self.dir.join(name(group, snapshot.last));
         if path.exists() {
             return Ok(());
@@ -158,7 +158,7 @@ impl SnapshotFiles for Snapshots {
         let Some(data) = &snapshot.data else {
             return Err(StorageError::Damaged { path, what: "is gone before the log names it".to_owned() });
         };
-        // To fill the disk and empty it again, over and over, would be felt by all groups.
+        // Check first, because repeatedly filling the disk would affect all groups.
         if check_space(&self.dir, data.len() as u64).is_err() {
             return Err(io_error("write", &path)(io::Error::from_raw_os_error(Errno::ENOSPC as i32)));
         }
@@ -238,7 +238,7 @@ impl SnapshotFiles for Snapshots {
             let path = item.map_err(io_error("list", &self.dir))?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let whole = name.strip_suffix(DAMAGED);
-            // The new one may be of the same entry as the one that was damaged.
+            // The replacement may have the same index as the corrupt snapshot.
             let upto = last.index + u64::from(whole.is_some());
             if index_of(group, whole.unwrap_or(&name)).is_some_and(|index| index < upto) {
                 remove(&path)?;
@@ -326,7 +326,8 @@ mod tests {
         }
     }
 
-    /// A node that was told to stop wrote its snapshot to the end, seconds after another one had begun in its directory.
+    /// A node that was told to stop wrote its snapshot to the end, seconds after another one had begun in its
+    /// directory.
     #[test]
     fn who_stops_gives_up_what_is_half_written() {
         let dir = tempfile::tempdir().unwrap();
@@ -363,7 +364,7 @@ mod tests {
             snapshots.keep_only(&[], &[(group, last)]).unwrap();
             assert!(dir.path().join("g1-42-5.snap.damaged").exists());
         }
-        // Of the same entry: under its name a file is whole.
+        // Of the same entry: under its name a file is intact.
         snapshots.write(group, &example()).unwrap();
         snapshots.remove_before(group, last).unwrap();
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|item| item.unwrap().file_name()).collect();

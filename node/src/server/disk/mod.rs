@@ -1,17 +1,15 @@
-//! The threads that write: one takes all batches that wait, appends them, syncs once, and says up to where the disk has
-//! come. So a sync is shared by whatever came during the one before, and nothing is held back for company: the first batch
-//! of an idle node is on its way at once. Where syncs are slow, another takes what came meanwhile when the first is half done
-//! (`turns.rs`), and nobody waits for two of them.
+//! Group commit on background threads. A thread takes all queued batches, appends them, syncs once and
+//! reports the last ticket. Nothing waits for a batch to fill. If syncs are slow, a second thread starts
+//! halfway through the first one's sync (`turns.rs`).
 //!
 //! ```text
 //!   loop ── Batch ──▶ queue ──▶ thread: append all, one sync ──▶ ticket, wake-up ──▶ loop: Input::Persisted
 //! ```
 //!
-//! When nothing came for a moment, the log proves its last frame durable by another behind it: until then damage to that frame
-//! could not be told from a torn one.
+//! When idle, a thread appends a mark that proves the last frame durable, so that its corruption cannot pass
+//! for a torn write.
 //!
-//! Meanwhile the loop sends, answers and listens; what promises something about the disk comes out of the engine only with
-//! `Input::Persisted`. After a failed write or sync the threads end, and the loop, told why, ends the process.
+//! The event loop keeps running during a sync. A failed write or sync ends the threads, and then the process.
 
 #[cfg(test)]
 mod tests;
@@ -31,45 +29,46 @@ use super::limits::DISK_QUEUE_BYTES_MAX;
 use crate::engine::{Batch, BatchTicket};
 use crate::storage::StorageError;
 
-/// One more than this would find nothing to do: the log has two syncs under way at most.
+/// The WAL allows two overlapping syncs.
 const THREADS: usize = 2;
 
-/// What the threads write to.
+/// The storage interface of the threads.
 pub(super) trait Store: Send + 'static {
     /// Batches that are appended, and whose sync is still to come.
     type Begun;
-    /// What came of it.
+    /// The result of a sync.
     type Synced;
 
-    /// Appends these batches, in order. None, and nothing done, where that takes more than one sync or somebody else must have ended first.
+    /// Appends batches in order. Returns `None`, doing nothing, if they need several syncs or cannot overlap
+    /// the current one.
     fn begin(&mut self, batches: &[Batch]) -> Result<Option<Self::Begun>, StorageError>;
-    /// Syncs them; the store is free meanwhile.
+    /// Syncs without borrowing the store.
     fn sync(begun: Self::Begun) -> Self::Synced;
-    /// Takes note of it, in the order in which they began: now they are durable.
+    /// Records a sync's result. Commits must end in the order in which they began.
     fn end(&mut self, synced: Self::Synced) -> Result<(), StorageError>;
-    /// Makes these batches durable, in order, while nothing else is under way.
+    /// Makes these batches durable, in order, while nothing else is in progress.
     fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError>;
-    /// Proves the last of them durable for whoever reads the log after damage to it.
+    /// Records that the last frame is durable.
     fn mark(&mut self) -> Result<(), StorageError>;
-    /// Frees what is not needed any more, and says whether there is space for what comes. It may take its time: nobody waits for it.
+    /// Frees obsolete data and returns whether there is space for further writes. May be slow.
     fn make_room(&mut self) -> Result<bool, StorageError>;
     /// Bytes of the log on the disk.
     fn log_disk_bytes(&self) -> u64;
 }
 
-/// The loop's end of the threads. Dropped, it lets them finish the syncs under way, and mark the last frame.
+/// The event loop's handle. Dropping it finishes running syncs and marks the last frame.
 #[derive(Debug)]
 pub(super) struct Disk {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// What the loop was told last.
+    /// The last ticket reported to the loop.
     told: BatchTicket,
 }
 
 #[derive(Debug)]
 struct Shared {
     queue: Mutex<Queue>,
-    /// One a thread, rung when there is something for it.
+    /// One wake-up signal per thread.
     bells: [Condvar; THREADS],
     /// Bytes of the batches that are not durable yet.
     waiting_bytes: AtomicUsize,
@@ -94,10 +93,10 @@ struct Queue {
 }
 
 impl Disk {
-    /// Starts the threads; they wake the loop with `waker`.
+    /// Starts the threads, which wake the loop with `waker`.
     ///
     /// # Errors
-    /// [`ServerError::Loop`] when there is no thread to be had.
+    /// [`ServerError::Loop`] if a thread cannot be spawned.
     pub(super) fn start<S: Store>(store: S, waker: &Arc<Waker>) -> Result<Disk, ServerError> {
         let shared = Arc::new(Shared {
             queue: Mutex::new(Queue { is_marked: true, ..Queue::default() }),
@@ -118,7 +117,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Hands a batch over.
+    /// Queues a batch.
     pub(super) fn write(&self, batch: Batch) {
         self.shared.waiting_bytes.fetch_add(weight(&batch), Ordering::Relaxed);
         let mut queue = self.shared.queue();
@@ -126,15 +125,15 @@ impl Disk {
         self.shared.ring_one(&queue);
     }
 
-    /// Whether so much waits that the loop must not take in more.
+    /// Whether the queue is full, so that the loop must apply backpressure.
     pub(super) fn is_full(&self) -> bool {
         self.shared.waiting_bytes.load(Ordering::Relaxed) > DISK_QUEUE_BYTES_MAX
     }
 
-    /// The newest batch that became durable since this was asked last.
+    /// The latest batch that became durable since the last call.
     ///
     /// # Errors
-    /// Whatever ended a thread. The process must end, too.
+    /// The fatal error that ended a thread.
     pub(super) fn news(&mut self) -> Result<Option<BatchTicket>, ServerError> {
         let durable = BatchTicket(self.shared.durable.load(Ordering::Acquire));
         if durable > self.told {
@@ -149,7 +148,7 @@ impl Disk {
         Ok(None)
     }
 
-    /// Whether there was no space for more entries when this was last looked at.
+    /// Whether the disk was full at the last check.
     pub(super) fn lacks_space(&self) -> bool {
         self.shared.lacks_space.load(Ordering::Relaxed)
     }
@@ -164,19 +163,19 @@ impl Drop for Disk {
     fn drop(&mut self) {
         self.shared.close();
         for thread in self.threads.drain(..) {
-            // A thread that panicked has said so already.
+            // The panic has already been reported.
             let _panicked = thread.join();
         }
     }
 }
 
 impl Shared {
-    /// The queue. A thread that panicked while it held it left it whole: nothing in there is changed in two steps.
+    /// Locks the queue. Poisoning is ignored, because every update is a single step.
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Rings a thread that has nothing to do, if one may begin soon. Whoever ends a sync looks by itself.
+    /// Wakes an idle thread if a sync may start soon. A thread that finishes a sync checks by itself.
     fn ring_one(&self, queue: &Queue) {
         if queue.turns.are_open()
             && let Some(idle) = queue.idle.iter().position(|&idle| idle)
@@ -195,12 +194,12 @@ impl Shared {
     }
 }
 
-/// What a batch holds of memory, about.
+/// A batch's approximate memory use.
 fn weight(batch: &Batch) -> usize {
-    /// Beside its command: record, tickets, vectors.
+    /// Overhead per entry.
     const ENTRY_BYTES: usize = 64;
     let of = |persist: &crate::raft::Persist| {
-        // Not a snapshot: its bytes are shared with the member that holds it in any case.
+        // Snapshots are not counted, because their bytes are shared with the replica.
         let entries =
             persist.entries.iter().chain(&persist.repairs).map(|entry| entry.payload.len() + ENTRY_BYTES);
         ENTRY_BYTES + entries.sum::<usize>()

@@ -1,30 +1,31 @@
-//! When a sync may begin: at once if none is under way; and where they are slow, one more beside the first, when that is half done.
+//! Schedules syncs. One starts at once if none is running. If syncs are slow, a second starts halfway through
+//! the first.
 //!
 //! ```text
 //!   quick   ██─██─██─██─          slow   ██████████──██████████──
 //!                                             ██████████──██████████
 //! ```
 //!
-//! So who comes during a slow sync waits for its half and for his own, and not for two. A quick one is better waited for: more
-//! share the next, and the processors have less to do.
+//! A write then waits for at most one and a half slow syncs instead of two. Fast syncs do not overlap, since
+//! larger batches cost less CPU.
 
 use std::time::{Duration, Instant};
 
 use super::super::limits::SLOW_SYNC;
 
-/// The syncs of a node, counted. At most two are under way.
+/// The syncs of a node, counted. At most two are in progress.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     begun: u64,
     ended: u64,
-    /// Since when the newest is at the disk. None before; and for as long as it lasts, where it goes alone.
+    /// When the latest sync started; `None` before that, or if it must not be overlapped.
     syncing_since: Option<Instant>,
     /// How long the last two took.
     took: [Duration; 2],
 }
 
 impl Turns {
-    /// How long until one may begin; None: not before another has ended.
+    /// Time until a sync may start, or `None` if one must end first.
     pub(super) fn rest(&self, now: Instant) -> Option<Duration> {
         match self.syncing_since {
             _ if self.under_way() == 0 => Some(Duration::ZERO),
@@ -48,14 +49,14 @@ impl Turns {
         self.begun
     }
 
-    /// One begins; returns its number.
+    /// Starts a sync and returns its number.
     pub(super) fn begin(&mut self) -> u64 {
         self.syncing_since = None;
         self.begun += 1;
         self.begun - 1
     }
 
-    /// The newest is at the disk, and does not mind another.
+    /// Records that the latest sync has started and may be overlapped.
     pub(super) fn note_syncing(&mut self, since: Instant) {
         self.syncing_since = Some(since);
     }
@@ -65,7 +66,7 @@ impl Turns {
         self.ended == turn
     }
 
-    /// The first of those under way has ended; its sync took so long, if it was one and no more.
+    /// Ends the oldest sync. `took` is its duration, if it was a single sync.
     pub(super) fn end(&mut self, took: Option<Duration>) {
         self.ended += 1;
         if let Some(took) = took {
@@ -73,7 +74,7 @@ impl Turns {
         }
     }
 
-    /// How long a sync takes: one that was slow by itself says nothing.
+    /// The typical sync time, ignoring a single outlier.
     fn usual(&self) -> Duration {
         self.took[0].min(self.took[1])
     }

@@ -1,4 +1,4 @@
-//! A thread of the disk: takes what waits when it may, writes, syncs, and says so in the order in which all of it was taken.
+//! A disk thread: takes queued batches, writes and syncs them, and reports completions in order.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,15 +15,15 @@ use crate::storage::StorageError;
 pub(super) struct Worker<S> {
     pub(super) number: usize,
     pub(super) shared: Arc<Shared>,
-    /// None: it has failed, and nobody asks it again.
+    /// `None` after a failure.
     pub(super) store: Arc<Mutex<Option<S>>>,
     pub(super) waker: Arc<Waker>,
 }
 
-/// What a thread has taken.
+/// One unit of work.
 struct Work {
     turn: u64,
-    /// None: the last frame is to be marked, and the space to be looked at.
+    /// If empty, the work is to mark the last frame and check for space.
     batches: Vec<Batch>,
 }
 
@@ -46,22 +46,21 @@ impl<S: Store> Worker<S> {
         self.mark_last();
     }
 
-    /// Marks the last frame on closing, unless that was done or something has failed: while the node is down, too, damage to it must
-    /// not look like a torn one. Whoever ends last does it.
+    /// The last thread to exit marks the last frame, so that corruption while the node is down cannot pass
+    /// for a torn write.
     fn mark_last(&self) {
         let mut queue = self.shared.queue();
-        // What has failed is under way for ever.
+        // A failed commit never ends.
         if queue.is_marked || queue.turns.under_way() > 0 {
             return;
         }
         queue.is_marked = true;
         drop(queue);
-        // A failure is told to the loop, if it still listens.
+        // `ask` reports a failure to the loop.
         let _marked = self.ask(S::mark);
     }
 
-    /// All that waits, once something does and it may go; nothing, if there was nothing for a moment and the last is not marked yet;
-    /// None when it is time to end.
+    /// Waits for work: the queued batches, or a mark after an idle period. Returns `None` at shutdown.
     fn next(&self) -> Option<Work> {
         let mut queue = self.shared.queue();
         while !queue.closing {
@@ -77,7 +76,7 @@ impl<S: Store> Worker<S> {
                 (queue, is_over) = self.wait(queue, rest);
                 queue.idle[self.number] = false;
             }
-            // Unless the other has begun something meanwhile.
+            // Unless the other thread has started a commit since.
             if is_over && turn == queue.turns.next() && !queue.closing {
                 let batches = std::mem::take(&mut queue.waiting);
                 return Some(Work { turn: queue.turns.begin(), batches });
@@ -86,7 +85,7 @@ impl<S: Store> Worker<S> {
         None
     }
 
-    /// How long a thread without work waits before it looks at the log: for ever, if there is nothing to do or the other does it.
+    /// How long an idle thread waits before maintenance; `None` if there is none for it to do.
     fn patience(&self, queue: &Queue) -> Option<Duration> {
         let lacks_space = self.shared.lacks_space.load(Ordering::Relaxed);
         match queue.is_marked {
@@ -96,7 +95,7 @@ impl<S: Store> Worker<S> {
         }
     }
 
-    /// Waits for the bell, or until a time is over; says whether it is.
+    /// Waits for a wake-up or a timeout, and returns whether it timed out.
     fn wait<'a>(
         &self,
         queue: MutexGuard<'a, Queue>,
@@ -110,7 +109,7 @@ impl<S: Store> Worker<S> {
         (queue, waited.timed_out())
     }
 
-    /// Makes batches durable, behind all that were taken before, and says so.
+    /// Makes batches durable and reports them after all earlier ones.
     fn write(&self, work: &Work) -> Result<(), Undone> {
         let Work { turn, batches } = work;
         let begun = if batches.is_empty() { None } else { self.ask(|store| store.begin(batches))? };
@@ -138,7 +137,7 @@ impl<S: Store> Worker<S> {
         Ok(())
     }
 
-    /// Makes batches durable, however long it takes until there is space for them; without any, marks the last.
+    /// Makes batches durable, waiting for space if necessary. Without batches, marks the last frame.
     fn write_alone(&self, batches: &[Batch]) -> Result<(), Undone> {
         loop {
             let done =
@@ -155,10 +154,10 @@ impl<S: Store> Worker<S> {
         }
     }
 
-    /// Asks the store for something. After a failure it is gone, and the loop is told why.
+    /// Calls the store. A failure drops the store and is reported to the loop.
     fn ask<T>(&self, what: impl FnOnce(&mut S) -> Result<T, StorageError>) -> Result<T, Undone> {
         let mut place = self.store.lock().unwrap_or_else(PoisonError::into_inner);
-        // Taken out meanwhile: should it panic, it is gone as well.
+        // Take the store out, so that a panic also drops it.
         let mut store = place.take().ok_or(Undone::Over)?;
         match what(&mut store) {
             Err(failure) if !failure.is_no_space() => {
@@ -172,7 +171,7 @@ impl<S: Store> Worker<S> {
         }
     }
 
-    /// From now on another may begin beside.
+    /// Allows another sync to overlap this one.
     fn note_syncing(&self, since: Instant) {
         let mut queue = self.shared.queue();
         queue.turns.note_syncing(since);
@@ -181,7 +180,7 @@ impl<S: Store> Worker<S> {
         }
     }
 
-    /// Waits until all that was taken before has ended.
+    /// Waits until all earlier commits have ended.
     fn await_others(&self, turn: u64) -> Result<(), Undone> {
         let mut queue = self.shared.queue();
         while !queue.turns.is_first(turn) {
@@ -198,7 +197,7 @@ impl<S: Store> Worker<S> {
         queue.turns.end(took);
         queue.is_marked = is_marked;
         if queue.turns.under_way() > 0 {
-            // It may be waiting for this.
+            // The other thread may be waiting for this commit.
             self.shared.ring_all();
         }
     }
@@ -213,14 +212,14 @@ impl<S: Store> Worker<S> {
 impl<S> Worker<S> {
     fn wake(&self) {
         if let Err(error) = self.waker.wake() {
-            // The next tick, 10 ms later, looks as well.
+            // The loop also checks at the next tick.
             tracing::warn!(reason = %error, "synced without a wake-up");
         }
     }
 }
 
 impl<S> Drop for Worker<S> {
-    /// Also on the way out of a panic: neither the loop nor the other thread must wait for ever.
+    /// Also runs on a panic, so that neither the loop nor the other thread waits forever.
     fn drop(&mut self) {
         self.shared.queue().ended = true;
         self.shared.close();
