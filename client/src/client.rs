@@ -110,7 +110,7 @@ impl Client {
         let outcome = self.read(&mut course, key, level);
         course.may_be_received = false;
         let (node, reply) = outcome.map_err(|stop| course.error(stop, Instant::now()))?;
-        let Reply::Value(found) = reply else { unreachable!("the caller hands out what fits the request") };
+        let Reply::Value(found) = reply else { unreachable!("the reply's type matches the request") };
         let (value, version) = found.unzip();
         Ok(Got { value, version, node })
     }
@@ -167,7 +167,7 @@ impl Client {
             (node, Reply::Txn { succeeded, made, results }) => {
                 Ok(TxnAnswer { succeeded, made, results, node })
             }
-            _ => unreachable!("the caller hands out what fits the request"),
+            _ => unreachable!("the reply's type matches the request"),
         }
     }
 
@@ -253,7 +253,7 @@ impl Client {
             // A lost `OpenSession` affects no key, and an unused session expires.
             course.may_be_received = false;
             let (_, Reply::SessionOpened(id)) = opened? else {
-                unreachable!("the caller hands out what fits the request")
+                unreachable!("the reply's type matches the request")
             };
             self.sessions.insert(shard, Session { id, sequence: 1 });
         }
@@ -298,7 +298,7 @@ pub fn welcome(address: &str, timeout: Duration) -> Result<Welcome, ClientError>
 fn written(node: NodeId, reply: &Reply) -> Written {
     match *reply {
         Reply::Written { made, replaced } => Written { made, replaced, node },
-        _ => unreachable!("the caller hands out what fits the request"),
+        _ => unreachable!("the reply's type matches the request"),
     }
 }
 

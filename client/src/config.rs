@@ -92,7 +92,9 @@ pub(crate) fn check_address(address: &str) -> Result<(), ClientError> {
     if good {
         return Ok(());
     }
-    Err(ClientError::Config(format!("`{address}` is no endpoint, expected host:port like 127.0.0.1:7101")))
+    Err(ClientError::Config(format!(
+        "`{address}` is not an endpoint, expected host:port like 127.0.0.1:7101"
+    )))
 }
 
 #[cfg(test)]

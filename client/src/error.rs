@@ -35,7 +35,7 @@ pub enum ClientError {
     #[error(transparent)]
     Txn(#[from] TxnError),
     /// Every endpoint belongs to another cluster or protocol. The operation had no effect.
-    #[error("no endpoint is of this cluster; the last one, {0}")]
+    #[error("no endpoint belongs to this cluster; the last one, {0}")]
     Strangers(String),
     /// No node accepted the operation before the deadline. It had no effect.
     #[error("not done: {0}")]
@@ -131,7 +131,7 @@ pub enum LinkError {
         expected: NodeId,
     },
     /// An unexpected message.
-    #[error("the node breaks the protocol: {0}")]
+    #[error("protocol error: {0}")]
     Protocol(String),
 }
 

@@ -50,7 +50,8 @@ pub fn creation(
     for (&group, named) in groups {
         let members: &mut Members = made.entry(group).or_default();
         for &node in named {
-            let address = cluster.get(&node).ok_or_else(|| format!("{node} is no member of the cluster"))?;
+            let address =
+                cluster.get(&node).ok_or_else(|| format!("{node} is not a member of the cluster"))?;
             let status = answered.iter().find(|status| status.node == node).ok_or_else(|| {
                 format!("{node} at {address}, which is to be a member of {group}, does not answer")
             })?;
@@ -112,14 +113,14 @@ impl Client {
         let body = RequestBody::Admin { id, base, change: change.clone() };
         match self.ask_whom(Aim::Group(CONTROLLER), body)? {
             (_, Reply::Decided(decision)) => Ok(decision),
-            (node, reply) => panic!("{node} answered {reply:?}, which the caller lets nobody do"),
+            (node, reply) => panic!("{node} answered {reply:?}, which does not match the request"),
         }
     }
 
     fn ask_for_configuration(&mut self, body: RequestBody) -> Result<Configuration, ClientError> {
         match self.ask_whom(Aim::Anyone, body)? {
             (_, Reply::Configuration(configuration)) => Ok(*configuration),
-            (node, reply) => panic!("{node} answered {reply:?}, which the caller lets nobody do"),
+            (node, reply) => panic!("{node} answered {reply:?}, which does not match the request"),
         }
     }
 

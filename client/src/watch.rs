@@ -34,10 +34,10 @@ pub enum Behind {
 /// # use ordeal_client::{ClientConfig, Watch, wire::Interest};
 /// let config = ClientConfig::new(["127.0.0.1:7101"]);
 /// let mut watch = Watch::open(config, Interest::Prefix(b"{orders}".to_vec()), None)?;
-/// while let Some(told) = watch.next(Duration::from_secs(60))? {
-///     println!("{:?} is {:?} since {}", told.change.key, told.change.value, told.change.mark);
+/// while let Some(event) = watch.next(Duration::from_secs(60))? {
+///     println!("{:?} is {:?} since {}", event.change.key, event.change.value, event.change.mark);
 /// }
-/// println!("nothing for a minute; to go on later: {}", watch.behind());
+/// println!("nothing for a minute; resume from {}", watch.behind());
 /// # Ok::<(), ordeal_client::ClientError>(())
 /// ```
 #[derive(Debug)]
@@ -252,16 +252,16 @@ fn marks(shards: &[ShardId], behind: Option<&Behind>) -> Result<BTreeMap<ShardId
             Ok(shards.iter().map(|&shard| (shard, *mark)).collect())
         }
         Some(Behind::Mark(mark)) => Err(ClientError::Config(format!(
-            "{mark} is of one shard, and the keys are of {}: expected one for each, as s0=1.42,s1=…",
+            "{mark} is a position in one shard, but the keys span {}: expected one for each, as s0=1.42,s1=…",
             shards.len()
         ))),
         Some(Behind::Shards(marks)) => {
             let missing = shards.iter().find(|shard| !marks.contains_key(shard));
             match missing {
                 None => Ok(shards.iter().map(|shard| (*shard, marks[shard])).collect()),
-                Some(shard) => {
-                    Err(ClientError::Config(format!("nothing is said of {shard}, one of the keys' shards")))
-                }
+                Some(shard) => Err(ClientError::Config(format!(
+                    "no position is given for {shard}, one of the keys' shards"
+                ))),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What the map of a shard costs, against the standard library's ordered map in the same run:
+//! Compares a shard's map with `BTreeMap`:
 //!
 //! ```sh
 //! cargo bench -p ordeal-node --bench state                      # a million keys with values of 100 bytes

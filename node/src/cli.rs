@@ -69,13 +69,13 @@ Examples:
   a fourth, and then `ordeal kv member add n4=127.0.0.1:7104`:
     ordeal node start --join --id n4 --cluster 00c0ffee00c0ffee \\
       --dir data/4 --listen 127.0.0.1:7104 --member n4=127.0.0.1:7104
-  what the log of the first holds, while it runs:
+  inspect the WAL of a running node:
     ordeal node inspect wal data/1
 
---member says who is there when a cluster begins. From then on its log does, and the flag only says where they are.
+--member defines the initial members. After the first start the log does, and the flag only gives addresses.
 
 When it listens it prints one line, `ready n1 127.0.0.1:7101`, with the actual port. Its log goes to stderr; ORDEAL_LOG
-sets how much (error, warn, info, debug). Exit codes: 0 stopped as asked, 1 failed while running, 2 usage, 13 set-up failed.";
+sets the level (error, warn, info, debug). Exit codes: 0 stopped by a signal, 1 failed while running, 2 usage, 13 set-up failed.";
 
 /// Flags of `ordeal node start`.
 #[derive(Debug, Args)]
@@ -185,9 +185,7 @@ fn start(args: StartArgs) -> ExitCode {
             let replaced = replacement(&config, met.unwrap_or(id));
             let hint = match &error {
                 StorageError::Unreadable { .. } => {
-                    format!(
-                        "look at its disk and mounts, and start it again; only if that does not help, {replaced}"
-                    )
+                    format!("check its disk and mounts, then restart it; if that fails, {replaced}")
                 }
                 _ => replaced,
             };
@@ -204,7 +202,7 @@ fn start(args: StartArgs) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error @ ServerError::Disowned { newest, .. }) => {
             let replaced = replacement(&config, newest);
-            let hint = format!("start it with the directory that it had; without that {replaced}");
+            let hint = format!("start it with its original data directory; otherwise {replaced}");
             fail(&error.to_string(), &hint, EXIT_SET_UP)
         }
         Err(error) => fail(&error.to_string(), &error.hint(), EXIT_FAILED),
@@ -247,7 +245,7 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     let others: Vec<String> =
         members.iter().filter(|(id, _)| *id != node).map(|(_, address)| address.to_string()).collect();
     if others.is_empty() && !config.join {
-        return "nobody else has what it held, unless nodes were added later: restore the last copy of its directory"
+        return "no other node has its data, unless nodes were added later: restore its directory from a backup"
             .to_owned();
     }
     // A joined node's flags list no other members.
@@ -299,7 +297,7 @@ fn abort_on_panic() {
 /// the event loop for 1 to 4 ms.
 fn take_memory_in_small_pages() {
     if let Err(errno) = nix::sys::prctl::set_thp_disable(true) {
-        warn!(%errno, "large pages stay allowed: now and then a client will wait for one");
+        warn!(%errno, "cannot disable transparent huge pages; expect latency spikes");
     }
 }
 
@@ -315,11 +313,14 @@ fn unique(flag: &str, pairs: Vec<(NodeId, SocketAddr)>) -> Result<BTreeMap<NodeI
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     // Host names are not resolved, because a DNS lookup would block the event loop.
-    text.parse().map_err(|_| format!("`{text}` is no address, expected an IP and a port like 127.0.0.1:7101"))
+    text.parse()
+        .map_err(|_| format!("`{text}` is not an address, expected an IP and a port like 127.0.0.1:7101"))
 }
 
 fn node_address(text: &str) -> Result<(NodeId, SocketAddr), String> {
-    let (node, rest) = text.split_once('=').ok_or(format!("`{text}` is not like n1=127.0.0.1:7101"))?;
+    let (node, rest) = text
+        .split_once('=')
+        .ok_or(format!("`{text}` is invalid, expected a node and address like n1=127.0.0.1:7101"))?;
     Ok((node.parse().map_err(|error| format!("{error}"))?, address(rest)?))
 }
 

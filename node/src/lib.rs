@@ -25,7 +25,7 @@ pub mod raft;
 #[expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the room whose hands are on the network and the clock; the bans are for the pure rooms"
+    reason = "uses the network and the clock; the bans are for the sans-I/O modules"
 )]
 pub mod server;
 pub mod shard;
@@ -33,7 +33,7 @@ mod stderr;
 #[expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the room whose hands are on the disk; the bans are for the pure rooms"
+    reason = "uses the disk; the bans are for the sans-I/O modules"
 )]
 pub mod storage;
 

@@ -1,5 +1,5 @@
-//! What `storage` was told to keep is what it says after a restart: random writes of several groups against a model,
-//! with a restart after any batch, and a disk that stays bounded however long that goes on.
+//! Tests `storage` against a model, with random multi-group writes and restarts. Disk usage must stay
+//! bounded.
 
 #![expect(clippy::disallowed_methods, reason = "the test lays hands on the files")]
 
@@ -291,7 +291,7 @@ fn a_snapshot_that_the_log_names_and_that_is_gone_comes_from_others_if_there_are
     let segments = fs::read_dir(dir.path().join("wal")).unwrap().count();
     assert!(segments < 20, "{segments} files after 40 starts");
     let error = refused();
-    assert!(error.to_string().ends_with("g1-10-1.snap: is gone, though the log names it"), "{error}");
+    assert!(error.to_string().ends_with("g1-10-1.snap: is missing, but the log refers to it"), "{error}");
 }
 
 /// Three entries, the second of them damaged on the disk since.

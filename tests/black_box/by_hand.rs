@@ -119,7 +119,7 @@ fn counts_nothing_as_told_that_could_not_be(endpoints: &str) {
             .explains("standard output")
     };
     let watched = into_full(&["watch", "greeting", "--from", "0.0"]).stderr;
-    assert!(watched.contains("go on with --from 0.0\n"), "{watched}");
+    assert!(watched.contains("resume with --from 0.0\n"), "{watched}");
     into_full(&["put", "unheard", "1"]);
     into_full(&["status"]);
 }
@@ -156,7 +156,7 @@ fn a_group_that_left_is_not_forgotten() {
     let cluster = ByHand::up_in(dir, "proxy", &["--nodes", "6", "--groups", "2", "--replicas", "3"]);
     cluster.asked(&["groups", "leave", "g2"]).exits(0);
     let removed = cluster.asked(&["member", "remove", "n6"]).exits(0).stdout;
-    assert!(removed.contains("g2: n6 is no member"), "{removed}");
+    assert!(removed.contains("g2: n6 is not a member"), "{removed}");
     let again = ByHand::up_in(cluster.down(), "proxy", &[]);
     again.asked(&["groups", "join", "g2"]).exits(0);
     again.asked(&["groups", "join", "g3=n1,n2,n3"]).exits(0);

@@ -75,7 +75,7 @@ fn the_log_of_a_running_cluster_and_what_is_left_of_it() {
     let wrote = "compare \"greeting\" with \"hello\" and set \"good bye\" in s";
     for dir in &dirs {
         let text = inspect(&dir.join("wal"), &["--last", "40"]).exits(0).stdout;
-        let all = "no damage: all that was acknowledged is there";
+        let all = "no damage: all acknowledged data is present";
         for words in ["segment  ", "group  ", all, "g1 entries ", wrote] {
             assert!(text.contains(words), "no `{words}` in\n{text}");
         }

@@ -139,7 +139,7 @@ fn a_group_that_was_never_there_is_made_and_every_key_is_still_there() {
     assert!(wal.exits(0).stdout.contains("g3"));
     // It leaves and comes back as any other does; two more are made in one step, one of them where others are.
     six.cluster.kv(&["groups", "leave", "g3"]).exits(0);
-    six.cluster.kv(&["groups", "join", "g3=n1,n2,n3"]).exits(5).explains("g3 was there before");
+    six.cluster.kv(&["groups", "join", "g3=n1,n2,n3"]).exits(5).explains("g3 existed before");
     six.cluster.kv(&["groups", "join", "g3"]).exits(0);
     let made = six.cluster.kv(&["groups", "join", "g2=n1,n3,n5", "g4=n6", "--json"]).exits(0).stdout;
     assert_eq!(json(&made)["what"], "4 shards moved", "{made}");
@@ -155,7 +155,7 @@ fn a_group_that_makes_no_sense_is_not_made() {
     let too_many: Vec<&str> = ["groups", "join"].into_iter().chain(many.iter().map(String::as_str)).collect();
     for (words, names) in [
         (&["groups", "join", "g1=n4,n5,n6"][..], "g1 has joined already"),
-        (&["groups", "join", "g3=n4,n5,n9"], "n9 is no member of the cluster"),
+        (&["groups", "join", "g3=n4,n5,n9"], "n9 is not a member of the cluster"),
         (&["groups", "join", "g0=n4"], "g0 is the controller's own group"),
         (&too_many, "more than 64 groups"),
     ] {
@@ -167,8 +167,8 @@ fn a_group_that_makes_no_sense_is_not_made() {
         (&["g3=n4,n5,n4"][..], "n4 is named twice for g3"),
         (&["g3="], "no nodes are named for g3"),
         (&["g3=n4", "g3=n5"], "g3 is named twice"),
-        (&["g3=n4", "g1"], "g3 is to be made, and g1 is to come back"),
-        (&[&large], "16 nodes are named for g3, 15 are the most"),
+        (&["g3=n4", "g1"], "cannot create g3 and rejoin g1"),
+        (&[&large], "16 nodes are named for g3, the limit is 15"),
     ] {
         let refused = six.cluster.kv(&[&["groups", "join"], words].concat()).exits(2);
         assert!(refused.stderr.contains(names), "{}", refused.stderr);

@@ -1,8 +1,8 @@
-//! How long a commit takes, beside the same bytes by `pwrite` and `fdatasync`, and by a bare mapping and `msync`, in turns:
-//! on a noisy machine only the ratio means something. A frame is often a block longer than its contents: so there is a bare mapping that
-//! writes as many blocks, too. Then entries a second over 8 groups, appending without syncs,
-//! recovery, and opening an empty log. `cargo bench -p ordeal-wal`, or with a directory on the disk in question:
-//! `cargo bench -p ordeal-wal -- DIR`.
+//! Measures commit latency against `pwrite` with `fdatasync` and a bare mapping with `msync`, interleaved so
+//! that the ratios survive noise. One baseline writes as many blocks as the padded frame. Also measures
+//! throughput over 8 groups, unsynced appends, recovery and opening.
+//!
+//! Run `cargo bench -p ordeal-wal [-- DIR]`, with `DIR` on the disk to measure.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,4 @@
-//! A diary that survives `kill -9` and a loss of power: a line is there for ever once it is said to be kept.
+//! A diary whose confirmed lines survive `kill -9` and power failures.
 //!
 //! ```text
 //! $ cargo run -p ordeal-wal --example diary -- /tmp/diary

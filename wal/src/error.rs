@@ -63,7 +63,7 @@ pub enum WalError {
         shortage: Shortage,
     },
     /// An earlier call failed and left the disk in an unknown state. The log must be reopened.
-    #[error("log is out of use after an earlier failure: {cause}")]
+    #[error("log is unusable after an earlier failure: {cause}")]
     Poisoned {
         /// The earlier error.
         cause: String,

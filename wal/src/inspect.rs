@@ -258,7 +258,7 @@ fn look_into(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("open", path())(error)),
     };
-    let bytes = source.length().map_err(io_error("look at", path()))?;
+    let bytes = source.length().map_err(io_error("stat", path()))?;
     Ok(Some(window(source, length(bytes))))
 }
 

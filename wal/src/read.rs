@@ -82,7 +82,7 @@ impl<'a> Segment<'a> {
         let source = media
             .open(&name)
             .map_err(|error| space_error("open", media.path(&name), MOVE_BYTES as u64)(error))?;
-        let bytes = source.length().map_err(|error| io_error("look at", media.path(&name))(error))?;
+        let bytes = source.length().map_err(|error| io_error("stat", media.path(&name))(error))?;
         Ok(Segment { media, number, source, bytes: length(bytes) })
     }
 

@@ -102,7 +102,7 @@ pub struct Damage {
 /// The data lost to a corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// Nothing: a second copy was whole, or nothing had been written there.
+    /// Nothing: a second copy is intact, or nothing had been written there.
     Nothing,
     /// This entry of this group.
     Entry {

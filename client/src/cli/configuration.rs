@@ -16,7 +16,7 @@ pub(super) fn as_text(configuration: &Configuration) -> String {
         text += &format!("{group}  {} shards  {}\n", owned.len(), ranges(&owned));
     }
     for (shard, open) in &configuration.moves {
-        let unwanted = if open.unwanted { ", called off" } else { "" };
+        let unwanted = if open.unwanted { ", cancelled" } else { "" };
         text += &format!("{shard} moves from {} to {}{unwanted}\n", open.from, open.to);
     }
     text

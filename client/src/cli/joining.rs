@@ -34,7 +34,7 @@ impl FromStr for Joining {
             }
         }
         if nodes.len() > MEMBERS_MAX {
-            return Err(format!("{} nodes are named for {group}, {MEMBERS_MAX} are the most", nodes.len()));
+            return Err(format!("{} nodes are named for {group}, the limit is {MEMBERS_MAX}", nodes.len()));
         }
         Ok(Joining { group, nodes: Some(nodes) })
     }
@@ -60,7 +60,7 @@ pub(super) fn sort(groups: &[Joining]) -> Result<(Made, BTreeSet<GroupId>), (Str
     }
     match (made.first_key_value(), back.first()) {
         (Some((new, _)), Some(old)) => {
-            Err((format!("{new} is to be made, and {old} is to come back"), "give two commands"))
+            Err((format!("cannot create {new} and rejoin {old} at once"), "give two commands"))
         }
         _ => Ok((made, back)),
     }
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(of("g3="), Err("no nodes are named for g3: `g3=n4,n5,n6`".to_owned()));
         assert_eq!(of("g3=n4,n5,n4"), Err("n4 is named twice for g3".to_owned()));
         let many: Vec<String> = (1..=16).map(|node| format!("n{node}")).collect();
-        let words = "16 nodes are named for g3, 15 are the most".to_owned();
+        let words = "16 nodes are named for g3, the limit is 15".to_owned();
         assert_eq!(of(&format!("g3={}", many.join(","))), Err(words));
         for wrong in ["", "g", "3=n4", "g3=4", "g3=n4,", "g3=n4;n5"] {
             assert!(of(wrong).is_err(), "{wrong}");

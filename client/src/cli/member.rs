@@ -24,7 +24,7 @@ pub(super) const CHANGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The hint after an unknown outcome.
-const AGAIN: &str = "the same command again is harmless, and says when it is done";
+const AGAIN: &str = "it is safe to repeat the command, which reports when the change is done";
 
 /// `ordeal kv member`.
 #[derive(Debug, Clone, Args)]
@@ -51,9 +51,9 @@ Examples:
   ordeal kv member add n4=127.0.0.1:7104 --endpoints 127.0.0.1:7101
   ordeal kv member add n5=127.0.0.1:7105 --learner --endpoints 127.0.0.1:7101
 
-Start it with `ordeal node start --join` first, where the others reach it: those of `ordeal cluster up` reach this machine with
-`--net proxy` only. It receives all of the state, and votes as soon as it has caught up. A node
-that has moved is added again with its new address."))]
+First start the node with `ordeal node start --join`, at an address that the others can reach. Nodes of
+`ordeal cluster up` reach the host only with `--net proxy`. The node votes once it has caught up. To change
+a node's address, add it again."))]
     Add {
         /// The node and its address
         #[arg(value_name = "NODE=IP:PORT", value_parser = parse_member)]
@@ -68,8 +68,8 @@ Examples:
   ordeal kv member remove n4 --endpoints 127.0.0.1:7101
   ordeal kv member remove n1 --timeout 10s --endpoints 127.0.0.1:7102
 
-What it led is led by another at once. Stop its process afterwards, and keep its data if it may come back: without it, this id
-is never accepted again, and a new one is needed."))]
+Its leaderships are transferred at once. Stop its process afterwards. Keep its data if it may return:
+without the data, it needs a new id."))]
     Remove {
         /// The node
         node: NodeId,
@@ -92,7 +92,7 @@ pub(super) struct TransferArgs {
 }
 
 fn parse_member(text: &str) -> Result<(NodeId, SocketAddr), String> {
-    let wrong = || format!("`{text}` is not like n4=127.0.0.1:7104");
+    let wrong = || format!("`{text}` is invalid, expected a node and address like n4=127.0.0.1:7104");
     let (node, address) = text.split_once('=').ok_or_else(wrong)?;
     Ok((node.parse().map_err(|_| wrong())?, address.parse().map_err(|_| wrong())?))
 }
@@ -117,7 +117,7 @@ pub(super) fn member(
     let (became, hint) = match &change {
         MemberChange::Add { node, .. } => (format!("{node} is a voter"), hint_for_newcomer(*node)),
         MemberChange::AddLearner { node, .. } => (format!("{node} is a learner"), AGAIN.to_owned()),
-        MemberChange::Remove { node } => (format!("{node} is no member"), AGAIN.to_owned()),
+        MemberChange::Remove { node } => (format!("{node} is not a member"), AGAIN.to_owned()),
     };
     for_groups(endpoints, timeout, None, command, &hint, printer, |client, group, printer| {
         let (begun, mut is_told) = (Instant::now(), false);
@@ -191,7 +191,7 @@ fn for_groups(
             Err(error) => {
                 let exit = failed(command, Some(group), &error, hint, printer);
                 if !done.is_empty() {
-                    printer.say(&format!("it was done in {} before, and stays so", done.join(" ")), exit);
+                    printer.say(&format!("the change is already complete in {}", done.join(" ")), exit);
                 }
                 return exit;
             }
@@ -204,8 +204,7 @@ fn for_groups(
             Ok(what) => tell(command, group, &what, printer),
             // Only a warning: this group is not needed unless it rejoins.
             Err(error) => {
-                let what =
-                    format!("warning: {group} has left the cluster, and does not do the same: {error}");
+                let what = format!("warning: {group} has left the cluster and was not changed: {error}");
                 printer.say(&what, Exit::Done);
             }
         }
@@ -263,7 +262,7 @@ fn failed(
         | ClientError::Txn(_)
         | ClientError::Strangers(_)
         | ClientError::Unavailable(_)
-        | ClientError::Node { .. } => "`ordeal kv status` with the same endpoints shows who answers",
+        | ClientError::Node { .. } => "`ordeal kv status` with the same endpoints shows which nodes answer",
     };
     printer.say(&format!("error: {command}{place}: {error}\nhint: {hint}"), exit)
 }

@@ -36,7 +36,7 @@ Exit codes:
   1  the key is absent (get), or its value is another than expected (cas), or a comparison does not hold (txn)
   2  usage
   4  outcome unknown: it may have happened, or may yet happen; or the answer could not be written
-  5  surely not done: no node could be reached, or the cluster refused";
+  5  definitely not done: no node could be reached, or the cluster refused";
 
 /// Read and write keys of a cluster.
 #[derive(Debug, Clone, Args)]
@@ -61,7 +61,7 @@ Examples:
   ordeal kv put greeting hello --endpoints 127.0.0.1:7101
   ordeal kv get greeting --endpoints 127.0.0.1:7101,127.0.0.1:7102
 
-Exit codes: 0 done, 1 absent or not as expected, 2 usage, 4 outcome unknown, 5 surely not done.";
+Exit codes: 0 done, 1 absent or not as expected, 2 usage, 4 outcome unknown, 5 definitely not done.";
 
 #[derive(Debug, Clone, Subcommand)]
 enum KvCommand {
@@ -71,8 +71,8 @@ Examples:
   ordeal kv get greeting --endpoints 127.0.0.1:7101
   ordeal kv get greeting --raw --read-level stale --endpoints 127.0.0.1:7102
 
-Keys cannot be listed: `ordeal kv watch --prefix a --from 0.0` tells all changes of those that begin with a, if none was
-forgotten yet."))]
+Keys cannot be listed: `ordeal kv watch --prefix a --from 0.0` prints all changes of keys that start with a, if none
+has been discarded yet."))]
     Get {
         /// The key
         key: OsString,
@@ -144,7 +144,7 @@ Examples:
   ordeal kv status --endpoints 127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
   ordeal kv status --json --endpoints 127.0.0.1:7101
 
-Exit code 0 says that at least one node answers, not that a majority does; who does not answer is listed."))]
+Exit code 0 says that at least one node answers, not that a majority does; unreachable nodes are listed."))]
     Status(status::StatusArgs),
     /// Measure throughput and latency, using the keys `bench-<n>`
     #[command(after_help = bench::EXAMPLES)]

@@ -130,7 +130,7 @@ impl<'a> Printer<'a> {
             }
             Err(error) => {
                 (self.is_closed, self.is_lost) = (true, true);
-                let hint = "hint: is the disk full that it goes to?";
+                let hint = "hint: check for a full disk";
                 self.say(&format!("error: standard output: {error}\n{hint}"), Exit::Unknown)
             }
         }
@@ -167,10 +167,10 @@ impl<'a> Printer<'a> {
         let hint = match error {
             ClientError::Unknown(_) => "\nhint: read the key before writing it again; it may yet change",
             ClientError::Unavailable(_) | ClientError::Strangers(_) => {
-                "\nhint: `ordeal kv status` with the same endpoints shows who answers"
+                "\nhint: `ordeal kv status` with the same endpoints shows which nodes answer"
             }
             ClientError::Refused { reason: RefusalReason::Unfit(_), .. } if command == "txn" => {
-                "\nhint: keys of which the same part stands in braces, like {7}stock and {7}order, share a shard"
+                "\nhint: keys with the same tag in braces, like {7}stock and {7}order, share a shard"
             }
             ClientError::Config(_)
             | ClientError::TooLong { .. }

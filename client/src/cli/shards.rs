@@ -26,7 +26,7 @@ const MOVES_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const BAR_PAUSE: Duration = Duration::from_millis(100);
 
 /// The hint when migrations outlast the command.
-const GO_ON: &str = "they go on by themselves: ordeal kv shards show";
+const GO_ON: &str = "the migrations continue in the background: ordeal kv shards show";
 
 /// `ordeal kv shards`.
 #[derive(Debug, Clone, Args)]
@@ -60,7 +60,7 @@ Examples:
   ordeal kv shards move s7 g2 --endpoints 127.0.0.1:7101
   ordeal kv shards move s7 g2 --no-wait --endpoints 127.0.0.1:7101
 
-It stays there until the next `groups join` or `groups leave` shares the shards out anew."))]
+It stays there until the next `groups join` or `groups leave` rebalances the shards."))]
     Move {
         /// The shard
         shard: ShardId,
@@ -110,8 +110,8 @@ Examples:
   ordeal kv groups join g3=n4,n5,n6 g4=n1,n2,n3 --endpoints 127.0.0.1:7101
   ordeal kv groups join g2 --no-wait --endpoints 127.0.0.1:7101
 
-All of them in one step, with as few moves as there can be. Their members must answer. `g2=n4,n5,n6` makes a group that was
-never there, on nodes that are members of the cluster (`ordeal kv member list`, g0); `g2` brings one back that left, as it was.
+All groups join in one step, with as few migrations as possible. Their members must be reachable.
+`g2=n4,n5,n6` creates a group on existing nodes (see g0 in `ordeal kv member list`); `g2` rejoins one that left.
 Add nodes to the cluster first with `ordeal kv member add`."))]
     Join {
         /// g3=n4,n5,n6 creates a group on these nodes; g3 rejoins one that left
@@ -295,10 +295,10 @@ impl<'a, 'p> Desk<'a, 'p> {
             Ok(Decision::Done { number }) => number,
             Ok(Decision::Conflict { current }) => {
                 let what = format!(
-                    "somebody else changed the owners meanwhile: configuration {current} is newer than {}",
+                    "the shard map was changed concurrently: configuration {current} is newer than {}",
                     before.number
                 );
-                return self.not_done(&what, "look with `ordeal kv shards show`, and give the command again");
+                return self.not_done(&what, "check `ordeal kv shards show`, then repeat the command");
             }
             Ok(Decision::Refused(objection)) => {
                 return self.not_done(&objection.to_string(), hint(&objection));
@@ -306,7 +306,7 @@ impl<'a, 'p> Desk<'a, 'p> {
             Err(error) => return self.failed(&error),
         };
         if no_wait {
-            return self.done(number, "asked for, not waited for");
+            return self.done(number, "requested, not waiting");
         }
         self.wait(number, change)
     }
@@ -331,7 +331,7 @@ impl<'a, 'p> Desk<'a, 'p> {
             if Instant::now() >= self.until {
                 let left = moving(&now);
                 let what = format!(
-                    "configuration {number} has it; the time is over, and {left} of {all} shards are still on their way"
+                    "configuration {number} is committed; timed out with {left} of {all} shards still migrating"
                 );
                 return self.tell("unknown", &what, GO_ON, Exit::Unknown);
             }
@@ -406,16 +406,18 @@ impl<'a, 'p> Desk<'a, 'p> {
 
     /// Reports a committed change whose migrations can no longer be observed.
     fn out_of_sight(&mut self, number: u64, error: &ClientError) -> Exit {
-        let what = format!("configuration {number} has it, and how far the moves are is not known: {error}");
+        let what = format!(
+            "configuration {number} is committed, but the progress of its migrations is unknown: {error}"
+        );
         self.tell("unknown", &what, GO_ON, Exit::Unknown)
     }
 
     fn failed(&mut self, error: &ClientError) -> Exit {
         let (name, exit) = judged(error);
         let hint = match error {
-            ClientError::Unknown(_) => "look with `ordeal kv shards show` before you give the command again",
+            ClientError::Unknown(_) => "check `ordeal kv shards show` before repeating the command",
             ClientError::Refused { .. } => "see: ordeal kv shards show",
-            _ => "`ordeal kv status` with the same endpoints shows who answers",
+            _ => "`ordeal kv status` with the same endpoints shows which nodes answer",
         };
         self.tell(name, &error.to_string(), hint, exit)
     }

@@ -193,7 +193,7 @@ fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEA
 
 /// The role column, such as `follower, quiesced` or `follower, 3 to be repaired`.
 fn what_it_does(group: &GroupStatus) -> String {
-    let rest = if group.at_rest { ", at rest" } else { "" };
+    let rest = if group.at_rest { ", quiesced" } else { "" };
     let repair = if group.lost > 0 { format!(", {} to be repaired", group.lost) } else { String::new() };
     let moves: Vec<String> = group.moves.iter().map(in_words).collect();
     let moves = if moves.is_empty() { String::new() } else { format!(", {}", moves.join(" ")) };

@@ -113,7 +113,7 @@ fn compare(text: &str) -> Result<Compare, String> {
         [key, "present"] => (key, Relation::NotEqual, Operand::Value(None)),
         [key, "version", relation, version] => {
             let version =
-                version_of(version).ok_or_else(|| format!("`{version}` is no version like 1.42"))?;
+                version_of(version).ok_or_else(|| format!("`{version}` is not a version like 1.42"))?;
             (key, relation_of(relation).ok_or_else(wrong)?, Operand::Version(Some(version)))
         }
         [key, relation, value] => {
@@ -161,7 +161,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
             let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
             let word = strings.next().and_then(Result::ok);
             let word = word
-                .ok_or_else(|| format!("the quotes of {rest} are not closed, or it is no string of JSON"))?;
+                .ok_or_else(|| format!("the quotes of {rest} are not closed, or it is not a JSON string"))?;
             (word, &rest[strings.byte_offset()..])
         } else {
             let end = rest.find(char::is_whitespace).unwrap_or(rest.len());

@@ -29,7 +29,7 @@ Examples:
 
 Every change is told once, in the order of its shard. Keys with the same {tag} are of one shard, and so is a prefix with a
 whole tag in it; any other prefix, like '' for all keys, is of all shards, between which there is no order. On an interrupt it
-says how to go on. `--from 0.0` tells all changes that are kept, if none was forgotten yet.",
+says how to resume. `--from 0.0` prints all changes, if none has been discarded yet.",
     )
 }
 
@@ -81,7 +81,10 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
             Ok(None) => behind = watch.behind().to_string(),
             Err(error @ ClientError::Unavailable(_)) => {
                 if !troubled {
-                    printer.say(&format!("no change is missed, but none is heard of: {error}"), Exit::Done);
+                    printer.say(
+                        &format!("cannot reach the cluster, retrying without missing a change: {error}"),
+                        Exit::Done,
+                    );
                 }
                 troubled = true;
             }
@@ -92,13 +95,13 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
                 {
                     // Resuming from here misses nothing in the other shards.
                     behind = watch.behind_but(*shard, *oldest).to_string();
-                    frame("ended", &format!("go on with --from {behind}"), &behind, printer);
+                    frame("ended", &format!("resume with --from {behind}"), &behind, printer);
                 }
                 return failed(&of, &error, printer);
             }
         }
     }
-    frame("ended", &format!("go on with --from {behind}"), &behind, printer);
+    frame("ended", &format!("resume with --from {behind}"), &behind, printer);
     Exit::Done
 }
 
@@ -147,9 +150,8 @@ fn tell(told: &Told, of_many: bool, printer: &mut Printer<'_>) {
 
 fn failed(of: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit {
     match error {
-        ClientError::Config(what) => {
-            printer.usage(what, "`--from` takes what a watch of the same keys has said when it ended")
-        }
+        ClientError::Config(what) => printer
+            .usage(what, "`--from` takes the position that a watch of the same keys printed at its end"),
         ClientError::Refused { reason: RefusalReason::Compacted { shard, oldest }, .. } => {
             let (outcome, exit) = judged(error);
             if printer.json {

@@ -220,7 +220,7 @@ impl Pipeline {
                 Err(error) => match connect(&mut socket.untried) {
                     Ok(mut stream) => {
                         let registered = self.register(link, &mut stream);
-                        let socket = self.sockets.get_mut(&link).expect("looked at just now");
+                        let socket = self.sockets.get_mut(&link).expect("checked above");
                         socket.stream = stream;
                         if let Err(error) = registered {
                             self.core.broken(now, link, &error);

@@ -46,7 +46,7 @@ impl Core {
     /// Drops a session and requeues the operations that wait for it.
     fn forget_session(&mut self, shard: ShardId, id: Option<SessionId>) {
         if self.sessions.get(&shard).is_some_and(|session| session.id == id) {
-            let session = self.sessions.remove(&shard).expect("looked at just now");
+            let session = self.sessions.remove(&shard).expect("checked above");
             self.ready.extend(session.waiting);
         }
     }

@@ -173,7 +173,7 @@ impl Ops {
     pub(super) fn remove(&mut self, id: OpId) -> Op {
         let slot = &mut self.slots[id.slot()];
         assert!(slot.as_ref().is_some_and(|op| op.id == id), "an operation is finished once");
-        let op = slot.take().expect("looked at just now");
+        let op = slot.take().expect("checked above");
         self.free.push(id.slot());
         self.submitted -= usize::from(matches!(op.purpose, Purpose::Submitted(_)));
         op

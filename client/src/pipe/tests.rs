@@ -1,4 +1,4 @@
-//! The core against nodes that are scripts, in virtual time: nothing here waits, and nothing depends on a machine.
+//! Tests the core against scripted nodes in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

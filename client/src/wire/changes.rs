@@ -66,7 +66,7 @@ impl fmt::Debug for Mark {
 
 /// An invalid mark.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no version, expected one like 1.42 or, within a transaction, 1.42+1")]
+#[error("`{0}` is not a version, expected one like 1.42 or, within a transaction, 1.42+1")]
 pub struct MarkError(pub String);
 
 impl FromStr for Mark {

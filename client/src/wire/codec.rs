@@ -24,7 +24,7 @@ pub enum DecodeError {
         reason: String,
     },
     /// A value decoded, but bytes follow it.
-    #[error("{left} bytes left over behind a body of {bytes} bytes")]
+    #[error("{left} bytes left over after a body of {bytes} bytes")]
     LeftOver {
         /// Length of the body.
         bytes: usize,

@@ -143,12 +143,12 @@ pub enum Refusal {
         newest: NodeId,
     },
     /// The initial members differ, so the two nodes would bootstrap conflicting logs.
-    #[error("was begun as one of {}, and this node was not", names(.ours))]
+    #[error("was bootstrapped with initial members {}, which differ from this node's", names(.ours))]
     Founders {
         /// The first members that the node knows.
         ours: Vec<NodeId>,
     },
     /// The connection limit is reached.
-    #[error("has no connection to spare")]
+    #[error("has reached its connection limit")]
     Full,
 }

@@ -56,7 +56,7 @@ short_id! {
 
 /// An invalid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no id, expected one like `{example}`")]
+#[error("`{text}` is not an id, expected one like `{example}`")]
 pub struct IdError {
     text: String,
     example: &'static str,
@@ -96,7 +96,7 @@ pub struct DirectoryId(pub u64);
 impl DirectoryId {
     /// An id that no other directory has.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "each is another one")]
+    #[expect(clippy::new_without_default, reason = "every value is unique")]
     pub fn new() -> Self {
         DirectoryId(unlike_any_other())
     }
@@ -140,7 +140,7 @@ pub struct CommandId(pub u64);
 impl CommandId {
     /// An id that no other command has.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "each is another one")]
+    #[expect(clippy::new_without_default, reason = "every value is unique")]
     pub fn new() -> Self {
         CommandId(unlike_any_other())
     }
@@ -169,9 +169,8 @@ impl fmt::Debug for Version {
     }
 }
 
-/// The shard of a key: CRC-32 of the key, or of what stands between the first `{` and the next `}` so that
-/// `{user7}.name` and `{user7}.age` stay together, modulo the number of shards. The one hash for put, restore
-/// and move.
+/// The shard of a key: its CRC-32 modulo `shards`. If the key has a tag between its first `{` and the next
+/// `}`, only the tag is hashed, so that `{user7}.name` and `{user7}.age` share a shard.
 ///
 /// # Panics
 /// When `shards` is 0: a cluster has at least one.

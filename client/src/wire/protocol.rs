@@ -283,7 +283,7 @@ pub enum RefusalReason {
     },
     /// Another membership change is in progress, the leader is new, or the new configuration has no reachable
     /// quorum. Retry later.
-    #[error("another change of members is under way, or too few of those who would be left answer")]
+    #[error("another change of members is in progress, or too few of the remaining members are reachable")]
     MembersBusy,
     /// The request is invalid, for this reason.
     #[error("{0}")]

@@ -42,7 +42,7 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Who owns a shard; `None` where there is no such shard.
+    /// The owner of a shard, if the shard exists.
     #[must_use]
     pub fn owner(&self, shard: ShardId) -> Option<Owner> {
         self.owners.get(shard.0 as usize).copied()
@@ -197,7 +197,7 @@ pub enum Objection {
         group: GroupId,
     },
     /// The group cannot be created, because its id was used before.
-    #[error("{group} was there before, and comes back as it was: join {group}")]
+    #[error("{group} existed before and can only rejoin with its own members: join {group}")]
     GroupWasThere {
         /// The group.
         group: GroupId,

@@ -1,5 +1,4 @@
-//! `ordeal kv bench` against nodes that do as they are told: every operation is counted once, in the right place; the
-//! outcome is in the exit code; flags out of bounds are refused.
+//! `ordeal kv bench` against fake nodes: operation counts, exit codes and flag limits.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A node that speaks the protocol and does as its script says: answers, refuses, hangs up, stays silent, talks
-//! nonsense. It notes every request that it received.
+//! A scripted fake node that can reply, refuse, disconnect, stay silent or send garbage. It records every
+//! request.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

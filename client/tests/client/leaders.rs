@@ -1,4 +1,4 @@
-//! Finding the one who leads: hints, circles, the dead, the paused, forwarded ports, strangers.
+//! Leader discovery: hints, hint cycles, dead and paused nodes, forwarded ports and foreign clusters.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -164,7 +164,7 @@ fn a_leader_behind_a_forwarded_port_is_found_among_the_endpoints() {
     assert!(inside.iter().all(|seat| !seat.was_visited()), "advertised addresses lead nowhere from here");
 }
 
-/// A name is no address that anybody advertises, so it may be a forward; a dead one never says whose.
+/// A name is not an address that anybody advertises, so it may be a forward; a dead one never says whose.
 #[test]
 fn a_dead_endpoint_among_names_hides_nobody() {
     let all: [_; 3] = seats();

@@ -1,5 +1,5 @@
-//! The client against nodes that do as they are told: each test writes the script of one or more fake nodes, lets a
-//! client loose on them, and looks at the outcome and at what the nodes saw.
+//! Tests the client against scripted fake nodes, checking both the outcome and the requests that they
+//! received.
 
 mod bench;
 mod fake;

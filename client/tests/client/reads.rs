@@ -1,4 +1,4 @@
-//! Reads: fresh ones at the leader, stale ones at the preferred node, none with an effect.
+//! Read routing: linearizable reads go to the leader, and stale ones to the preferred node.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Moves of shards that an administrator asks for, beside nodes that fail him once they have taken his wish.
+//! Shard commands when nodes fail after accepting the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +52,11 @@ fn once_a_move_is_asked_for_no_trouble_makes_it_not_done() {
         let (out, err) = (String::from_utf8_lossy(&out), String::from_utf8_lossy(&err));
         assert_eq!(exit, Exit::Unknown, "{out}{err}");
         assert!(out.contains("\"outcome\":\"unknown\""), "{out}");
-        assert!(err.contains("configuration 2 has it") && err.contains("they go on by themselves"), "{err}");
+        assert!(
+            err.contains("configuration 2 has it")
+                && err.contains("the migrations continue in the background"),
+            "{err}"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Watching keys beside nodes that answer, refuse, hang up and forget.
+//! Watches across refusals, disconnects and expired history.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Writes: exactly once where an answer came, and three outcomes that are never confused.
+//! Idempotent retries, and the distinction between successful, failed and unknown writes.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ pub enum CommandError {
         found: u8,
     },
     /// The command is empty.
-    #[error("command without a byte")]
+    #[error("empty command")]
     Empty,
     /// The command exceeds [`COMMAND_BYTES_MAX`].
     #[error("command of {bytes} bytes, the limit is {COMMAND_BYTES_MAX}")]

@@ -175,16 +175,22 @@ impl State {
         let kept = |group: GroupId| staying.contains(&group) || all.iter().any(|shard| shard.concerns(group));
         let promises = [
             (all.len() == self.targets.len(), "not every shard has a target"),
-            (moves.keys().all(|shard| (shard.0 as usize) < owners.len()), "a shard moves that is not there"),
-            (all.iter().all(|shard| groups.contains_key(&shard.owner.group)), "a shard is owned by nobody"),
+            (moves.keys().all(|shard| (shard.0 as usize) < owners.len()), "an unknown shard is migrating"),
+            (
+                all.iter().all(|shard| groups.contains_key(&shard.owner.group)),
+                "a shard's owner does not exist",
+            ),
             (all.iter().all(|shard| shard.owner.epoch >= EPOCH_FIRST), "an epoch is too small"),
-            (self.targets.iter().all(|target| staying.contains(target)), "a target is no group that stays"),
-            (all.iter().all(settled), "a shard is not where it is to be, and does not move there"),
+            (
+                self.targets.iter().all(|target| staying.contains(target)),
+                "a target group is missing or leaving",
+            ),
+            (all.iter().all(settled), "a shard is neither at its target nor migrating"),
             (all.iter().all(follows), "an open move does not lead from the owner to another group"),
             (ids.len() == moves.len(), "two moves have the same id"),
             (!staying.is_empty(), "no group stays"),
             (groups.len() <= GROUPS_MAX as usize, "there are too many groups"),
-            (!groups.contains_key(&GroupId(0)), "the controller is no data group"),
+            (!groups.contains_key(&GroupId(0)), "the controller is not a data group"),
             (groups.values().all(sound), "a group has no members, or too many"),
             (
                 groups.keys().all(|&group| kept(group)),

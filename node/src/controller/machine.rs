@@ -52,7 +52,7 @@ impl Machine {
     pub fn new(shards: u32, groups: &BTreeMap<GroupId, Members>) -> Self {
         let machine = Self::begin(State::first(shards, groups));
         let flaw = machine.state.flaw();
-        assert!(flaw.is_none(), "the first configuration makes no sense: {}", flaw.unwrap_or_default());
+        assert!(flaw.is_none(), "the first configuration is invalid: {}", flaw.unwrap_or_default());
         machine
     }
 

@@ -31,7 +31,7 @@ pub enum SnapshotError {
         found: u32,
     },
     /// The snapshot is truncated.
-    #[error("snapshot of {bytes} bytes is cut short")]
+    #[error("snapshot of {bytes} bytes is truncated")]
     CutShort {
         /// Its length.
         bytes: usize,
@@ -40,7 +40,7 @@ pub enum SnapshotError {
     #[error("snapshot holds a damaged record: {0}")]
     Record(#[from] DecodeError),
     /// The records are inconsistent.
-    #[error("snapshot makes no sense: {0}")]
+    #[error("invalid snapshot: {0}")]
     Nonsense(&'static str),
 }
 
@@ -93,24 +93,24 @@ impl Machine {
             return Err(SnapshotError::Version { found });
         }
         let Record::Head { applied, shards, groups } = pull(&mut rest, bytes.len())? else {
-            return Err(SnapshotError::Nonsense("it does not begin with its head"));
+            return Err(SnapshotError::Nonsense("missing header"));
         };
         let mut machine = restore_first(shards, groups)?;
         machine.applied = applied;
         loop {
             let before = bytes.len() - rest.len();
             match pull(&mut rest, bytes.len())? {
-                Record::Head { .. } => return Err(SnapshotError::Nonsense("it has two heads")),
+                Record::Head { .. } => return Err(SnapshotError::Nonsense("duplicate header")),
                 Record::Step(step) if machine.may_take(&step) => drop(machine.take(step.into_owned())),
-                Record::Step(_) => return Err(SnapshotError::Nonsense("a step does not lead on")),
+                Record::Step(_) => return Err(SnapshotError::Nonsense("invalid step")),
                 Record::End { checksum, .. } if checksum != digest::checksum(0, &bytes[..before]) => {
-                    return Err(SnapshotError::Nonsense("its checksum is that of other bytes"));
+                    return Err(SnapshotError::Nonsense("checksum mismatch"));
                 }
                 Record::End { .. } if !rest.is_empty() => {
-                    return Err(SnapshotError::Nonsense("something follows its end"));
+                    return Err(SnapshotError::Nonsense("trailing data"));
                 }
                 Record::End { digest, .. } if digest != machine.digest() => {
-                    return Err(SnapshotError::Nonsense("its digest is another state's"));
+                    return Err(SnapshotError::Nonsense("digest mismatch"));
                 }
                 Record::End { .. } => {
                     return machine

@@ -1,4 +1,4 @@
-//! The controller's stories: who joins and leaves, what moves, what is refused, and that a number stays what it was.
+//! Scripted controller tests: joins, leaves, migrations and historical queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,7 @@ fn a_cluster_begins_with_its_shards_dealt_out() {
     assert!(first.moves.is_empty());
 }
 
-/// §1.4 "Basic leave/join": exactly these groups, every shard on one of them, as many on each as on any other, or one more.
+/// After a join or leave, every shard has an existing owner and the groups differ by at most one shard.
 #[test]
 fn groups_join_and_leave_and_the_shards_are_shared_out() {
     let mut machine = controller(10, [1]);
@@ -123,7 +123,7 @@ fn groups_join_and_leave_and_the_shards_are_shared_out() {
     assert_eq!(counts(machine.latest()), [(3, 10)]);
 }
 
-/// §1.4 "Minimal transfers", without the defect of §1.8: every shard that needs not move stays (lesson 42).
+/// Rebalancing moves as few shards as possible.
 #[test]
 fn several_groups_join_or_leave_in_one_step_with_the_fewest_moves() {
     let mut machine = controller(64, [1, 2, 3]);
@@ -141,7 +141,7 @@ fn several_groups_join_or_leave_in_one_step_with_the_fewest_moves() {
     assert_eq!(counts(machine.latest()), [(1, 22), (2, 21), (3, 21)]);
 }
 
-/// §1.4 "Move": it is not undone by the shares, and the next join or leave shares out anew.
+/// An explicit move holds until the next join or leave.
 #[test]
 fn a_shard_moves_where_an_administrator_wants_it() {
     let mut machine = controller(10, [1, 2]);
@@ -162,7 +162,7 @@ fn a_shard_moves_where_an_administrator_wants_it() {
     assert_eq!(counts(machine.latest()), [(1, 3), (2, 4), (3, 3)]);
 }
 
-/// §1.4 "Historical queries", lessons 39 and 41: a number once shown stays what it was.
+/// A numbered configuration never changes.
 #[test]
 fn a_number_is_the_same_for_ever() {
     let mut machine = controller(4, [1, 2]);
@@ -190,7 +190,7 @@ fn a_number_is_the_same_for_ever() {
     }
 }
 
-/// §1.4 "Concurrent leave/join", lesson Q5: of two who saw the same, one is told so, and loses nothing of the other's.
+/// Of two commands with the same base, one gets a conflict and overwrites nothing.
 #[test]
 fn administrators_cannot_lose_each_others_changes() {
     let mut machine = controller(10, [1]);
@@ -230,7 +230,7 @@ fn only_administrators_conflict_and_only_with_what_they_have_not_seen() {
     assert_eq!(admin(&mut machine, 5, base, join([3])), Decision::Done { number: current + 1 });
 }
 
-/// Lesson 36: a retry gets the first answer, whatever has happened since.
+/// A retry gets the original result, whatever has happened since.
 #[test]
 fn a_retry_is_answered_as_the_first_time() {
     let mut machine = controller(4, [1]);
@@ -250,7 +250,7 @@ fn a_retry_is_answered_as_the_first_time() {
     }
 }
 
-/// Lessons 58 and R2: a move ends once, and only the one that is open.
+/// Only the open migration can end, and only once.
 #[test]
 fn a_move_ends_once() {
     let mut machine = controller(2, [1, 2]);
@@ -279,7 +279,7 @@ fn a_move_ends_once() {
     assert_eq!(machine.latest().moves[&shard].id, MoveId(2));
 }
 
-/// Lesson 60: each time that a shard comes back, its epoch is one that was never there.
+/// A returning shard always gets a new epoch.
 #[test]
 fn epochs_tell_the_visits_of_a_shard_apart() {
     let mut machine = controller(1, [1, 2]);
@@ -331,7 +331,7 @@ fn a_move_that_is_wanted_again_goes_on() {
     assert_eq!(machine.latest().moves[&ShardId(0)], Move { unwanted: false, ..open });
 }
 
-/// Lesson 42: a group may leave before it has come, and come back before it has left.
+/// A group may leave before it has received its shards, and rejoin before it is drained.
 #[test]
 fn a_group_leaves_before_its_shards_have_come_and_comes_back() {
     let mut machine = controller(4, [1, 2]);
@@ -367,7 +367,7 @@ fn shards_that_have_not_left_yet_stay() {
     assert!(machine.latest().owners.iter().all(|owner| owner.epoch == 1), "nothing ever moved");
 }
 
-/// Lesson 43: addresses come from the configuration, and change in it.
+/// The configuration holds the addresses and tracks their changes.
 #[test]
 fn a_group_says_who_its_members_are() {
     let mut machine = controller(4, [1, 2]);
@@ -393,7 +393,7 @@ fn a_group_says_who_its_members_are() {
     assert_eq!(machine.latest().groups[&group].members, members(5));
 }
 
-/// Lesson 53: a group without a shard is a group like any other.
+/// A group may have no shards.
 #[test]
 fn there_may_be_more_groups_than_shards() {
     let mut machine = controller(2, [1, 2, 3]);
@@ -421,7 +421,7 @@ fn bytes_that_are_no_command_stop_the_replica() {
 }
 
 #[test]
-#[should_panic(expected = "the first configuration makes no sense: the controller is no data group")]
+#[should_panic(expected = "the first configuration is invalid: the controller is not a data group")]
 fn a_cluster_begins_with_sound_groups() {
     let groups = [(GroupId(0), members(1))].into();
     drop(Machine::new(4, &groups));

@@ -1,4 +1,4 @@
-//! How shards are shared out: by hand, and against all ways that there are.
+//! Tests rebalancing with examples and against an exhaustive search.
 
 use std::collections::{BTreeMap, BTreeSet};
 

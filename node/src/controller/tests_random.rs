@@ -1,5 +1,5 @@
-//! Any commands at all, on two replicas of which one is restored from snapshots now and then. After each of them the promises
-//! hold that no command may break.
+//! Applies random commands to two replicas, restoring one from snapshots, and checks the invariants after
+//! each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What is refused, with its reason, and changes nothing.
+//! Rejected commands give their reason and have no effect.
 
 use ordeal_client::wire::{
     ADDRESS_BYTES_MAX, AdminChange, Decision, GROUPS_MAX, GroupId, MEMBERS_MAX, Members, NodeId, Objection,

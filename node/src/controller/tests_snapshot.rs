@@ -1,4 +1,4 @@
-//! Bytes: commands and snapshots come back equal, and damage is an error wherever it is.
+//! Commands and snapshots round-trip, and any corruption is an error.
 
 use ordeal_client::wire::{
     ADDRESS_BYTES_MAX, AdminChange, CommandId, DirectoryId, GROUPS_MAX, GroupId, MEMBERS_MAX, Members,
@@ -96,7 +96,7 @@ fn the_largest_command_there_is_decodes_and_a_longer_one_does_not() {
     assert_eq!(Command::decode(&bytes), Err(CommandError::TooLong { bytes: bytes.len() }));
 }
 
-/// Lessons 47 and 55: the whole of it, with what was answered to whom.
+/// A snapshot holds the whole state, including the results of past commands.
 #[test]
 fn a_snapshot_is_all_of_the_state() {
     for machine in [example(), controller(1, [1])] {
@@ -119,13 +119,13 @@ fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
         assert!(Machine::restore(&damaged).is_err(), "bit {bit} went unnoticed");
     }
     let longer = [bytes.as_slice(), &[0]].concat();
-    assert_eq!(Machine::restore(&longer), Err(SnapshotError::Nonsense("something follows its end")));
+    assert_eq!(Machine::restore(&longer), Err(SnapshotError::Nonsense("trailing data")));
     let newer = [&(SNAPSHOT_VERSION + 1).to_le_bytes(), &bytes[4..]].concat();
     assert_eq!(Machine::restore(&newer), Err(SnapshotError::Version { found: SNAPSHOT_VERSION + 1 }));
 }
 
-/// Each replica must reach the same bytes from the same log, whatever its machine, its build and its life before: lesson 40.
-/// Another number here is another effect of commands, so another version of them.
+/// The same log must give the same bytes on every machine and build. A change here needs a new command
+/// version.
 #[test]
 fn what_commands_do_in_version_1_is_this() {
     let mut machine = controller(64, [1, 2, 3]);

@@ -67,7 +67,7 @@ impl Engine {
                 check_length("key", key, KEY_BYTES_MAX)?;
                 let own = shard_of(key, self.config.shards);
                 if own != shard {
-                    let words = format!("the key to be watched is of shard {own}, not of {shard}");
+                    let words = format!("the watched key is in shard {own}, not {shard}");
                     return Err(Reply::Refused(RefusalReason::Unfit(words)));
                 }
             }

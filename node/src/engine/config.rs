@@ -108,7 +108,7 @@ impl EngineConfig {
             tick_ms: 10,
             heartbeat_ticks: 5,          // 50 ms
             election_ticks: 25,          // 250 ms: 5 × heartbeat
-            rest_after_ticks: Some(100), // a second: who is busy never gets there
+            rest_after_ticks: Some(100), // 1 s
             snapshot_entries: SNAPSHOT_ENTRIES,
             snapshot_bytes: SNAPSHOT_BYTES,
             held_bytes: 1 << 20,

@@ -66,12 +66,12 @@ impl Engine {
             return Ok(());
         }
         if !controller.leads() {
-            return Err(Reply::Refused(RefusalReason::Busy)); // it has not applied yet what others were promised
+            return Err(Reply::Refused(RefusalReason::Busy)); // its state may still be stale
         }
         match change {
             AdminChange::Join(groups) => match groups.keys().find(|&&group| self.groups.get(group).is_none())
             {
-                Some(group) => unfit(format!("there never was a {group}")),
+                Some(group) => unfit(format!("{group} has never existed")),
                 None => Ok(()),
             },
             AdminChange::Create { groups, .. } => {
@@ -79,7 +79,7 @@ impl Engine {
                 let is_known = |node: &&NodeId| known.addresses().contains_key(node);
                 let mut named = groups.values().flat_map(|members| members.keys());
                 match named.find(|node| !is_known(node)) {
-                    Some(node) => unfit(format!("{node} is no member of the cluster")),
+                    Some(node) => unfit(format!("{node} is not a member of the cluster")),
                     None => Ok(()),
                 }
             }

@@ -254,8 +254,9 @@ impl RestoreJob {
     pub fn run(self) -> Restored {
         let RestoreJob { group, snapshot } = self;
         let (last, data) = (snapshot.last, snapshot.state());
-        let state = State::restore(group, data)
-            .unwrap_or_else(|error| panic!("snapshot {last} of {group} came from its leader: {error}"));
+        let state = State::restore(group, data).unwrap_or_else(|error| {
+            panic!("cannot restore snapshot {last} from the leader of {group}: {error}")
+        });
         assert!(state.applied() == last.index, "a snapshot is of the entry that it names");
         Restored { group, last, bytes: data.len() as u64, state: Box::new(state) }
     }

@@ -100,7 +100,7 @@ impl Engine {
         self.groups.get(group)?.epoch(shard)
     }
 
-    /// Who owns each shard, by ascending shard, as far as this node knows.
+    /// The owner of each shard, by ascending shard, as far as this node knows.
     #[must_use]
     pub fn owners(&self) -> Vec<Owner> {
         let owners = self.moves.configuration.shards();

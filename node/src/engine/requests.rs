@@ -206,7 +206,11 @@ fn check_txn(bytes: &[u8], key: &[u8], shards: u32) -> Result<(), Reply> {
     let txn = Txn::from_bytes(bytes).map_err(|error| unfit(error.to_string()))?;
     txn.shard(shards).map_err(|error| unfit(error.to_string()))?;
     let is_first = txn.keys().next() == Some(key);
-    if is_first { Ok(()) } else { Err(unfit("the key of a transaction is its first".to_owned())) }
+    if is_first {
+        Ok(())
+    } else {
+        Err(unfit("the request's key must be the transaction's first key".to_owned()))
+    }
 }
 
 pub(super) fn check_length(what: &str, bytes: &[u8], limit: usize) -> Result<(), Reply> {

@@ -55,11 +55,11 @@ impl Group {
             return None;
         }
         if self.applied.index < self.recovered && self.raft.has_more_to_apply() {
-            return None; // all wait for the rest of the log after a start, and beside a snapshot each write would copy its part
+            return None; // copy-on-write would slow down the replay after a restart
         }
         let membership = Arc::clone(self.raft.membership_at(self.applied.index));
         if membership.is_empty() {
-            return None; // one that was told of nobody yet has nothing that others could not tell it
+            return None; // a snapshot needs a configuration
         }
         let about_bytes = self.snapshot_bytes + self.bytes_since;
         self.taking = true;

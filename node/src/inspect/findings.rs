@@ -106,13 +106,13 @@ impl InspectError {
                 "use the build that wrote it, or a newer one".to_owned()
             }
             InspectError::Log(WalError::Foreign { .. }) => {
-                "segments of two nodes lie in one directory: take out those of the other".to_owned()
+                "the directory has segments of two nodes: move the foreign ones out".to_owned()
             }
             InspectError::Log(WalError::Io { path, .. }) => {
-                format!("look at its owner and mode: ls -ld {}", path.display())
+                format!("check its owner and mode: ls -ld {}", path.display())
             }
             InspectError::Log(_) => {
-                "keep the directory for a look at it; its disk has lost or changed what was durable"
+                "keep the directory for analysis; the disk has lost or corrupted durable data"
                     .to_owned()
             }
         }

@@ -31,7 +31,7 @@ Examples:
 The node may be running. DIR may be the log's own directory. Each line of JSON has \"v\":1.
 
 Exit codes: 0 whole (a torn tail is no damage: nobody was promised it), 2 usage, 3 no log there, or one of a newer build,
-10 damage found, even if a second copy made it good.";
+10 damage found, even if a second copy repairs it.";
 
 /// Flags of `ordeal node inspect wal`.
 #[derive(Debug, Args)]
@@ -67,7 +67,7 @@ pub fn run(args: &WalArgs) -> ExitCode {
     match shown.and_then(|()| out.flush()) {
         // A closed pipe is not an error.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            eprintln!("error: standard output: {error}\nhint: is the disk full that it goes to?");
+            eprintln!("error: standard output: {error}\nhint: check for a full disk");
             ExitCode::FAILURE
         }
         Ok(()) | Err(_) if findings.is_damaged() => ExitCode::from(EXIT_DAMAGED),

@@ -110,11 +110,11 @@ fn health(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "damage: {}", found.what)?;
     }
     if report.groups_may_be_missing {
-        writeln!(out, "damage: there may have been groups of which nothing is left")?;
+        writeln!(out, "damage: entire groups may have been lost")?;
     }
     if !findings.is_damaged() {
         let how = if findings.verified.is_some() { "verified, every copy" } else { "no damage" };
-        writeln!(out, "{how}: all that was acknowledged is there")?;
+        writeln!(out, "{how}: all acknowledged data is present")?;
     }
     Ok(())
 }
@@ -133,9 +133,9 @@ fn torn_in_words(torn: &Torn) -> String {
 /// Describes a corruption and its consequence.
 fn damage_in_words(damage: &Damage) -> String {
     let loss = match damage.loss {
-        Loss::Nothing => "nothing is lost, a second copy was whole".to_owned(),
+        Loss::Nothing => "nothing is lost, a second copy is intact".to_owned(),
         Loss::Entry { group, index } => format!("entry {index} of g{group} is lost"),
-        Loss::Frames(count) => format!("{} lost, nobody knows what of", self::count(count, "frame")),
+        Loss::Frames(count) => format!("{} lost, contents unknown", self::count(count, "frame")),
         Loss::Segment => "the whole segment is lost".to_owned(),
     };
     format!("segment {} at {}: {}: {loss}", damage.segment, damage.offset, damage.what)
@@ -146,7 +146,7 @@ fn show_frame(frame: &Frame, findings: &Findings, out: &mut impl Write) -> io::R
     let mut remarks = String::new();
     for (so, remark) in [
         (seen.head_is_damaged, ", read from its second copy"),
-        (frame.is_void, ", void: a torn tail of an earlier life"),
+        (frame.is_void, ", void: a torn tail from an earlier start"),
         (seen.runs.is_empty(), ", a mark: proves those before it durable"),
     ] {
         remarks.push_str(if so { remark } else { "" });
@@ -166,7 +166,7 @@ fn show_frame(frame: &Frame, findings: &Findings, out: &mut impl Write) -> io::R
     for entry in &frame.entries {
         let words = match &entry.words {
             Ok(words) => words.clone(),
-            Err(what) => format!("cannot be told: {what}"),
+            Err(what) => format!("cannot be decoded: {what}"),
         };
         writeln!(out, "    g{} {}  {words}", entry.group, entry.id)?;
     }

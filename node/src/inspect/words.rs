@@ -37,10 +37,10 @@ fn order_in_words(command: &controller::Command) -> String {
         controller::Command::Admin { id: _, base, change } => {
             let what = match change {
                 AdminChange::Join(groups) => format!("join of{}", of(groups.keys().collect())),
-                AdminChange::Create { groups, .. } => format!("the making of{}", of(groups.keys().collect())),
+                AdminChange::Create { groups, .. } => format!("creation of{}", of(groups.keys().collect())),
                 AdminChange::Leave(groups) => format!("leave of{}", of(groups.iter().collect())),
                 AdminChange::Move { shard, to } => format!("move of {shard} to {to}"),
-                AdminChange::CancelMove { shard } => format!("the move of {shard} called off"),
+                AdminChange::CancelMove { shard } => format!("the move of {shard} cancelled"),
             };
             format!("{what}, based on configuration {base}")
         }
@@ -51,7 +51,7 @@ fn order_in_words(command: &controller::Command) -> String {
             format!("move {id} of {shard} is done")
         }
         controller::Command::MoveEnd { shard, id, end: MoveEnd::Cancelled } => {
-            format!("move {id} of {shard} came to nothing")
+            format!("move {id} of {shard} was cancelled")
         }
     }
 }
@@ -85,7 +85,7 @@ fn txn_in_words(bytes: &[u8]) -> String {
                 "transaction of {compares} comparisons, {then} operations if they hold and {otherwise} if not,"
             )
         }
-        Err(error) => format!("a transaction that is none ({error})"),
+        Err(error) => format!("an invalid transaction ({error})"),
     }
 }
 
@@ -93,13 +93,13 @@ fn step_in_words(step: Step<'_>) -> String {
     match step {
         Step::ExportBegin { epoch, to } => format!("export to {to} begins in epoch {epoch}"),
         Step::Freeze => "frozen".to_owned(),
-        Step::ExportDone => "the other has it".to_owned(),
-        Step::ExportCancel => "called off".to_owned(),
-        Step::Unfreeze => "refused by the other, served again".to_owned(),
+        Step::ExportDone => "adopted by the recipient".to_owned(),
+        Step::ExportCancel => "cancelled".to_owned(),
+        Step::Unfreeze => "refused by the recipient, served again".to_owned(),
         Step::ImportBegin { epoch, from } => format!("import from {from} begins, for epoch {epoch}"),
-        Step::Parcel { bytes } => format!("a part of {} bytes", bytes.len()),
+        Step::Parcel { bytes } => format!("a chunk of {} bytes", bytes.len()),
         Step::Adopt { seal, bytes } => {
-            format!("the last part of {} bytes, of {} keys", bytes.len(), seal.keys)
+            format!("the last chunk of {} bytes, of {} keys", bytes.len(), seal.keys)
         }
         Step::Refuse { epoch } => format!("refused for epoch {epoch}"),
     }

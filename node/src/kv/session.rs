@@ -330,7 +330,7 @@ impl Sessions {
                 assert!(other.is_none(), "a moment is one entry, and names one session");
                 continue;
             }
-            let session = self.sessions.remove(&id).expect("looked at just now");
+            let session = self.sessions.remove(&id).expect("checked above");
             self.digest = self.digest.wrapping_sub(session.counted);
             self.remembered_bytes -= session.bytes;
         }

@@ -1,4 +1,4 @@
-//! What a shard answers, as tables of writes and replies.
+//! Table-driven tests of a shard's writes and replies.
 
 use ordeal_client::wire::{RefusalReason, Reply, SessionId, VALUE_BYTES_MAX, Version, WriteOp};
 

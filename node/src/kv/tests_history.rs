@@ -1,4 +1,4 @@
-//! The last changes of a shard: which are kept, in which order, and up to where none is.
+//! Retention and order of a shard's change history.
 
 use ordeal_client::wire::{Mark, Version};
 

@@ -1,5 +1,5 @@
-//! Sessions with a window of writes under way: each write once, in whatever order and however often its copies arrive.
-//! Stories first, then any story at all against a model that is too simple to be wrong.
+//! Pipelined writes apply exactly once despite reordering and duplication. Examples first, then random cases
+//! against a simple model.
 
 use ordeal_client::wire::{
     RefusalReason, Reply, SESSION_WINDOW_MAX, SessionId, VALUE_BYTES_MAX, Version, WriteOp, encode,
@@ -41,8 +41,7 @@ fn check(steps: &[(Step, Reply)], value: &str) -> Kv {
     kv
 }
 
-/// Lesson 30: a number below the last is no duplicate when many are under way, and one that equals another than the last
-/// may well be one.
+/// With several writes in flight, a lower sequence number may be new, and a duplicate need not be the latest.
 #[test]
 fn a_window_of_writes_may_arrive_in_any_order_and_each_happens_once() {
     let kv = check(
@@ -85,7 +84,7 @@ fn what_is_settled_is_past_for_good() {
     );
 }
 
-/// Lesson 62: there is no write before the first, which nobody has made and everybody would match.
+/// Sequence number 0 is not a write, and must not match an empty session's state.
 #[test]
 fn sequence_zero_is_no_write() {
     let kv = check(&[((0, 0, "x"), PAST), ((1, 0, "a"), done(3, None)), ((0, 0, "x"), PAST)], "a");

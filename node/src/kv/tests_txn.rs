@@ -1,4 +1,4 @@
-//! Transactions: what is compared, what is done, and that it is all or nothing, once.
+//! Transactions: comparisons, branches, atomicity and idempotence.
 
 use ordeal_client::wire::txn::{Compare, Operand, Relation, TXN_ANSWER_BYTES_MAX, Txn, TxnOp, TxnResult};
 use ordeal_client::wire::{RefusalReason, Reply, SessionId, VALUE_BYTES_MAX, Version, WriteOp};

@@ -1,6 +1,5 @@
-//! Some groups and the controller in virtual time: messages are late, lost and doubled, leaders come and go, groups and the controller
-//! start again from their snapshots, what is known of the controller is old, clients write and write again, an administrator moves
-//! shards about. `tests_invariants` has what must hold after each step.
+//! A randomized migration test in virtual time, with unreliable messages, leader changes, restarts from
+//! snapshots, stale configurations and retrying clients. `tests_invariants` is checked after each step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What holds after every step of every move, whatever is lost: the invariants of the protocol, looked at from above. What each write
-//! and read must answer (M4 once, M6 nothing late, M9 versions) is known to the clients of `shard::tests_clients`, which ask as well.
+//! Global invariants of the migration protocol. `shard::tests_clients` checks the replies to reads and
+//! writes.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use crate::shard::tests_clients::Clients;
 /// What was seen so far.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// M2: the newest epoch that a group knows of, and in which the controller says that a shard is owned.
+    /// The latest epoch known to each group and to the controller.
     epochs: BTreeMap<(Option<GroupId>, ShardId), u64>,
-    /// M5: what a recipient has decided of a move that is open.
+    /// The recipient's decision on an open migration.
     decided: BTreeMap<(ShardId, MoveId), Fate>,
     /// Since when a shard has been frozen, and for how long any one was.
     frozen: BTreeMap<ShardId, u64>,
@@ -33,17 +33,17 @@ impl Seen {
         let (machine, shard) = (&groups[&group].machine, command.shard());
         let after = machine.stage(shard);
         match (&before, &after) {
-            // M1, M3: what is owned now was frozen there, and is the same.
+            // The adopted shard equals the frozen one.
             (Stage::Arriving { id, from, .. }, Stage::Owned { epoch }) => {
                 let frozen = Stage::Frozen { epoch: epoch - 1, id: *id, to: group };
                 assert_eq!(groups[from].machine.stage(shard), frozen, "{group} has adopted {shard}");
                 clients.read_all(machine);
             }
-            // M7: it is given up when the other has it, and only then.
+            // The donor deletes the shard only after its adoption.
             (Stage::Frozen { id, to, .. }, Stage::Away { epoch, to: by }) => {
                 assert_eq!((groups[to].machine.fate(shard, *id, *epoch), by), (Fate::Adopted, to));
             }
-            // M5: it is served again when the other never will.
+            // The donor unfreezes only after a refusal.
             (Stage::Frozen { epoch, id, to }, Stage::Owned { epoch: now }) => {
                 let fate = groups[to].machine.fate(shard, *id, epoch + 1);
                 assert_eq!((fate, now), (Fate::Refused, epoch), "{shard} is served by {group} again");
@@ -70,7 +70,7 @@ impl Seen {
         }
     }
 
-    /// M1: one group at most serves a shard; where one does, nobody knows of a later epoch.
+    /// At most one group serves a shard, and it has the latest epoch.
     fn one_serves(&self, groups: &BTreeMap<GroupId, Group>, shard: ShardId) {
         let stages: Vec<Stage> = groups.values().map(|group| group.machine.stage(shard)).collect();
         let serving: Vec<u64> = stages.iter().filter_map(serves).collect();
@@ -115,7 +115,7 @@ impl Seen {
     }
 }
 
-/// M10, M11: every move has ended, nothing of any is left over, and the shards are where the controller says.
+/// Every migration has ended without leftovers, and ownership matches the controller's.
 pub(super) fn is_settled(groups: &BTreeMap<GroupId, Group>, latest: &Configuration) {
     assert!(latest.moves.is_empty(), "moves do not end: {:?}", latest.moves);
     for (shard, owner) in latest.shards() {

@@ -1,4 +1,4 @@
-//! What a mover does while the other group says nothing, or nothing new, or while its own log stands still.
+//! The mover's behaviour when the other group or its own log stalls.
 
 use ordeal_client::wire::{AdminChange, Members, NodeId};
 

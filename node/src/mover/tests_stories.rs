@@ -1,5 +1,4 @@
-//! What a mover does at single moments, told as stories of one group, whose log and whose other group are the test's. `tests`
-//! plays three groups at random.
+//! Scripted tests of one mover, in which the test supplies its log and the other group.
 
 use ordeal_client::wire::{AdminChange, CommandId, Mark, Members, NodeId, SessionId, Version, shard_of};
 

@@ -34,7 +34,7 @@ impl Raft {
             return;
         }
         if self.lacks_state() {
-            return; // nothing is acknowledged before that is back (`repair`, rule 2)
+            return; // acknowledge nothing until the snapshot is repaired (`repair`, rule 2)
         }
         // "2. Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"
         let matches = self.log.holds(previous)
@@ -43,7 +43,7 @@ impl Raft {
             return self.refuse_append(from, previous);
         }
         if !self.finds_room(&entries) {
-            return; // as if it had been lost: the leader sends it again for as long as we live
+            return; // treated as lost: the leader will retransmit
         }
         let before = self.log.last();
         if mutant("delete-all-after-previous") && previous.index.max(self.commit) < before.index {
@@ -51,7 +51,7 @@ impl Raft {
         }
         self.take_entries(entries);
         if self.disk_stalls() && self.log.last() == before {
-            return; // the answer waits behind that disk already, and the leader asks again for as long as it does
+            return; // a retransmission, whose reply is already waiting for the disk
         }
         // "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)".
         // Entries after this request's last one may be from another leader.

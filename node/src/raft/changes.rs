@@ -123,7 +123,7 @@ pub enum ChangeError {
     },
     /// A temporary condition: another change or a leadership transfer is in progress, the leader has not yet
     /// committed an entry of its term, or the new configuration has no reachable quorum.
-    #[error("another change is under way, or too few of those who would be left answer")]
+    #[error("another change is in progress, or too few of the remaining members are reachable")]
     Busy,
     /// The change is invalid.
     #[error(transparent)]

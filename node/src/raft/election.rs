@@ -81,7 +81,7 @@ impl Raft {
             return; // "within the minimum election timeout of hearing from a current leader" (thesis §4.2.3)
         }
         if last.term > term {
-            return; // nobody holds entries of a term that is still to come
+            return; // malformed: an entry from a future term
         }
         if pre {
             let free = term > self.hard_state.term || self.may_vote_for(from);

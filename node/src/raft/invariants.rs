@@ -10,14 +10,17 @@ pub(super) fn check_config(config: &Config) {
     assert!(first.is_empty() || known, "{id} is not among the first members {first}");
     assert!(first.is_empty() || (first.is_sound() && !first.is_joint()), "unsound: {first}");
     assert!(config.heartbeat_ticks >= 1, "a heartbeat takes at least a tick");
-    assert!(config.election_ticks >= 3 * config.heartbeat_ticks, "one lost heartbeat must be no election");
+    assert!(
+        config.election_ticks >= 3 * config.heartbeat_ticks,
+        "the election timeout is at least 3 heartbeats"
+    );
     let rest = config.rest_after_ticks.unwrap_or(u32::MAX);
-    assert!(rest >= config.heartbeat_ticks, "a group that answered no beat yet does not rest");
+    assert!(rest >= config.heartbeat_ticks, "quiescing takes at least one heartbeat");
     let longest = super::lease_ticks(config.election_ticks);
     assert!(config.lease_ticks <= longest, "a lease of {:?} ticks, at most {longest:?}", config.lease_ticks);
-    assert!(config.inflight_max >= 1, "a window of nothing sends nothing");
-    assert!(config.inflight_bytes_max >= 1, "a window of no bytes sends nothing");
-    assert!(config.chunk_bytes >= 1, "parts of nothing never make a snapshot");
+    assert!(config.inflight_max >= 1, "inflight_max must be positive");
+    assert!(config.inflight_bytes_max >= 1, "inflight_bytes_max must be positive");
+    assert!(config.chunk_bytes >= 1, "chunk_bytes must be positive");
 }
 
 impl Raft {
@@ -49,7 +52,7 @@ impl Raft {
             assert!(leader.followers.len() == others, "all other members are followers");
             for (to, follower) in &leader.followers {
                 assert!(*to != id, "{id} is its own follower");
-                assert!(members.contains_key(to), "{to} is a follower, and no member");
+                assert!(members.contains_key(to), "{to} is a follower but not a member");
                 let (matched, next) = (follower.match_index, follower.next_index);
                 assert!(matched < next, "{to} matches {matched}, and is sent {next}");
                 assert!(next <= last.index + 1, "{to} is sent {next}, but the log ends at {last}");
@@ -57,7 +60,7 @@ impl Raft {
         }
         let rests_with =
             self.role() == Role::Leader || (self.role() == Role::Follower && self.leader.is_some());
-        assert!(!self.is_at_rest() || (rests_with && self.commit == last.index), "at rest with work to do");
+        assert!(!self.is_at_rest() || (rests_with && self.commit == last.index), "quiesced with work to do");
         assert!(
             self.role() == Role::Leader || self.leader != Some(self.config.id),
             "{} follows itself",

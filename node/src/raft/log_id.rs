@@ -102,7 +102,7 @@ impl Snapshot {
     /// If the state is only on disk.
     #[must_use]
     pub fn state(&self) -> &[u8] {
-        self.data.as_ref().expect("who needs the state sees to it that it is here")
+        self.data.as_ref().expect("the snapshot's state is in memory")
     }
 }
 

@@ -66,7 +66,7 @@ pub enum Unfit {
     #[error("{0} is a voter")]
     IsVoter(NodeId),
     /// More than [`MEMBERS_MAX`].
-    #[error("there are {MEMBERS_MAX} members, more are not allowed")]
+    #[error("a group has at most {MEMBERS_MAX} members")]
     TooMany,
     /// Nodes are numbered from 1.
     #[error("nodes are numbered from 1")]
@@ -97,7 +97,7 @@ impl Membership {
         self.voters.is_empty()
     }
 
-    /// Who votes; while joint, in the new half.
+    /// The voters; in a joint configuration, the new ones.
     #[must_use]
     pub fn voters(&self) -> &BTreeSet<NodeId> {
         &self.voters

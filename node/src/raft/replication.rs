@@ -36,7 +36,7 @@ impl Raft {
         self.tick_rest();
         if beat && !self.is_at_rest() {
             self.broadcast_heartbeat();
-            self.confirm_reads(); // alone in its group a leader answers its own round, and nobody else will
+            self.confirm_reads(); // a sole voter confirms its own round
         }
     }
 

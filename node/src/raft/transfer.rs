@@ -32,7 +32,7 @@ pub enum TransferError {
         leader: Option<NodeId>,
     },
     /// The target is not a reachable voter, or there is none.
-    #[error("no voter to hand over to that answers")]
+    #[error("no reachable voter to transfer leadership to")]
     NoHeir,
 }
 

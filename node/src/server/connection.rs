@@ -34,7 +34,7 @@ pub(super) enum End {
         error: DecodeError,
     },
     /// An unexpected message kind.
-    #[error("{0:?} has no place on this connection")]
+    #[error("unexpected {0:?} on this connection")]
     Kind(Kind),
     /// A message whose header and body are of different kinds.
     #[error("header says {header:?}, body is {body:?}")]
@@ -54,10 +54,10 @@ pub(super) enum End {
         bytes: usize,
     },
     /// A read or write timed out.
-    #[error("nothing came or went in time")]
+    #[error("timed out")]
     Silent,
     /// Taken over by a newer connection of the same peer.
-    #[error("the peer has dialled anew")]
+    #[error("the peer reconnected")]
     Replaced,
     /// The handshake went wrong.
     #[error("handshake: {0}")]

@@ -27,7 +27,7 @@ pub enum ServerError {
     Engine(#[from] EngineError),
     /// A peer knows this node with a different data directory, so its votes and acknowledged entries are
     /// lost.
-    #[error("{by} knows this node with another data directory: what it had promised is lost")]
+    #[error("{by} knows this node with another data directory: its votes and entries are lost")]
     Disowned {
         /// That peer.
         by: NodeId,
@@ -51,10 +51,13 @@ impl ServerError {
         match self {
             ServerError::Listen { address, source } => match source.kind() {
                 io::ErrorKind::AddrInUse => {
-                    format!("who has it: ss -ltnp 'sport = :{}'; port 0 takes any free one", address.port())
+                    format!(
+                        "find the process that uses it: ss -ltnp 'sport = :{}'; port 0 takes any free one",
+                        address.port()
+                    )
                 }
                 io::ErrorKind::AddrNotAvailable => {
-                    "this machine has not this address: ip -brief address".to_owned()
+                    "this machine does not have that address: ip -brief address".to_owned()
                 }
                 io::ErrorKind::PermissionDenied => "give --listen a port from 1024 on".to_owned(),
                 _ => "give another address with --listen".to_owned(),
@@ -64,10 +67,10 @@ impl ServerError {
                 "start the node with the flags with which its directory was written".to_owned()
             }
             ServerError::Disowned { .. } => {
-                "start it with the directory that it had, or a new node under an id that was never used"
+                "start it with its original directory, or a new node under an id that was never used"
                     .to_owned()
             }
-            ServerError::Loop { .. } => "look at the limits of the process: ulimit -a".to_owned(),
+            ServerError::Loop { .. } => "check the process limits: ulimit -a".to_owned(),
         }
     }
 }

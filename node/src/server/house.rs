@@ -69,14 +69,14 @@ impl House {
             Ok(false) => {
                 warn!(
                     peer = %from,
-                    "comes with another data directory than before: what it had promised is lost, and it is not let in; \
-                     hint: replace it as it says itself. Only where its directory has all that it had, and was restored: \
+                    "comes with another data directory than before: its votes and entries are lost, and it is not let in; \
+                     hint: replace it as its own error explains. Only if its directory was restored without any loss: \
                      stop this node, remove the file `peers` of this node's directory, and start it again"
                 );
                 Err(HandshakeRefusal::Directory { newest: self.newest() })
             }
             Err(error) => {
-                warn!(peer = %from, reason = %error, "cannot be remembered, and so not let in");
+                warn!(peer = %from, reason = %error, "peer rejected: cannot persist its identity");
                 self.failure = Some(error).filter(|error| !error.is_no_space());
                 Err(HandshakeRefusal::Full)
             }
@@ -97,5 +97,5 @@ pub(super) fn unfit(body: &RequestBody) -> Option<RefusalReason> {
         _ => return None,
     };
     let wrong = addresses.into_iter().find(|address| address.parse::<SocketAddr>().is_err())?;
-    Some(RefusalReason::Unfit(format!("`{wrong:.64}` is no address like 127.0.0.1:7101")))
+    Some(RefusalReason::Unfit(format!("`{wrong:.64}` is not an address like 127.0.0.1:7101")))
 }

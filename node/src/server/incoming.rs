@@ -119,7 +119,7 @@ impl Incoming {
             Ok(connection) => {
                 self.guests.insert(token, Guest::new(connection, now));
             }
-            Err(error) => debug!(%remote, reason = %error, "connection gone as soon as it came"),
+            Err(error) => debug!(%remote, reason = %error, "cannot set up an accepted connection"),
         }
     }
 
@@ -309,11 +309,11 @@ impl Incoming {
                 guest.connection.set_keepalive()?;
                 guest.role = GuestRole::Client;
                 self.clients += 1;
-                debug!(%remote, "client welcome");
+                debug!(%remote, "client connected");
             }
             Role::Peer { from, .. } => {
                 guest.role = GuestRole::Peer(from);
-                info!(%remote, peer = %from, "peer welcome");
+                info!(%remote, peer = %from, "peer connected");
                 events.push(Event::PeerCame { from, address: hello.address });
                 if let Some(old) = self.peers.insert(from, token) {
                     self.end(old, &End::Replaced, registry, events);
@@ -331,9 +331,9 @@ impl Incoming {
             GuestRole::Stranger if matches!(end, End::Closed) => debug!(%remote, "connection ended unused"),
             // Log each host's reason once.
             GuestRole::Stranger if self.refused.is_news(format!("{}: {end}", remote.ip())) => {
-                warn!(%remote, reason = %end, "connection of a stranger ended");
+                warn!(%remote, reason = %end, "unidentified connection ended");
             }
-            GuestRole::Stranger => debug!(%remote, reason = %end, "connection of a stranger ended again"),
+            GuestRole::Stranger => debug!(%remote, reason = %end, "unidentified connection ended again"),
             GuestRole::Client => {
                 self.clients -= 1;
                 events.push(Event::ClientGone(ClientKey(token as u64)));

@@ -115,7 +115,7 @@ impl Links {
                 (link.place, link.addresses) = (place, wanted.remove(&node).expect("looked up just now"));
                 continue;
             }
-            info!(peer = %node, address = %link.address(), "link given up");
+            info!(peer = %node, address = %link.address(), "link closed");
             if let Phase::Connecting { connection, .. }
             | Phase::Greeting { connection, .. }
             | Phase::Up { connection, .. } = std::mem::replace(&mut link.phase, Phase::Vacant)
@@ -206,7 +206,7 @@ impl Links {
     fn link_up(&mut self, to: NodeId) -> Option<&mut Link> {
         let Some(link) = self.by_node.get(&to).and_then(|&place| self.links.get_mut(place)) else {
             // A removed member, or a peer that has disconnected.
-            debug!(%to, "message to somebody without a link");
+            debug!(%to, "message dropped: no link");
             return None;
         };
         if !link.is_up() {

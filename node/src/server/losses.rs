@@ -32,12 +32,12 @@ impl Losses {
     pub(super) fn tell(&mut self, status: &NodeStatus, now: Instant) {
         for (group, lost) in self.look(lacking(status), now) {
             if lost == 0 {
-                info!(%group, "all that the disk lost came back from the others");
+                info!(%group, "all lost entries were repaired from peers");
             } else {
                 warn!(
                     %group,
                     lost,
-                    "entries that the disk lost have not come back from the others; hint: see who is up: ordeal kv status"
+                    "lost entries are not yet repaired; hint: check which nodes are up: ordeal kv status"
                 );
             }
         }

@@ -118,7 +118,7 @@ impl StopHandle {
         self.stop.store(true, Ordering::Release);
         if let Err(error) = self.waker.wake() {
             // The next tick, 10 ms later, wakes it as well.
-            warn!(reason = %error, "stop without a wake-up");
+            warn!(reason = %error, "cannot wake the event loop for shutdown");
         }
     }
 }
@@ -156,7 +156,7 @@ impl Server {
             warn!(
                 ?first,
                 ?flags,
-                "the directory was begun with other members than the flags name: the log decides"
+                "--member differs from the directory's initial members; using the membership in the log"
             );
         }
         let (directory, began_with_nothing) = (storage.directory(), recovered.is_empty());
@@ -314,10 +314,10 @@ impl Server {
         }
         self.lacks_space = lacks;
         if lacks {
-            warn!("no room for more of the log: no entries are taken; hint: df -h; ulimit -n -v");
+            warn!("no space for the log, refusing new entries; hint: df -h; ulimit -n -v");
             self.engine.handle(Input::DiskFull);
         } else {
-            info!("the log has room again");
+            info!("the log has space again");
             self.engine.handle(Input::DiskHasRoom);
         }
     }
@@ -374,7 +374,7 @@ impl Server {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    warn!(reason = %error, "no connection can be accepted for now");
+                    warn!(reason = %error, "cannot accept connections, will retry");
                     self.accept_from = now + ACCEPT_REST;
                     return;
                 }

@@ -125,7 +125,7 @@ impl SnapshotThread {
         match self.done.try_recv() {
             Ok(done) => Ok(Some(done?)),
             Err(TryRecvError::Empty) => Ok(None),
-            Err(TryRecvError::Disconnected) => panic!("the snapshot thread found a broken promise"),
+            Err(TryRecvError::Disconnected) => panic!("the snapshot thread panicked"),
         }
     }
 }
@@ -172,7 +172,7 @@ fn work(
         }
         if let Err(error) = waker.wake() {
             // The loop also checks at the next tick.
-            tracing::warn!(reason = %error, "snapshot done without a wake-up");
+            tracing::warn!(reason = %error, "cannot wake the event loop after a snapshot");
         }
     }
 }

@@ -102,13 +102,13 @@ pub enum CommandError {
         found: u8,
     },
     /// The command is empty.
-    #[error("command without a byte")]
+    #[error("empty command")]
     Empty,
     /// The head does not decode.
     #[error(transparent)]
     Head(#[from] DecodeError),
     /// The payload's length differs from the header's.
-    #[error("payload of {found} bytes, of which its head says something else")]
+    #[error("payload of {found} bytes does not match its header")]
     Payload {
         /// Its length.
         found: usize,

@@ -81,14 +81,14 @@ fn read_pieces<'a>(
 ) -> Result<(Cursor, Cursor), SnapshotError> {
     let mut records = Records::new(bytes);
     let Record::Way { from, to, bytes: length } = records.pull()? else {
-        return Err(SnapshotError::Nonsense("a parcel does not begin with its way"));
+        return Err(SnapshotError::Nonsense("a chunk does not begin with its range"));
     };
     if records.left() != length as usize {
         return Err(SnapshotError::CutShort { bytes: bytes.len() });
     }
     let check = |key: &[u8]| match shard_of(key, shards) == shard {
         true => Ok(()),
-        false => Err(SnapshotError::Nonsense("a key stands in a foreign shard")),
+        false => Err(SnapshotError::Nonsense("a key in the wrong shard")),
     };
     while !records.is_at_end() {
         take(match records.pull()? {
@@ -123,7 +123,7 @@ fn read_pieces<'a>(
             | Record::Away { .. }
             | Record::Spent { .. }
             | Record::Way { .. }
-            | Record::End { .. } => return Err(SnapshotError::Nonsense("it is no part of a parcel")),
+            | Record::End { .. } => return Err(SnapshotError::Nonsense("unexpected record in a chunk")),
         })?;
     }
     Ok((from.into_owned(), to.into_owned()))

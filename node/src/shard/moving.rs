@@ -4,7 +4,7 @@
 //! ```text
 //!   donor       Owned(e) ──ExportBegin──▶ Leaving ──Freeze──▶ Frozen ──ExportDone──▶ Away(e + 1)
 //!                 ▲                          │                  │
-//!                 └───────ExportCancel───────┘                  │   the copy is on its way as parcels, each from one
+//!                 └───────ExportCancel───────┘                  │   the copy travels in chunks, each from one
 //!                 └──────────────────────Unfreeze───────────────┘   Cursor to the next
 //!
 //!   recipient   ──ImportBegin──▶ Arriving ──Parcel…──Adopt──▶ Owned(e + 1)

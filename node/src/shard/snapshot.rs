@@ -35,7 +35,7 @@ pub enum SnapshotError {
         found: u32,
     },
     /// The snapshot is truncated.
-    #[error("snapshot of {bytes} bytes is cut short")]
+    #[error("snapshot of {bytes} bytes is truncated")]
     CutShort {
         /// Its length.
         bytes: usize,
@@ -44,7 +44,7 @@ pub enum SnapshotError {
     #[error("snapshot holds a damaged record: {0}")]
     Record(#[from] DecodeError),
     /// The records are inconsistent.
-    #[error("snapshot makes no sense: {0}")]
+    #[error("invalid snapshot: {0}")]
     Nonsense(&'static str),
 }
 
@@ -109,7 +109,7 @@ impl Machine {
         }
         let mut records = Records::new(rest);
         let Record::Head { applied, shards, kept_changes } = records.pull()? else {
-            return Err(SnapshotError::Nonsense("it does not begin with its head"));
+            return Err(SnapshotError::Nonsense("missing header"));
         };
         if shards == 0 {
             return Err(SnapshotError::Nonsense("it has no shards"));
@@ -122,10 +122,10 @@ impl Machine {
                 Record::End { digest }
                     if digest != machine.digest() && !mutant("sessions-not-in-snapshot") =>
                 {
-                    return Err(SnapshotError::Nonsense("its digest is another state's"));
+                    return Err(SnapshotError::Nonsense("digest mismatch"));
                 }
                 Record::End { .. } if records.is_at_end() => return Ok(machine),
-                Record::End { .. } => return Err(SnapshotError::Nonsense("something follows its end")),
+                Record::End { .. } => return Err(SnapshotError::Nonsense("trailing data")),
                 Record::Run { bytes } => machine.restore_run(at, items_of(records.run(bytes)?)?)?,
                 Record::Session { id, settled, used, replies } => {
                     let mut session = Session::new(settled, used);
@@ -157,14 +157,14 @@ impl Machine {
             Record::Leaving { id, to, begun, frozen } => {
                 let leaving = &mut self.held_at(at)?.leaving;
                 if leaving.is_some() {
-                    return Err(SnapshotError::Nonsense("a shard leaves twice"));
+                    return Err(SnapshotError::Nonsense("a shard is exported twice"));
                 }
                 leaving.insert(Export::new(id, to, begun)).frozen = frozen;
                 Ok(at)
             }
             Record::Changed { index, what } => {
                 let Some(export) = &mut self.held_at(at)?.leaving else {
-                    return Err(SnapshotError::Nonsense("changes of a shard that is not on its way"));
+                    return Err(SnapshotError::Nonsense("dirty keys for a shard that is not migrating"));
                 };
                 if export.changes().last().is_some_and(|(last, _)| *last > index) {
                     return Err(SnapshotError::Nonsense("changes are out of order"));
@@ -185,26 +185,28 @@ impl Machine {
             Record::History { floor } => {
                 let (_, kv) = self.kv_at(at)?;
                 let fits = kv.stage_history(floor, Vec::new()) && kv.history().floor() == floor;
-                if fits { Ok(at) } else { Err(SnapshotError::Nonsense("its history begins before it began")) }
+                if fits {
+                    Ok(at)
+                } else {
+                    Err(SnapshotError::Nonsense("invalid start of the change history"))
+                }
             }
             Record::Event { key, made, version, part } => {
                 let shards = self.shards;
                 let (shard, kv) = self.kv_at(at)?;
                 let event = event_of(key, &made, version, part, Some(kv))
                     .filter(|event| shard_of(event.item().key(), shards) == shard)
-                    .ok_or(SnapshotError::Nonsense("a change is none of its shard"))?;
+                    .ok_or(SnapshotError::Nonsense("a change does not belong to its shard"))?;
                 let fits = kv.push_event(event);
                 if fits { Ok(at) } else { Err(SnapshotError::Nonsense("its changes are out of order")) }
             }
-            Record::Head { .. } => Err(SnapshotError::Nonsense("it has two heads")),
-            Record::Remembered { .. } => {
-                Err(SnapshotError::Nonsense("a reply stands outside of its session"))
-            }
+            Record::Head { .. } => Err(SnapshotError::Nonsense("duplicate header")),
+            Record::Remembered { .. } => Err(SnapshotError::Nonsense("a reply outside a session")),
             Record::Way { .. } | Record::Removed { .. } => {
-                Err(SnapshotError::Nonsense("a part of a parcel stands in it"))
+                Err(SnapshotError::Nonsense("unexpected migration record"))
             }
             Record::Run { .. } | Record::Session { .. } | Record::End { .. } => {
-                unreachable!("whoever restores takes these")
+                unreachable!("handled by `restore`")
             }
         }
     }
@@ -226,7 +228,7 @@ impl Machine {
         let (shard, kv) = self.kv_at(at)?;
         for item in items {
             if shard != shard_of(item.key(), shards) {
-                return Err(SnapshotError::Nonsense("a key stands in a foreign shard"));
+                return Err(SnapshotError::Nonsense("a key in the wrong shard"));
             }
             if !kv.push(item) {
                 return Err(SnapshotError::Nonsense("its keys are out of order"));
@@ -236,7 +238,7 @@ impl Machine {
     }
 
     fn restore_session(&mut self, at: At, id: SessionId, session: Session) -> Result<(), SnapshotError> {
-        let many = "a session is there twice, or they are too many or too large";
+        let many = "duplicate session, or session limits exceeded";
         if let At::Arriving(shard) = at {
             let import = Arc::make_mut(self.arriving.get_mut(&shard).expect("it was begun"));
             let twice = import.sessions.insert(id, session).is_some();
@@ -257,13 +259,13 @@ impl Machine {
                 let import = self.arriving.get_mut(&shard).expect("it was begun");
                 Ok((shard, &mut Arc::make_mut(import).kv))
             }
-            At::Nothing => Err(SnapshotError::Nonsense("data stands before its shard")),
+            At::Nothing => Err(SnapshotError::Nonsense("data outside a shard")),
         }
     }
 
     fn held_at(&mut self, at: At) -> Result<&mut Held, SnapshotError> {
         let At::Held(shard) = at else {
-            return Err(SnapshotError::Nonsense("data stands before its shard"));
+            return Err(SnapshotError::Nonsense("data outside a shard"));
         };
         Ok(Arc::make_mut(self.held.get_mut(&shard).expect("it was begun")))
     }

@@ -224,7 +224,7 @@ impl Machine {
         if !Arc::make_mut(import).take(contents) {
             return None;
         }
-        let import = Arc::unwrap_or_clone(self.arriving.remove(&shard).expect("looked at just now"));
+        let import = Arc::unwrap_or_clone(self.arriving.remove(&shard).expect("checked above"));
         self.spend(shard, id);
         let epoch = import.epoch;
         let whole = import.adopt(seal, index);

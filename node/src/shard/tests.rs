@@ -1,4 +1,4 @@
-//! The machine: ownership, encodings, and snapshots that hold all of it.
+//! The state machine: ownership, encodings and complete snapshots.
 
 use std::sync::Arc;
 
@@ -135,7 +135,7 @@ fn a_snapshot_is_all_of_the_state() {
     let mut restored = Machine::restore(&machine.snapshot()).expect("our own");
     assert_eq!(restored, machine);
     assert_eq!(restored.digest(), machine.digest());
-    // What was remembered comes with it: a retry after the restore is answered, and has no effect (lesson 29).
+    // Sessions are restored too, so a retry gets its cached reply and has no effect.
     let mut machine = machine;
     let retry = append(1, 2, &key_of(0), "y");
     let replies = [&mut machine, &mut restored].map(|machine| run(machine, [retry.clone()]));
@@ -145,7 +145,7 @@ fn a_snapshot_is_all_of_the_state() {
     assert_eq!(restored.read(key_of(0).as_bytes()), Reply::Value(Some((b"xy".to_vec(), version(7)))));
 }
 
-/// Lessons 15 and 29: not only that there are sessions, but all that they remember, however much is under way.
+/// A snapshot holds all cached replies of every session.
 #[test]
 fn a_snapshot_holds_every_reply_of_a_window() {
     let mut machine = example();
@@ -204,7 +204,7 @@ fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
         }
     }
     let longer = [bytes.as_slice(), &[0]].concat();
-    assert_eq!(Machine::restore(&longer), Err(SnapshotError::Nonsense("something follows its end")));
+    assert_eq!(Machine::restore(&longer), Err(SnapshotError::Nonsense("trailing data")));
     let newer = [&(SNAPSHOT_VERSION + 1).to_le_bytes(), &bytes[4..]].concat();
     assert_eq!(Machine::restore(&newer), Err(SnapshotError::Version { found: SNAPSHOT_VERSION + 1 }));
     assert!(bytes.len() < wire::FRAME_BYTES_MAX);

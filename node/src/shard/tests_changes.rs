@@ -1,4 +1,4 @@
-//! What watchers are told of a shard: all of it, once, in order, wherever the shard is by then.
+//! Watchers get every change once and in order, across migrations.
 
 use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, SessionId, ShardId, Version};

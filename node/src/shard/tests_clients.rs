@@ -1,5 +1,4 @@
-//! Clients for tests of moves: they write in every way that there is, have many writes under way, write again what they may, and
-//! know what each write must answer, whichever group it comes to.
+//! Model clients for migration tests. They pipeline and retry every kind of write, and verify each reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

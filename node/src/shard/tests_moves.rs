@@ -1,5 +1,4 @@
-//! Moves of shards, told as stories of single steps. `tests_moves_writes` writes meanwhile, `tests_moves_random` plays them
-//! at random.
+//! Scripted tests of single migration steps.
 
 use std::sync::Arc;
 
@@ -129,7 +128,7 @@ fn a_move_that_was_called_off_begins_never_again() {
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
     steps(&mut two, 1, &[Step::Refuse { epoch: 2 }, Step::ImportBegin { epoch: 2, from: FROM }]);
     assert_eq!((two.stage(SHARD), two.fate(SHARD, MoveId(1), 2)), (Stage::Absent, Fate::Refused));
-    // The next one does, and is not called off any more once it is frozen.
+    // The next one does, and is not cancelled any more once it is frozen.
     steps(&mut one, 2, &[begin, Step::Freeze, Step::ExportCancel, Step::Unfreeze]);
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
     steps(&mut two, 2, &[Step::ImportBegin { epoch: 2, from: FROM }]);

@@ -1,5 +1,4 @@
-//! Moves of shards between three groups at random, whose messages are lost, late and doubled, whose leaders are deposed and go on
-//! sending, while clients write, and write again what was not answered.
+//! Random migrations among three groups, with unreliable messages, deposed leaders and retrying clients.
 
 use ordeal_client::wire::{GroupId, MoveId};
 use rand::{RngExt, SeedableRng};

@@ -1,5 +1,4 @@
-//! Moves of a shard that clients write to in every way meanwhile, whose sessions are longer than a parcel; and what was said of a move,
-//! said once more when it is over.
+//! Migrations under concurrent writes, with sessions larger than a chunk and replayed steps.
 
 use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{FRAME_BYTES_MAX, MoveId, RefusalReason, Reply, SessionId, VALUE_BYTES_MAX};

@@ -30,7 +30,7 @@ impl Acquaintances {
     pub fn of(dir: &Path) -> Result<Self, StorageError> {
         let met = match PEERS.read(dir) {
             Err(error @ StorageError::Damaged { .. }) => {
-                warn!(%error, "the data directories of the others are not known any more");
+                warn!(%error, "discarding the corrupt list of peer directories");
                 None
             }
             read => read?,

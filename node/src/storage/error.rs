@@ -23,7 +23,7 @@ pub enum StorageError {
     },
     /// The directory was created with a different layout of groups and shards. Nothing was modified.
     #[error(
-        "data directory {} was begun with {}, not with {}",
+        "data directory {} was created with {}, not with {}",
         dir.display(), found.layout, expected.layout
     )]
     Layout {
@@ -35,7 +35,7 @@ pub enum StorageError {
         expected: Identity,
     },
     /// The directory is neither empty nor a data directory. Nothing was modified.
-    #[error("directory {} holds {found} and is no data directory of a node", dir.display())]
+    #[error("directory {} holds {found} and is not a node's data directory", dir.display())]
     NotOurs {
         /// The directory.
         dir: PathBuf,
@@ -181,11 +181,11 @@ impl StorageError {
                 "give the directory of this node with --dir, or a new one".to_owned()
             }
             StorageError::Layout { found, .. } => {
-                format!("a cluster keeps what it began with: {}", found.layout)
+                format!("a cluster's layout cannot change: {}", found.layout)
             }
             StorageError::NotOurs { .. } => "give an empty or a new directory with --dir".to_owned(),
             StorageError::Locked { dir, .. } => {
-                format!("end it first: fuser -v {}", dir.join("lock").display())
+                format!("stop it first: fuser -v {}", dir.join("lock").display())
             }
             StorageError::NoSpace { dir, .. } => format!("make space on the disk: df -h {}", dir.display()),
             StorageError::Format { .. } => "start it with the build that wrote it, or a newer one".to_owned(),
@@ -204,9 +204,9 @@ impl StorageError {
 fn io_hint(path: &Path, source: &io::Error) -> String {
     match source.kind() {
         io::ErrorKind::StorageFull => format!("make space on the disk: df -h {}", path.display()),
-        io::ErrorKind::PermissionDenied => format!("look at its owner and mode: ls -ld {}", path.display()),
+        io::ErrorKind::PermissionDenied => format!("check its owner and mode: ls -ld {}", path.display()),
         _ => format!(
-            "look at the file and its disk: ls -l {}; dmesg | tail; then start the node again: it finds out what is left",
+            "check the file and its disk: ls -l {}; dmesg | tail; then restart the node to run recovery",
             path.display()
         ),
     }
@@ -227,8 +227,8 @@ fn slots(first: u64, last: u64, term: Option<u64>) -> String {
     }
 }
 
-const DAMAGED_HINT: &str = "keep the directory for a look at it; its disk has lost or changed what was durable, \
-                            and a member that forgot must not vote again under the same id";
+const DAMAGED_HINT: &str = "keep the directory for analysis; the disk has lost or corrupted durable data, \
+                            and a member that lost data must not vote again under the same id";
 
 /// Separates a WAL error from its hint.
 const HINT: &str = "\nhint: ";
@@ -249,7 +249,7 @@ fn log_hint(error: &WalError) -> String {
         }
         // Found at run time. Recovery handles the corruption and repairs it from peers.
         WalError::Damaged { .. } | WalError::Poisoned { .. } | WalError::TooLarge { .. } => {
-            "start the node again: what is damaged it fetches from the others".to_owned()
+            "start the node again: it repairs damaged entries from its peers".to_owned()
         }
         WalError::Io { path, source, .. } => io_hint(path, source),
     }

@@ -99,7 +99,7 @@ pub(super) fn claim(dir: &Path, ours: &Identity) -> Result<DirectoryId, StorageE
                     StorageError::Format { dir: dir.to_owned(), found, expected: FORMAT }
                 }
                 ParseError::Damaged => {
-                    StorageError::Damaged { path: path.clone(), what: "is no identity file".to_owned() }
+                    StorageError::Damaged { path: path.clone(), what: "is not an identity file".to_owned() }
                 }
             })?;
             let dir = || dir.to_owned();
@@ -117,7 +117,7 @@ pub(super) fn claim(dir: &Path, ours: &Identity) -> Result<DirectoryId, StorageE
             Ok(directory)
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(StorageError::Damaged { path, what: "is no identity file".to_owned() })
+            Err(StorageError::Damaged { path, what: "is not an identity file".to_owned() })
         }
         Err(error) => Err(io_error("read", &path)(error)),
     }
@@ -214,7 +214,7 @@ mod tests {
         ];
         for layout in others {
             let error = claim(dir.path(), &Identity { layout, ..OURS }).unwrap_err();
-            let words = format!("was begun with --groups 1 --shards 64, not with {layout}");
+            let words = format!("was created with --groups 1 --shards 64, not with {layout}");
             assert!(error.to_string().ends_with(&words), "{error}");
             assert!(error.hint().contains("--groups 1 --shards 64"), "{}", error.hint());
         }

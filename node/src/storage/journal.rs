@@ -195,7 +195,7 @@ impl<S: SnapshotFiles> Journal<S> {
         self.damaged.retain(|&group| {
             let is_whole = wal.group(u64::from(group.0)).is_none_or(|state| state.faulty.is_empty());
             if is_whole {
-                tracing::info!(%group, "what was damaged in the log is whole again");
+                tracing::info!(%group, "all damaged log entries are repaired");
             }
             !is_whole
         });
@@ -268,7 +268,7 @@ fn found_at_start(error: WalError) -> StorageError {
         WalError::Io { what: "read", path, source } if source.raw_os_error() == Some(Errno::EIO as i32) => {
             StorageError::Unreadable {
                 path,
-                what: format!("{source}; if it stays so at another start, that is lost"),
+                what: format!("{source}; if this recurs after a restart, the data is lost"),
             }
         }
         error => error.into(),

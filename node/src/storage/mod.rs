@@ -130,7 +130,7 @@ impl Storage {
         let begun = first_members::known(dir)?;
         // Without syncs, a power failure may legitimately lose the whole log.
         if begun.is_some() && options.sync == SyncMode::Always && !has_log(dir) {
-            let what = "holds no log, though this node has worked here: is its disk mounted?".to_owned();
+            let what = "holds no log, although this node has run before: is its disk mounted?".to_owned();
             return Err(StorageError::Unreadable { path: log, what });
         }
         let alone = begun.is_some_and(|members| members.len() == 1);

@@ -27,7 +27,7 @@ pub(super) fn log_report(report: &Report) {
     for damage in &report.damage {
         let (segment, offset, what) = (damage.segment, damage.offset, damage.what);
         if damage.loss == Loss::Nothing {
-            tracing::warn!(segment, offset, what, "damage in the log, made good by its copy");
+            tracing::warn!(segment, offset, what, "damage in the log, repaired from its copy");
         } else {
             tracing::error!(segment, offset, what, loss = ?damage.loss, "damage in the log");
         }
@@ -84,7 +84,7 @@ pub(super) fn groups(
 
 fn group_of(dir: &Path, id: u64) -> Result<GroupId, StorageError> {
     u32::try_from(id).map(GroupId).map_err(|_| {
-        let what = format!("group {id} is none of ours");
+        let what = format!("invalid group {id}");
         StorageError::Inconsistent { dir: dir.to_owned(), group: GroupId(0), what }
     })
 }
@@ -163,10 +163,10 @@ fn check(state: &GroupState, snapshot: LogId, ids: &[LogId]) -> Result<(), Strin
         return Err(format!("the log ends before {}, but the snapshot at {snapshot}", state.next));
     }
     if let Some(wrong) = ids.windows(2).find(|pair| pair[1].term < pair[0].term) {
-        return Err(format!("entry {} stands behind {}, which has a higher term", wrong[1], wrong[0]));
+        return Err(format!("entry {} follows {}, which has a higher term", wrong[1], wrong[0]));
     }
     if let Some(wrong) = ids.windows(2).find(|pair| pair[1].index != pair[0].index + 1) {
-        return Err(format!("entry {} stands behind {}", wrong[1], wrong[0]));
+        return Err(format!("entry {} follows {}", wrong[1], wrong[0]));
     }
     let at_snapshot = ids.iter().find(|id| id.index == snapshot.index);
     if at_snapshot.is_some_and(|id| *id != snapshot) {

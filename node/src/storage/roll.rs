@@ -34,7 +34,8 @@ impl Roll {
         dir: &Path,
     ) -> Result<Option<BTreeMap<NodeId, T>>, StorageError> {
         let path = dir.join(self.file);
-        let damaged = || StorageError::Damaged { path: path.clone(), what: "is no list of nodes".to_owned() };
+        let damaged =
+            || StorageError::Damaged { path: path.clone(), what: "is not a valid list of nodes".to_owned() };
         match fs::read_to_string(&path) {
             Ok(text) => self.parse(&text).map(Some).ok_or_else(damaged),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -135,7 +135,7 @@ struct Summed<'a> {
 impl Write for Summed<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.files.is_ending() {
-            return Err(io::Error::other("the node stops"));
+            return Err(io::Error::other("the node is shutting down"));
         }
         let taken = self.to.write(bytes)?;
         self.sum.update(&bytes[..taken]);
@@ -156,7 +156,10 @@ impl SnapshotFiles for Snapshots {
             return Ok(());
         }
         let Some(data) = &snapshot.data else {
-            return Err(StorageError::Damaged { path, what: "is gone before the log names it".to_owned() });
+            return Err(StorageError::Damaged {
+                path,
+                what: "disappeared before the log referred to it".to_owned(),
+            });
         };
         // Check first, because repeatedly filling the disk would affect all groups.
         if check_space(&self.dir, data.len() as u64).is_err() {
@@ -171,15 +174,15 @@ impl SnapshotFiles for Snapshots {
         let mut file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(damaged("is gone, though the log names it"));
+                return Err(damaged("is missing, but the log refers to it"));
             }
             Err(error) => return Err(io_error("open", &path)(error)),
         };
-        let length = file.metadata().map_err(io_error("look at", &path))?.len();
+        let length = file.metadata().map_err(io_error("stat", &path))?.len();
         let mut read = |bytes: &mut [u8]| match file.read_exact(bytes) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(damaged("is cut short")),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(damaged("is truncated")),
             Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => {
-                Err(damaged("stands on sectors that cannot be read"))
+                Err(damaged("has unreadable sectors"))
             }
             read => read.map_err(io_error("read", &path)),
         };
@@ -187,14 +190,14 @@ impl SnapshotFiles for Snapshots {
         read(&mut head)?;
         let (magic, format) = head.split_at(MAGIC.len() - 1);
         if MAGIC.starts_with(magic) && format[0].is_ascii_digit() && !head.starts_with(MAGIC) {
-            return Err(StorageError::Damaged { path, what: "is of another build".to_owned() });
+            return Err(StorageError::Damaged { path, what: "has an unsupported format version".to_owned() });
         }
         let members = u32::from_le_bytes([0, 1, 2, 3].map(|at| head[MEMBERS_AT + at])) as usize;
         let state = usize::try_from(length)
             .ok()
             .and_then(|length| length.checked_sub(HEADER_BYTES + SUM_BYTES)?.checked_sub(members));
         let Some(state) = state else {
-            return Err(damaged("is cut short"));
+            return Err(damaged("is truncated"));
         };
         let (mut membership, mut data, mut sum) = (vec![0; members], vec![0; state], [0; SUM_BYTES]);
         read(&mut membership)?;
@@ -206,7 +209,7 @@ impl SnapshotFiles for Snapshots {
             return Err(damaged("does not match its header and checksum"));
         }
         let Ok(membership) = decode(&membership) else {
-            return Err(damaged("does not say who belongs to the group"));
+            return Err(damaged("has an invalid membership"));
         };
         Ok(Snapshot { last, membership: Arc::new(membership), data: Some(data.into()) })
     }
@@ -308,7 +311,7 @@ mod tests {
         }
         fs::remove_file(&path).unwrap();
         let error = snapshots.read(GroupId(1), example().last).unwrap_err();
-        assert!(error.to_string().ends_with("g1-42-5.snap: is gone, though the log names it"), "{error}");
+        assert!(error.to_string().ends_with("g1-42-5.snap: is missing, but the log refers to it"), "{error}");
     }
 
     #[test]
@@ -338,7 +341,7 @@ mod tests {
             ours.end();
             to.write_all(&[2; PORTION])
         });
-        assert!(stopped.unwrap_err().to_string().contains("the node stops"));
+        assert!(stopped.unwrap_err().to_string().contains("the node is shutting down"));
         assert!(!dir.path().join("g1-42-5.snap").exists());
     }
 

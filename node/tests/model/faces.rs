@@ -1,19 +1,16 @@
-//! What makes two states the same: a hash of their `Debug` text, once for each way to name the three members.
+//! State equivalence with symmetry reduction: a hash of the `Debug` text under each permutation of the three
+//! ids.
 //!
-//! The text shows every field of a `Raft`, so a field that is new is told apart at once; what is left out is left out by
-//! name, here:
+//! The text includes every field of `Raft`, so new fields count automatically. These are excluded:
 //!
-//! * `config` never changes, and nobody changes `memberships` here;
-//! * `ticket`: writes finish in the order in which they began and stand in that order in both queues, so their numbers say nothing;
-//! * `waiting_ticks` only says that a disk stalls; `now`, `lease`, `since_promise` are of leases: both are off here;
-//! * `asked_ticks`: who lacks entries asks at any time (`Ask`); `idle_ticks` end a leader that lacks some, as time may at any time;
-//! * `rng`, `timeout` and `elapsed`: a timer may fire at any time (`Campaign`), whatever was drawn. Of `since_leader` only
-//!   is kept whether it is within the minimum election timeout, for nothing else is asked of it.
+//! * `config` and `memberships`, which are constant here.
+//! * `ticket`, since writes complete in order.
+//! * `waiting_ticks`, `now`, `lease` and `since_promise`, since disk stalls and leases are off.
+//! * `asked_ticks`, `idle_ticks`, `rng`, `timeout` and `elapsed`, since any timer may fire at any time.
+//!   `since_leader` is reduced to whether it is within the election timeout.
 //!
-//! A structure, a map and a set are hashed as sums over their members, so that the order of names plays no part. The hash of a
-//! state is the least of its six faces: states that differ only in who is who are one (the algorithm knows no favourites; the
-//! only thing drawn from an id is the stream of random timeouts, see above). 64 bits: among ten million states two are taken
-//! for one with a chance of 1 in 400,000.
+//! Structs, maps and sets hash as sums, so their order is irrelevant. A state's hash is the minimum over the
+//! six permutations. With 64 bits, ten million states collide with a probability of 1 in 400,000.
 
 use std::fmt::Debug;
 

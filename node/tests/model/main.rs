@@ -1,13 +1,13 @@
-//! The same `Raft` that runs in the server, under stateright's model checker: small worlds of three members, searched through
-//! breadth first in every order of deliveries, losses, writes, timeouts and crashes within their bounds, against Figure 3.
+//! Model-checks the production `Raft` with stateright. A bounded breadth-first search of three replicas
+//! explores every order of deliveries, losses, writes, timeouts and crashes against Figure 3.
 //!
 //! ```sh
 //! cargo test -p ordeal-node --test model -- --nocapture                                   # the small worlds
 //! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --nocapture      # larger ones
 //! ```
 //!
-//! Not in any of them: snapshots but for one that is damaged, membership, torn writes (a write is on the disk as a whole or not at all), a
-//! second message that is the same as one under way. What two states must share to be one is in `faces`.
+//! Not modelled: snapshots (except a corrupt one), membership changes, torn writes, and duplicates of a
+//! message in flight. `faces` defines state equivalence.
 
 mod faces;
 mod member;

@@ -1,5 +1,5 @@
-//! A member with its driver, as a value: the `Raft` itself, a disk whose writes finish when the search says so, and a
-//! machine that only knows how far it is. The driver does what `Ready` documents, like the one in `tests/raft/member.rs`.
+//! A replica as a model state: `Raft`, a disk whose writes complete when the search chooses, and an applied
+//! index.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

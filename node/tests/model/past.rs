@@ -1,5 +1,4 @@
-//! What happened so far, as far as a property or a bound asks for it. A part of the state: two states are the same only
-//! when the same was decided in them.
+//! The history variables that properties and bounds need. They are part of the state.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Figure 3, asked of every state, and what must be reached at least, so that the search says something.
+//! The safety properties of Figure 3, and reachability properties that keep the search from being vacuous.
 
 use ordeal_node::raft::{Entry, Payload, Role};
 use stateright::Property;

@@ -1,5 +1,4 @@
-//! What clients saw of the register that the members replicate, in the order in which they saw it, and whether any one
-//! register could have shown it to them.
+//! The clients' history of the replicated register, and its linearizability check.
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::LogId;

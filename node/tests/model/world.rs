@@ -1,7 +1,7 @@
-//! Three members, the wires between them, and everything that may happen next.
+//! The model: three replicas, the network and the possible actions.
 //!
-//! The wires are a set: messages overtake each other, wait for ever, and when there are too many at once any of them is lost.
-//! So a run is in the world when it needs no more than `in_flight_max` messages under way at once, whatever else it loses.
+//! The network is a set, so messages may be reordered or delayed forever. Beyond `in_flight_max` messages,
+//! any one is lost.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};

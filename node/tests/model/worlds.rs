@@ -1,4 +1,4 @@
-//! The small worlds that every `cargo test` searches, each around one danger, and how they grow under `ORDEAL_MODEL=large` and `huge`.
+//! The model configurations, each aimed at one hazard. `ORDEAL_MODEL=large` or `huge` raises their bounds.
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Entry, HardState, LogId, Payload, Term};

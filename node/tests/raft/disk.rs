@@ -1,4 +1,4 @@
-//! A disk in memory that takes writes as `Persist` documents them, and remembers them as `Recovered`.
+//! An in-memory disk that applies `Persist` and returns `Recovered`.
 
 use std::collections::BTreeSet;
 

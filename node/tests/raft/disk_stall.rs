@@ -1,4 +1,4 @@
-//! Disks that accept writes and never finish them: whoever has one neither leads nor campaigns, for others can go on.
+//! A replica whose disk stalls neither leads nor campaigns.
 
 use ordeal_node::raft::{Config, Event, Message, Role};
 

@@ -1,7 +1,7 @@
-//! How long a group is without a leader, in virtual time: ticks that are not in step, messages that take their time, and
-//! above all disks that do, as an election waits for two syncs, one after the other: the candidate's own vote, then a voter's.
+//! Measures failover in virtual time, with unaligned ticks, message delays and slow disks. An election waits
+//! for two consecutive syncs.
 //!
-//! The figures, over all seeds: `cargo test -p ordeal-node --test raft failover -- --nocapture`.
+//! To print the figures: `cargo test --test raft failover -- --nocapture`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

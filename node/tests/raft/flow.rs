@@ -1,4 +1,4 @@
-//! How much is under way, and how many round trips an agreement takes: slow followers, full windows, logs that differ.
+//! Flow control and round-trip counts: slow followers, full windows and divergent logs.
 
 use ordeal_node::raft::{AppendResult, Index, Message, ProposeError, Term};
 
@@ -20,7 +20,7 @@ fn proposals_beyond_the_limit_are_busy() {
     leader.propose("x");
 }
 
-/// Lesson 12: one slow follower holds up nobody, and its window stays bounded.
+/// A slow follower delays no other, and its window stays bounded.
 #[test]
 fn a_slow_follower_holds_up_nobody() {
     let mut leader = leader_of(&[], |config| config.inflight_max = 4);
@@ -138,8 +138,8 @@ fn divergent(terms: u64) -> Net {
     Net::remembering(&[(2 * terms + 2, &log(3)), (2 * terms + 2, &log(2)), (2 * terms + 2, &[])])
 }
 
-/// End of §5.3: "one AppendEntries RPC will be required for each term with conflicting entries, rather than one RPC per entry".
-/// Lesson 20: ten thousand entries that differ match again in at most (terms + 2) round trips.
+/// End of §5.3: "one AppendEntries RPC will be required for each term with conflicting entries, rather than
+/// one RPC per entry". Ten thousand divergent entries take at most (terms + 2) round trips.
 #[test]
 fn ten_thousand_divergent_entries_take_a_round_trip_a_term() {
     for terms in [1, 4, 50, 500] {

@@ -1,4 +1,4 @@
-//! How soon there is another leader: after the hint that the old one's connection closed, and after silence.
+//! Election latency after a closed connection and after silence.
 
 use std::collections::BTreeSet;
 

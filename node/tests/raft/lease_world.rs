@@ -1,9 +1,8 @@
-//! Leases under clocks that drift, in random schedules: no read is stale as long as the clock assumption holds, and one is
-//! when it does not (the test's own control).
+//! Leases under random schedules with clock drift. No read is stale while the clock assumption holds; a
+//! negative control violates it.
 //!
-//! Time is counted in hundredths of a tick. A member's tick takes 95 to 104 of them (so of two members one never counts
-//! more than 10 ticks while another counts 9), turns of the loop come late, messages take up to 300, members are cut off, stop
-//! and crash, connections of living leaders are reset, and everybody reads and writes all the time.
+//! Time is in hundredths of a tick. A replica's tick takes 95 to 104 units and a message up to 300. Replicas
+//! are delayed, partitioned, paused, crashed and disconnected under constant reads and writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A snapshot that the disk has damaged: what its member still may do, and how the state comes back (`raft/repair.rs`).
+//! Recovery from a corrupt snapshot (`raft/repair.rs`).
 
 use ordeal_node::raft::{Event, HardState, LogId, Message, Role};
 

@@ -1,4 +1,5 @@
-//! The `raft` room: one test a rule of the paper, the errata of others, stories as scripts, and random schedules.
+//! Raft tests: one per rule of the paper, golden scripts and random schedules. E1 to E20 are the known
+//! pitfalls listed in docs/raft-rules.md.
 
 mod disk;
 mod member;

@@ -1,4 +1,4 @@
-//! Whatever comes over the network is at worst ignored: no message makes a member panic, write nonsense or grow.
+//! No malformed message makes a replica panic, corrupt its log or grow without bound.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A member with its driver: a disk whose writes finish when the test says so, and a machine that remembers what it was given.
+//! A replica with a test driver: a disk that completes writes on demand, and a recording state machine.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

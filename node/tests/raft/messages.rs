@@ -1,4 +1,4 @@
-//! Messages in few words.
+//! Shorthand constructors for messages.
 
 use std::sync::Arc;
 

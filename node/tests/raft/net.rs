@@ -1,4 +1,4 @@
-//! Several members and the wires between them.
+//! Several replicas and the network between them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Knows everything that ever happened in a net, and what of it must never happen (Figure 3).
+//! Checks a network's whole history against Figure 3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! §5.3, the follower's side: what is taken from the leader, what is refused, what is answered.
+//! §5.3: the follower's side of replication.
 
 use ordeal_node::raft::{Index, LogId, Term};
 

@@ -1,4 +1,4 @@
-//! §5.3, §5.4.2 and §5.4.3: what is committed.
+//! §5.3, §5.4.2 and §5.4.3: the commit rules.
 
 use ordeal_node::raft::{Message, Role, Term};
 

@@ -1,4 +1,4 @@
-//! §5.1, §5.2 and §5.4.1: terms, votes, who may lead.
+//! §5.1, §5.2 and §5.4.1: terms, votes and the election restriction.
 
 use std::collections::BTreeSet;
 
@@ -192,7 +192,7 @@ fn an_answer_counts_once_and_in_its_own_term() {
     assert_eq!(member.status().role, Role::Leader);
 }
 
-/// Lesson 13: enough votes arrive when the candidate is a follower again.
+/// A majority of votes arrives after the candidate has become a follower.
 #[test]
 fn a_follower_does_not_count_votes() {
     let mut member = Member::lone(1, 1, &[]);
@@ -282,7 +282,7 @@ fn a_candidate_leads_when_its_own_vote_is_durable() {
     assert_eq!(member.status().role, Role::Leader);
 }
 
-/// E20: a vote survives a crash. Lesson 20: whatever was not durable was not promised either.
+/// E20: a vote survives a crash, and is not sent before it is durable.
 #[test]
 fn a_restarted_voter_remembers_its_vote() {
     let mut member = Member::lone(1, 0, &[]);
@@ -293,7 +293,7 @@ fn a_restarted_voter_remembers_its_vote() {
     assert_eq!(member.flush(), [(n(3), vote_reply(1, false))]);
 }
 
-/// Lesson 11: the vote is given up with its term, and never before.
+/// The vote is cleared only when the term increases.
 #[test]
 fn a_heartbeat_does_not_free_the_vote() {
     let mut member = Member::lone(1, 0, &[]);
@@ -413,7 +413,7 @@ fn split_votes_are_resolved() {
     }
 }
 
-/// Lesson 24: "a leader never campaigns", and nobody does while it is heard: no term without a fault.
+/// Without a fault, the term never increases.
 #[test]
 fn a_quiet_group_keeps_its_leader() {
     let mut net = Net::new(5);

@@ -132,7 +132,7 @@ fn answers_that_take_longer_than_a_beat_are_answers() {
     assert!(!member.events.iter().any(|event| matches!(event, Event::ReadFailed { .. })));
 }
 
-/// Lesson 32: another leader, or none: whoever waits is told.
+/// Pending reads fail when the leader changes or becomes unknown.
 #[test]
 fn reads_fail_when_the_leader_changes() {
     let failed = |member: &Member| {

@@ -147,7 +147,7 @@ fn a_read_waits_for_its_index_to_be_applied() {
     assert_eq!(member.answered, [(7, 2)]);
 }
 
-/// Lesson 32: who loses leadership fails the reads that nobody confirmed; those that were confirmed hold.
+/// Stepping down fails the unconfirmed reads. Confirmed ones remain valid.
 #[test]
 fn reads_fail_on_step_down() {
     let mut member = leader();

@@ -1,4 +1,4 @@
-//! §5.3, the leader's side: what is sent to whom, and what the answers mean.
+//! §5.3: the leader's side of replication.
 
 use ordeal_node::raft::{Config, Index, LogId, Message, Payload, ProposeError, Role, Term};
 
@@ -224,8 +224,8 @@ fn nothing_is_sent_again_to_the_silent() {
     }
 }
 
-/// Lessons 21 and 25: match is what *that* request held, and only grows; nothing is learnt from another term's answers, nor
-/// from one about entries that we never had.
+/// The match index comes from the answered request and only grows. Replies from other terms or beyond our log
+/// are ignored.
 #[test]
 fn answers_count_for_what_they_answer() {
     let mut leader = leader_of(&[], |_| {});

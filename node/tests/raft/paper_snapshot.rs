@@ -28,7 +28,7 @@ fn next_write(member: &Member) -> &Persist {
     &member.held.front().expect("a write").persist
 }
 
-/// Lesson 38: "snapshot durable before the log is cut".
+/// A snapshot is durable before the log is compacted.
 #[test]
 fn the_log_is_cut_when_the_snapshot_is_durable() {
     let mut member = follower(&[1, 1, 2, 3, 3], 4, |config| config.trailing_entries = 1);

@@ -1,6 +1,6 @@
-//! Random schedules from seeds: messages are dropped, doubled and reordered, writes are slow, members crash, lose what was
-//! not durable, and start again. After every step the oracle looks; at the end all is healed and must go on. In the second
-//! test disks lose what was durable, too: of every entry one copy at most.
+//! Seeded random schedules with message loss, duplication and reordering, slow writes and crashes. The oracle
+//! checks every step, and the healed group must make progress. The second test also corrupts at most one copy
+//! of each entry.
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Change, Config, Role};

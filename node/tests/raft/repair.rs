@@ -1,5 +1,4 @@
-//! Entries that a disk lost (CTRL, FAST'18; the rules stand on top of `raft/repair.rs`): what they still count for, how they
-//! come back, and who may give one up.
+//! Repair of corrupt entries, by the rules in `raft/repair.rs` (CTRL, FAST '18).
 
 use std::collections::BTreeSet;
 

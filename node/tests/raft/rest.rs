@@ -1,4 +1,4 @@
-//! Groups at rest: nothing is said where nothing happens, and whatever happens wakes who must know.
+//! Quiescence: idle groups send nothing, and any activity wakes them.
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Config, Index, Message, Role, lease_ticks};

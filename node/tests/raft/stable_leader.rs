@@ -1,5 +1,4 @@
-//! Leaders that are not disturbed, and leaders that know when they are none: pre-vote (thesis §9.6), stickiness (§4.2.3),
-//! CheckQuorum (§6.2), and the ways in which these hinder each other (E3, E4, E5, E19).
+//! Pre-vote (thesis §9.6), stickiness (§4.2.3), CheckQuorum (§6.2) and their interactions (E3, E4, E5, E19).
 
 use ordeal_node::raft::{LogId, Message, Role};
 
@@ -60,7 +59,7 @@ fn who_hears_a_leader_ignores_votes() {
     assert_eq!((leader.status().role, leader.status().term, leader.fetch().len()), (Role::Leader, 2, 0));
 }
 
-/// Lesson 17: "timer resets only on AppendEntries of the *current* leader or on granting a vote".
+/// Only the current leader or a granted vote resets the election timer.
 #[test]
 fn an_old_leader_does_not_hold_off_an_election() {
     let mut member = Member::lone(1, 5, &[5]);
@@ -158,7 +157,7 @@ fn a_restarted_group_elects_in_time() {
     assert_eq!(net.leaders().len(), 1);
 }
 
-/// Lesson 10: whoever does not answer is not waited for.
+/// An election does not wait for unresponsive voters.
 #[test]
 fn an_election_does_not_wait_for_the_silent() {
     let mut net = Net::new(3);

@@ -1,11 +1,11 @@
-//! Stories of several members: scripts in `stories/`, each with its transcript behind `---`. A transcript that comes out
-//! otherwise is a failed test that shows the difference. After a change that is meant:
+//! Deterministic golden tests: each script in `golden/` has its expected output after `---`. To update them
+//! after an intended change:
 //!
 //! ```sh
 //! UPDATE_GOLDENFILES=1 cargo test -p ordeal-node --test raft stories && git diff node/tests/raft/stories
 //! ```
 //!
-//! What a script may say stands in [`teller`]. Nothing in it is random: the same script gives the same transcript.
+//! [`runner`] lists the commands.
 
 mod request;
 mod teller;

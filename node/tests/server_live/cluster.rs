@@ -1,4 +1,4 @@
-//! Nodes with real sockets and real files, three in one process: they elect, serve, and remember.
+//! Three in-process nodes with real sockets and files: election, service and restart.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! Full disks, for real: nodes on a file system of a few megabytes, which is then filled. Writes are refused with a clear
-//! reason, reads go on, terms stay, and when there is space again, so do writes.
+//! Nodes on a small real file system that fills up. Writes are refused, reads continue, terms stay stable,
+//! and writes resume once there is space.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,5 +1,4 @@
-//! Shards and groups are those with which the cluster began. Whoever is told others is kept out: it would look for keys
-//! where they are not, and apply what is in the log to shards that it does not own.
+//! A node with a different layout of shards and groups is rejected.
 
 use std::net::TcpListener;
 

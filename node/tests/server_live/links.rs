@@ -1,5 +1,4 @@
-//! A link that leads to somebody silent is given up and dialled anew, in the handshake and after it; one that a leader
-//! closes is a hint that it is gone.
+//! Silent connections are redialled, and a leader's closed connection triggers an early election.
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Nodes with real sockets and real files, in threads of the test: clusters, strangers, links.
+//! Tests of in-process nodes with real sockets and files.
 
 #![expect(
     clippy::disallowed_types,

@@ -1,4 +1,4 @@
-//! A client that pipelines against real nodes, while the one that leads goes away: what it is told is what happened.
+//! A pipelined client's outcomes stay accurate when the leader fails.
 
 use std::time::{Duration, Instant};
 

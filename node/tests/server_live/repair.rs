@@ -1,5 +1,5 @@
-//! Bits of the log of a node change while it is down. It starts all the same, and gets from the others what it lost; what nobody
-//! has any more is not given up.
+//! A node whose WAL is corrupted while it is down repairs it from its peers, and never drops an entry that it
+//! cannot repair.
 
 #![expect(clippy::disallowed_methods, reason = "the test lays hands on the files")]
 

@@ -1,4 +1,4 @@
-//! Groups at rest on real wires: sixteen cost no more messages than one.
+//! On real connections, sixteen quiesced groups send no more messages than one.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

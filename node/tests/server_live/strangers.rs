@@ -1,4 +1,4 @@
-//! Bytes from strangers end their connection and nothing else; what is wrong with the machine is told before the start.
+//! Invalid input closes only its own connection, and set-up problems are reported at start-up.
 
 use std::net::TcpListener;
 

@@ -1,4 +1,4 @@
-//! Nodes in threads of the test, on free ports, and somebody who speaks the wire to them by hand.
+//! In-process nodes on free ports, and a raw protocol client.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

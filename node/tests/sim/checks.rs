@@ -1,14 +1,13 @@
-//! What must hold after every turn of every node, whatever befell it: the properties of Figure 3 of the paper, seen from
-//! outside the engines. Only what changed is looked at; together with what was seen before it says all.
+//! Invariants checked incrementally after every turn, from outside the engines (Figure 3):
 //!
-//! * Election Safety: a term has one leader.
-//! * Leader Append-Only: a leader removes nothing from its log.
-//! * Log Matching: an entry's id names its payload and the entry before it, on every disk, and so, entry by entry, the
-//!   whole log up to it.
-//! * Leader Completeness: a leader's log holds what was committed in earlier terms.
-//! * State Machine Safety: all who commit an index commit the same entry there, and equal indexes are equal states.
+//! * Election Safety: a term has at most one leader.
+//! * Leader Append-Only: a leader never truncates its log.
+//! * Log Matching: an id determines an entry's payload and predecessor on every disk.
+//! * Leader Completeness: a leader has all entries committed in earlier terms.
+//! * State Machine Safety: replicas agree on the entry and the state at each index.
 //!
-//! And of our own: what is committed is durable on a majority; term, commit index and applied index never go back.
+//! In addition, committed entries are durable on a majority, and term, commit index and applied index never
+//! decrease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

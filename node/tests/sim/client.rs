@@ -1,5 +1,4 @@
-//! A client as the library is one, without its threads: the same choice of a node, the same sequence number on every
-//! retry, pauses, one deadline, and three outcomes kept apart.
+//! A simulated client with the library's routing, retries, backoff, deadline and outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! How a node dies, and what else befalls its disk: drawn from a stream of its own, so that what else a seed stands for stays
-//! as it was.
+//! Crash modes and disk faults. They use a separate random stream, so that changing them leaves the rest of a
+//! seed intact.
 //!
 //! ```text
 //! 12.340 crash n2 after 3 for 0.800      the process dies; 3 more operations of its disk come to pass

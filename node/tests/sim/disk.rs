@@ -1,6 +1,5 @@
-//! A node's disk: the real journal (`node/src/storage/journal.rs`, and the log of `ordeal-wal` under it) over a disk in
-//! memory that forgets what was not synced. What it must remember is known beside it, and every start is compared with that:
-//! all that was synced, and of what was on its way a beginning, batch by batch.
+//! A simulated node's storage: the real journal and WAL on a disk that loses unsynced data. Every recovery
+//! must return all synced batches and a prefix of the pending ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What befalls a world: the faults of its script, each done, and undone after a while.
+//! Injects and heals a script's faults.
 
 use ordeal_client::wire::{GroupId, MemberChange, NodeId, Request, RequestBody};
 use ordeal_node::engine::{CONTROLLER, ClientKey, Input};

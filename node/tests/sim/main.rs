@@ -1,16 +1,14 @@
-//! The simulator: whole clusters of engines, with disks, a network, clocks and clients that are all made up, in virtual
-//! time and from a seed. What clients saw is judged by `ordeal-history`; what must hold inside is asserted after every turn.
+//! Deterministic simulation of whole clusters, with disks, network, clocks and clients, in virtual time.
+//! `ordeal-history` checks the clients' history, and invariants are asserted after every turn. See
+//! `cargo sim --help`.
 //!
-//! `cargo sim --help` says how to use it. It has a main of its own for that; asked as a test target it behaves as one.
-//!
-//! * `plan`, `script`, `deaths`: what a seed stands for; `script_file`: all as text;
-//!   `schedule_file`: as `ordeal run --schedule` reads it.
-//! * `disk`: the real journal over memory that forgets; `shelf`: its snapshots; `shadow`: what it must remember.
-//! * `world`, `queue`: time and what happens in it; `node`, `client`, `faults`: to whom.
-//! * `watcher`: clients that watch, and what they must be told.
-//! * `shards`: what administrators wish, and what must hold of moves; `parcel`: what nodes send; `args`: the command line.
-//! * `checks`: what must hold; `trace`: what happened.
-//! * `play`: one world; `sweep`: many; `shrink`: a failing one made short; `cases`: the test cases.
+//! * `plan`, `script`, `crashes`: the scenario generated from a seed; `script_file`, `schedule_file`: its
+//!   text forms.
+//! * `disk`, `snapshots`: storage; `shadow`: its model.
+//! * `world`, `queue`: the event loop; `node`, `client`, `watcher`, `shards`, `packet`, `faults`: the actors.
+//! * `checks`: invariants; `trace`: the event log.
+//! * `run`: one simulation; `sweep`: many; `shrink`: minimization; `cases`: the test cases; `args`: the
+//!   command line.
 
 mod args;
 mod cases;

@@ -1,4 +1,4 @@
-//! A node of the world: the engine, its disk and its clock, and what a server would do between them and the network.
+//! A simulated node: an engine with its disk, clock and driver.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! What nodes send to each other, and the ways between them.
+//! Simulated packets and links.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! What a seed stands for: the size of a world, how bad its network, its disks and its clocks are. What befalls it and what
-//! its clients ask stands in its [`crate::script::Script`].
+//! The parameters generated from a seed: cluster size and the quality of network, disks and clocks. Faults
+//! and operations are in [`crate::script::Script`].
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Plays one world from its beginning to its verdict.
+//! Runs one simulation to its verdict.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -145,7 +145,7 @@ fn failure_of(report: &Report, end_us: u64) -> Failure {
             Failure { check: "history".to_owned(), words, at_us: end_us }
         }
         None => {
-            let words = "the judge came to no verdict".to_owned();
+            let words = "the checker reached no verdict".to_owned();
             Failure { check: "no verdict".to_owned(), words, at_us: end_us }
         }
     }

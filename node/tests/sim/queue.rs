@@ -1,4 +1,4 @@
-//! What will happen, by time. Events of one moment happen in the order in which they were put in.
+//! The event queue, ordered by time and then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,7 +1,6 @@
-//! A schedule of `ordeal run --schedule` as a world of the simulator: the same faults at the same times, in virtual time.
+//! Converts a schedule of `ordeal run --schedule` to a simulation with the same faults at the same times.
 //!
-//! What the schedule leaves open is calm: network, disks and clocks behave, and clients ask as they do in every world. What only real
-//! processes can do is refused by name.
+//! There are no other faults. Those that need real processes are rejected by name.
 
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_harness::lab::Shape;

@@ -1,4 +1,4 @@
-//! What befalls a world and what its clients ask, line by line: drawn from a seed, or read from a file, and then played.
+//! A simulation's faults and client operations, generated from a seed or read from a file.
 //!
 //! ```text
 //! 0.500 c3 write 1                      client 3 writes the key that is in use in slot 1
@@ -11,7 +11,7 @@
 //! 14.500 remove n2                      leaders are asked for a member less, `add`: one more, `learn`: one that does not vote
 //! ```
 //!
-//! A fault stands on one line with its end, so that taking a line out takes all of it out.
+//! A fault and its end share a line, so that shrinking removes both.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A plan and its script as a text file, to read, to edit and to play again with `cargo sim --script=FILE`.
+//! The text form of a plan and script, for `cargo sim --script=FILE`.
 //!
 //! ```text
 //! set nodes 3          the settings of the plan; those that are not named are 0
@@ -6,7 +6,7 @@
 //! # a remark
 //! ```
 //!
-//! A schedule of `ordeal run --schedule` is read as well, see `schedule_file`.
+//! Schedules of `ordeal run` are accepted too; see `schedule_file`.
 
 use std::str::FromStr;
 

@@ -1,5 +1,4 @@
-//! What a disk must remember, kept beside the real log of `disk.rs`: what the checks ask about, and what every start is
-//! compared with.
+//! A model of each disk's contents, used by the invariants and compared with every recovery.
 
 use std::collections::{BTreeMap, VecDeque};
 

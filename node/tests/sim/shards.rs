@@ -1,4 +1,4 @@
-//! What administrators wish for shards, and what must hold of their moves whatever befalls them.
+//! Simulated admin commands, and the invariants of shard migration.
 //!
 //! ```text
 //! 12.340 move s2 g1        the shard is to be that group's
@@ -187,7 +187,7 @@ impl Owners {
         self.seen.keys().filter(|(_, epoch)| *epoch > 1).count() as u64
     }
 
-    /// Of each epoch of a shard there is one owner (M1).
+    /// Each epoch of a shard has one owner.
     pub fn look(&mut self, id: NodeId, group: GroupId, engine: &Engine, shards: u64) {
         for shard in (0..u32::try_from(shards).expect("a world is small")).map(ShardId) {
             let Some(epoch) = engine.epoch(group, shard) else { continue };

@@ -1,5 +1,4 @@
-//! A node's snapshots in memory, on the disk that forgets: the file is durable before it has its name, the name is durable
-//! only after a sync of the directory, and what was removed may be back after a loss of power.
+//! Snapshot files on the simulated disk. A rename or deletion is durable only after a directory sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -89,7 +88,7 @@ impl SnapshotFiles for Shelf {
         if content.seen.contains_key(&(group, snapshot.last)) {
             return Ok(());
         }
-        assert!(snapshot.data.is_some(), "{group}: {snapshot:?} is gone before the log names it");
+        assert!(snapshot.data.is_some(), "{group}: {snapshot:?} disappeared before the log referred to it");
         content.operate("write")?;
         content.operate("rename")?;
         content.seen.insert((group, snapshot.last), snapshot.clone());
@@ -100,7 +99,7 @@ impl SnapshotFiles for Shelf {
     fn read(&self, group: GroupId, last: LogId) -> Result<Snapshot, StorageError> {
         let gone = || StorageError::Damaged {
             path: PathBuf::from(format!("memory/{group}-{last}")),
-            what: "is gone, though the log names it".to_owned(),
+            what: "is missing, but the log refers to it".to_owned(),
         };
         let content = self.content();
         if content.rotten.contains(&(group, last)) {

@@ -1,8 +1,8 @@
-//! Makes a failing world short: takes out faults, calls, clients and kinds of trouble as long as the same check fails.
+//! Minimizes a failing simulation by removing faults, operations, clients and fault kinds while the same
+//! check fails.
 //!
-//! Delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002), on one list after
-//! the other, until nothing more can be taken out or the patience is over. Chance is drawn a stream a node, link and
-//! client, so that what is left goes on much as before.
+//! Uses delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
+//! Each node, link and client has its own random stream, so a removal changes little else.
 
 use crate::plan::{Plan, SECOND_US};
 use crate::play::{Failure, play};

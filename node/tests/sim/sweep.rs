@@ -1,4 +1,4 @@
-//! Many seeds, several side by side, told in order.
+//! Runs many seeds in parallel and reports them in order.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -129,7 +129,7 @@ impl Sum {
     fn tell(&self, args: &Args, took: Duration) {
         println!(
             "{} seeds, {} failed: {:.0} simulated s with {} faults, {} elections, {} operations ({} unknown, {} failed), \
-             {} parts of snapshots, {} beats of nodes at rest, {} places of rot ({} nodes lost to it), {} full disks, {} shards moved, {} changes told, {} groups made, {} states compared, \
+             {} snapshot chunks, {} node heartbeats, {} corruptions ({} nodes lost to them), {} full disks, {} shards moved, {} watch events, {} groups created, {} states compared, \
              {} events",
             self.seeds,
             self.failed,

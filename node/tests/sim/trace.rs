@@ -1,5 +1,4 @@
-//! What happened in a world, as one number: the same seed must give the same number. With `--trace` also as lines on
-//! stderr, to read along with a failing seed.
+//! A hash of all events, which must be the same for the same seed. `--trace` also prints them.
 
 /// The course of a world.
 #[derive(Debug)]

@@ -1,5 +1,4 @@
-//! Clients that watch, one a shard, from its beginning to its end, whatever befalls the cluster; and what they were told compared with
-//! what the others saw: exactly the writes, each once, in order.
+//! One watcher per shard, which must receive exactly the writes, once each and in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

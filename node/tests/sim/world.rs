@@ -1,5 +1,4 @@
-//! A cluster and its clients in virtual time: a queue of events, each handled when its time has come, in an order that
-//! the seed decides.
+//! The simulation's event loop.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};

@@ -36,7 +36,7 @@ pub struct Begun {
 
 /// The result of a commit's sync.
 #[derive(Debug)]
-#[must_use = "the log counts it as durable when it is told"]
+#[must_use = "pass it to `Wal::end`"]
 pub struct Synced {
     sequence: u64,
     said: io::Result<()>,

@@ -242,7 +242,7 @@ impl Wal {
 
     fn check_poison(&self) -> Result<(), WalError> {
         if self.half_done {
-            let cause = "a batch that makes no sense was left half way".to_owned();
+            let cause = "an invalid batch was partly applied".to_owned();
             return Err(WalError::Poisoned { cause });
         }
         match &self.poisoned {

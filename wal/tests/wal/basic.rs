@@ -1,4 +1,4 @@
-//! What each call means, on a healthy disk, a full one and one that fails.
+//! Each call's behaviour on a healthy, a full and a failing disk.
 
 use ordeal_wal::media::{Fault, Memory};
 use ordeal_wal::{Batch, GroupState, Options, Recovered, Shortage, Wal, WalError};

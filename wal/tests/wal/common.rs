@@ -1,4 +1,4 @@
-//! What the tests of the log share: small segments, chance from a seed, entries that say who they are.
+//! Shared helpers: small segments, seeded randomness and self-describing entries.
 
 use std::sync::Arc;
 

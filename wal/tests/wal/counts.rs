@@ -1,8 +1,6 @@
-//! What a commit costs the disk, counted and not timed: one flush, and the blocks of its frame, on a real file system of
-//! our own (ext4 and XFS on a loop device) whose counters nobody else moves; and no block of it is ever written twice.
+//! Counts a commit's I/O on private ext4 and XFS loop devices: one flush, and each block written once.
 //!
-//! The file system lies in a mount namespace of this test's thread, its image in a tmpfs in there, and the loop device
-//! frees itself when it is unmounted: when the process dies, however it dies, all of it goes with it.
+//! The mount namespace, tmpfs image and loop device all disappear with the process.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,5 @@
-//! The process dies and the power fails at any instant: before every single write, sync, creation, renaming and removal,
-//! with any part of what was not durable there or not. All that was acknowledged is there, nothing else is, and nobody
-//! cries wolf.
+//! Injects a crash or power failure before every I/O operation. Recovery must return everything acknowledged,
+//! invent nothing and report no corruption.
 
 use ordeal_wal::media::{Crash, Fault, Memory, Tear};
 use ordeal_wal::{Recovered, Wal};

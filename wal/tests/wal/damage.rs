@@ -1,6 +1,5 @@
-//! A log of 64 KiB, every bit of it flipped, every sector and block wiped, swapped and replaced by that of another life:
-//! nothing that was acknowledged is lost without a finding that says so. `ORDEAL_WAL_WHOLE=1` for every bit; without it,
-//! every 61st.
+//! Flips bits and wipes, swaps or replaces sectors of a 64 KiB log. Every loss must be reported. Flips every
+//! 61st bit, or all with `ORDEAL_WAL_WHOLE=1`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! The decision table of a recovery, a test a row: what was found, and what it comes to. See the tops of `recovery.rs` and
-//! `replay.rs`.
+//! One test per row of the decision tables in `recovery.rs` and `replay.rs`.
 
 use ordeal_wal::media::{Crash, Fault, Memory, Tear};
 use ordeal_wal::{Amnesia, EntrySeen, Faulty, Loss, Options, Recovered, Seen, Wal, WalError};

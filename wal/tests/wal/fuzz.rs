@@ -1,11 +1,8 @@
-//! Recovery of bytes that nobody ever wrote: logs with anything changed in them, also with the checksums made right again,
-//! as a strange writer, a misled repair tool or an attacker might leave them. What cannot be asked of such a log is that
-//! nothing is lost; what can: no panic, no endless loop, no error but those that opening may give, and that what one start
-//! finds the next finds again. It may find more: a forged frame that nothing proves durable may cut an entry off and claim its
-//! slot again, by index and term; the next start has only that claim to go by, and may find the entry where it always was.
+//! Fuzzes recovery with format-aware mutations, including ones with valid checksums. Recovery must not panic,
+//! hang or return an undocumented error, and a second recovery must find at least what the first did. It may
+//! find more, if a forged unproven frame truncated an entry and reclaimed its slot.
 //!
-//! It runs on the stable toolchain, with no coverage to guide it; the mutations know the layout instead.
-//! `ORDEAL_WAL_FUZZ_SECONDS=600` goes on for ten minutes, `ORDEAL_WAL_FUZZ_SEED=7` begins elsewhere.
+//! `ORDEAL_WAL_FUZZ_SECONDS` sets the duration and `ORDEAL_WAL_FUZZ_SEED` the first seed.
 
 use std::time::{Duration, Instant};
 

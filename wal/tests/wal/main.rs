@@ -1,11 +1,7 @@
-//! The log from outside: its promise, every instant at which it may die, and every way to damage what it left. One binary,
-//! linked once.
+//! Black-box tests of the WAL's guarantees under crashes and corruption.
 //!
-//! The numbers of random cases are small enough for `cargo test`; `ORDEAL_WAL_CASES=1000000` plays a million crashes, and
-//! `ORDEAL_WAL_WHOLE=1` flips every bit. See docs/testing.md.
-//!
-//! Under Miri, which knows no mappings and takes a thousand times as long, only those run that need a disk in memory and
-//! little of it (`common::shorter`).
+//! `ORDEAL_WAL_CASES=1000000` runs a million crashes, and `ORDEAL_WAL_WHOLE=1` flips every bit. Under Miri,
+//! only small in-memory tests run (`common::shorter`).
 
 mod basic;
 mod common;

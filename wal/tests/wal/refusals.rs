@@ -1,4 +1,4 @@
-//! What the operating system refuses: a lock, a directory, space. Never a signal, never a second try.
+//! Operating system errors for locks, directories and space cause neither a signal nor a retry.
 
 use std::fs;
 use std::path::Path;
@@ -55,7 +55,7 @@ fn a_segment_that_cannot_be_made_poisons_the_log() {
     let (_, error) = fill(&mut wal, 1);
     assert!(matches!(error, WalError::Io { .. }), "{error}");
     let error = wal.mark().unwrap_err();
-    assert!(error.to_string().starts_with("log is out of use after an earlier failure: "), "{error}");
+    assert!(error.to_string().starts_with("log is unusable after an earlier failure: "), "{error}");
 }
 
 /// Commits entries until one is refused; says which one, and why.

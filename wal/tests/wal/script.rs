@@ -1,4 +1,4 @@
-//! Random lives of a log: what is committed, and what a log that keeps its promise must then hold.
+//! Random workloads and the state that the log must hold after them.
 
 use std::collections::BTreeMap;
 use std::iter;

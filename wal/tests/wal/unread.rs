@@ -1,4 +1,4 @@
-//! What cannot be read is not what was never written: reads that fail, and files that are shorter than they were.
+//! Read errors and truncated files must not be mistaken for unwritten space.
 
 use ordeal_wal::media::{Fault, Memory, Tear};
 use ordeal_wal::{Amnesia, Faulty, Loss, Options, Recovered, Wal, WalError};

@@ -51,7 +51,7 @@ Examples:
     --endpoints 127.0.0.1:7101,127.0.0.1:7102
 
 Each client waits for an answer before it asks again; with --depth, it has so many questions open. Latencies are those of
-what was answered; what was not is counted as failed (surely not done) or unknown, and what was due at a --rate while all
+what was answered; what was not is counted as failed (definitely not done) or unknown, and what was due at a --rate while all
 clients waited until the end as never begun. The first write to each shard opens a session there, which is one commit more: give
 it a warm-up. Ctrl-C ends the measurement and tells what came of it so far. The keys `bench-0`, `bench-1`, … are overwritten, and stay.
 
@@ -139,7 +139,7 @@ pub(super) fn bench(
     }
     let stop = Arc::new(AtomicBool::new(false));
     if let Err(error) = stop_on_interrupt(&stop) {
-        return printer.say(&format!("error: no signals: {error}"), Exit::NotDone);
+        return printer.say(&format!("error: cannot handle signals: {error}"), Exit::NotDone);
     }
     let shown = progress.then_some(printer as &mut Printer<'_>);
     match Load::new(config, args).and_then(|load| load.run(shown, &stop)) {

@@ -15,7 +15,7 @@ const HEADINGS: [&str; 9] =
 const QUANTILES: [f64; 4] = [0.5, 0.99, 0.999, 1.0];
 const QUANTILE_NAMES: [&str; 4] = ["p50_us", "p99_us", "p99_9_us", "max_us"];
 
-const HINT: &str = "`ordeal kv status` with the same endpoints shows who answers";
+const HINT: &str = "`ordeal kv status` with the same endpoints shows which nodes answer";
 
 /// Prints the results. Succeeds if any operation did.
 pub(super) fn report(args: &BenchArgs, sheet: &Sheet, printer: &mut Printer<'_>) -> Exit {
@@ -31,7 +31,7 @@ pub(super) fn report(args: &BenchArgs, sheet: &Sheet, printer: &mut Printer<'_>)
     let lost = all.failed + all.unknown;
     match exit {
         Exit::NotDone if lost == 0 => printer.say(
-            "error: nothing was begun in the time to measure: what was begun before took longer\n\
+            "error: no operation started during the measurement, because earlier ones were still pending\n\
              hint: give a longer --time",
             exit,
         ),

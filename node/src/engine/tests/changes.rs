@@ -1,4 +1,4 @@
-//! Who watches keys: over leaders, restarts and moves, and when nothing happens.
+//! Watches across leader changes, restarts, migrations and idle periods.
 
 use std::collections::BTreeMap;
 

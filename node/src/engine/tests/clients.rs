@@ -1,4 +1,4 @@
-//! Who is answered what, and when.
+//! The content and timing of replies to clients.
 
 use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{
@@ -29,8 +29,8 @@ fn a_write_is_answered_with_its_effect_and_a_retry_with_the_same() {
     assert_eq!(rig.call(leader, read("a", ReadLevel::Linearizable)), [value("x", made.index)]);
 }
 
-/// Lesson 31: a retry comes while the first copy is in the log and not applied yet; whoever looks only at what was
-/// applied when it came would let both happen.
+/// A retry arrives while the first copy is in the log but unapplied. Deduplicating only on arrival would
+/// apply both.
 #[test]
 fn copies_that_are_in_the_log_together_happen_once() {
     let mut rig = Rig::new(3, 1);
@@ -143,7 +143,7 @@ fn a_read_is_answered_when_a_heartbeat_comes_between() {
     }
 }
 
-/// Lesson 32: whoever asked a leader that is cut off is told, before and without any healing.
+/// An isolated leader answers its waiting clients without waiting for the partition to heal.
 #[test]
 fn a_leader_cut_off_tells_its_clients_that_it_cannot_know() {
     let mut rig = Rig::new(3, 1);
@@ -164,7 +164,7 @@ fn a_leader_cut_off_tells_its_clients_that_it_cannot_know() {
     assert!(matches!(refused[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{refused:?}");
 }
 
-/// Lesson 33: another entry takes the index of one that was proposed by a leader cut off.
+/// Another entry commits at the index of an isolated leader's proposal.
 #[test]
 fn the_result_of_another_entry_is_nobodys_answer() {
     let mut rig = Rig::new(3, 1);
@@ -187,7 +187,7 @@ fn the_result_of_another_entry_is_nobodys_answer() {
     assert!(matches!(&stale[..], [Reply::Value(Some((value, _)))] if value == b"kept"), "{stale:?}");
 }
 
-/// Lesson 33, the pure rule: index and term name an entry; "still the leader" answers nothing.
+/// An entry is identified by index and term, even if the same node leads again.
 #[test]
 fn waiters_are_told_apart_by_index_and_term() {
     let (g1, g2) = (GroupId(1), GroupId(2));
@@ -296,7 +296,7 @@ fn what_is_too_long_or_nowhere_is_refused_at_the_edge() {
     }
     for (key, bytes, words) in [
         (b"a", in_shards_of(&["a", "b", "c", "d"]), "its keys are in"),
-        (b"b", in_shards_of(&["a"]), "the key of a transaction is its first"),
+        (b"b", in_shards_of(&["a"]), "the request's key must be the transaction's first key"),
         (b"a", b"no transaction".to_vec(), "does not decode"),
     ] {
         let reply = rig.call(node, write(key, WriteOp::Txn(bytes)));

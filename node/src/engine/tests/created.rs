@@ -1,4 +1,4 @@
-//! Groups that are made while the cluster runs: on the nodes that were named, by each once, and by no directory that was begun anew.
+//! Dynamic groups are bootstrapped once per named node, and never by a recreated directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -250,9 +250,9 @@ fn what_makes_no_sense_makes_no_group() {
         rig.call(at, body).pop().expect("an answer")
     };
     let unfit = |words: &str| Reply::Refused(RefusalReason::Unfit(words.to_owned()));
-    assert_eq!(ask(1, creation(3, [4, 5, 7])), unfit("n7 is no member of the cluster"));
+    assert_eq!(ask(1, creation(3, [4, 5, 7])), unfit("n7 is not a member of the cluster"));
     let members = [(N4, "n4.test:4000".to_owned())].into();
-    assert_eq!(ask(2, AdminChange::Join([(G3, members)].into())), unfit("there never was a g3"));
+    assert_eq!(ask(2, AdminChange::Join([(G3, members)].into())), unfit("g3 has never existed"));
     let refused = |objection| Reply::Decided(Decision::Refused(objection));
     assert_eq!(ask(3, creation(1, [4, 5, 6])), refused(Objection::GroupThere { group: G1 }));
     let AdminChange::Create { groups, mut directories } = creation(3, [4, 5, 6]) else {

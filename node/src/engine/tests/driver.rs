@@ -1,4 +1,4 @@
-//! Batches, tickets, restarts: what a driver may rely on.
+//! The guarantees to the driver: batches, tickets and restarts.
 
 use std::collections::BTreeMap;
 

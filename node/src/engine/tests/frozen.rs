@@ -1,4 +1,4 @@
-//! Clients of a shard while it is handed over: they wait for the new owner, and not for ever.
+//! Requests for a frozen shard wait a bounded time for its new owner.
 
 use ordeal_client::wire::{AdminChange, NodeId, ReadLevel, RefusalReason, Reply, RequestBody, SessionId};
 

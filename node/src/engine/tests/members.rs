@@ -1,4 +1,4 @@
-//! Nodes come and go, in all groups of a node; leadership is handed over.
+//! Membership changes across all groups, and leadership transfer.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ fn what_makes_no_sense_is_refused_with_a_reason() {
     let reply = rig.call(one, RequestBody::Transfer { group: GROUPS[0], to: None });
     assert_eq!(
         reply,
-        [Reply::Refused(RefusalReason::Unfit("no voter to hand over to that answers".to_owned()))]
+        [Reply::Refused(RefusalReason::Unfit("no reachable voter to transfer leadership to".to_owned()))]
     );
     assert_eq!(rig.call(one, body(GROUPS[0], add(1))), [Reply::Members { done: true }], "it is there");
     let session = rig.session(one, "k");

@@ -1,4 +1,4 @@
-//! The controller and the movers inside of engines: who is told what, and shards that move while clients write.
+//! The controller and movers inside engines, including migrations under writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Groups at rest: a node beats once for all of them, and does what there is no time for otherwise.
+//! Quiesced groups: node-level heartbeats and idle snapshots.
 
 use std::collections::BTreeMap;
 

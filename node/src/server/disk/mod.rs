@@ -144,7 +144,7 @@ impl Disk {
         if let Some(failure) = queue.failure.take() {
             return Err(failure.into());
         }
-        assert!(!queue.ended, "a disk thread found a broken promise");
+        assert!(!queue.ended, "a disk thread panicked");
         Ok(None)
     }
 

@@ -1,4 +1,4 @@
-//! The threads of the disk, before a store that says what it was given and waits to be told what comes of it.
+//! Tests the disk threads against a store that the test controls.
 
 use std::io;
 use std::path::PathBuf;

@@ -213,7 +213,7 @@ impl<S> Worker<S> {
     fn wake(&self) {
         if let Err(error) = self.waker.wake() {
             // The loop also checks at the next tick.
-            tracing::warn!(reason = %error, "synced without a wake-up");
+            tracing::warn!(reason = %error, "cannot wake the event loop after a sync");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A line of a script: its words in order, its settings by name, and errors that name what is wrong with it.
+//! Parses a script line's positional and named arguments.
 
 use std::collections::BTreeMap;
 use std::error::Error;

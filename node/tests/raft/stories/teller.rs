@@ -1,4 +1,4 @@
-//! Plays a script and tells what follows from each line.
+//! Runs a golden script and prints each command's effects.
 //!
 //! ```text
 //! group 3 [append_bytes=B] [chunk_bytes=B] [trailing=N]     n1 to n3, of whom nobody knows anything yet

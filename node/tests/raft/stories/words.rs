@@ -1,4 +1,4 @@
-//! Members and messages in words, as transcripts show them.
+//! Formats replicas and messages for transcripts.
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{AppendResult, Entry, Event, Index, Message, Payload, Persist, Role, Term};
