@@ -191,7 +191,8 @@ impl<'a> Scorer<'a> {
             .or_else(|| stderr.lines().find(|line| line.starts_with("error: ")));
         let detail = detail.unwrap_or_default().replace(char::is_control, " ");
         let outcome = Outcome::of(exit, summary["verdict"].as_str());
-        Ok(Trial { mutant: mutant.name.to_owned(), round, args, outcome, exit, seconds, detail })
+        let operations = summary["operations"]["completed"].as_u64();
+        Ok(Trial { mutant: mutant.name.to_owned(), round, args, outcome, exit, seconds, operations, detail })
     }
 
     fn save_score(&self, trials: &[Trial]) -> Result<Score> {

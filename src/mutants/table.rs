@@ -67,6 +67,8 @@ pub(super) struct Trial {
     pub exit: Option<i32>,
     /// Wall time, including set-up and checking.
     pub seconds: f64,
+    /// Completed operations. A low count suggests that the run was short of CPU.
+    pub operations: Option<u64>,
     /// The run's most important finding.
     pub detail: String,
 }
@@ -236,6 +238,7 @@ mod tests {
             outcome,
             exit: None,
             seconds: 30.0,
+            operations: None,
             detail: String::new(),
         };
         let trials: Vec<Trial> = (0..).zip(outcomes).map(trial).collect();

@@ -36,6 +36,11 @@ mod enabled {
         let list = json(&done(&mut ordeal(["mutants", "list", "--json"])).exits(0).stdout);
         for mutant in list["mutants"].as_array().unwrap() {
             assert!(used.remove(mutant["name"].as_str().unwrap()), "no call site, or listed twice: {mutant}");
+            assert_eq!(
+                mutant["proof"].is_null(),
+                mutant["area"] == "controls",
+                "bugs need a proof: {mutant}"
+            );
         }
         assert!(used.is_empty(), "missing from the catalogue: {used:?}");
     }

@@ -207,3 +207,14 @@ fn a_restarted_member_applies_from_the_start() {
         Disk { hard_state: member.disk.hard_state, entries: entries(&[1, 1]), ..Disk::default() }
     );
 }
+
+/// Figure 2: "Reply false if term < currentTerm". The new leader may already have committed the entry.
+#[test]
+fn a_deposed_leader_cannot_overwrite_an_acknowledged_entry() {
+    let mut member = Member::lone(1, 1, &[1]);
+    member.step(n(3), append(2, id(1, 1), vec![entry(2, 2)], 0));
+    assert_eq!(member.flush(), [(n(3), matched(2, 2))]);
+    member.step(n(2), append(1, id(1, 1), vec![entry(2, 1)], 0));
+    member.flush();
+    assert_eq!(member.terms(), [1, 2]);
+}
