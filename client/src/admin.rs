@@ -4,8 +4,8 @@
 use std::time::Instant;
 
 use crate::client::Client;
-use crate::course::{Aim, Course, Stop};
 use crate::error::ClientError;
+use crate::retry::{Aim, RetryState, Stop};
 use crate::wire::{GroupId, MemberChange, NodeId, Reply, RequestBody};
 
 impl Client {
@@ -14,10 +14,10 @@ impl Client {
     /// # Errors
     /// If no node answers.
     pub fn groups(&mut self) -> Result<Vec<GroupId>, ClientError> {
-        let mut course = Course::new(Instant::now(), self.deadline);
-        match self.caller.shard(&mut course, b"") {
+        let mut retry = RetryState::new(Instant::now(), self.deadline);
+        match self.caller.shard(&mut retry, b"") {
             Ok(_) => Ok(self.caller.router.groups()),
-            Err(stop) => Err(course.error(stop, Instant::now())),
+            Err(stop) => Err(retry.error(stop, Instant::now())),
         }
     }
 
@@ -66,35 +66,35 @@ impl Client {
         mut body: RequestBody,
         mut done: impl FnMut(&mut RequestBody, NodeId, &Reply) -> Option<NodeId>,
     ) -> Result<NodeId, ClientError> {
-        let mut course = Course::new(Instant::now(), self.deadline);
+        let mut retry = RetryState::new(Instant::now(), self.deadline);
         let outcome = loop {
-            let (node, reply) = match self.ask_leader(&mut course, group, &body) {
+            let (node, reply) = match self.ask_leader(&mut retry, group, &body) {
                 Ok(answer) => answer,
                 Err(stop) => break Err(stop),
             };
             if let Some(node) = done(&mut body, node, &reply) {
                 break Ok(node);
             }
-            course.note(node, "under way");
-            course.may_be_received = true;
-            if let Err(stop) = self.caller.pause(&mut course) {
+            retry.note(node, "under way");
+            retry.may_be_received = true;
+            if let Err(stop) = self.caller.pause(&mut retry) {
                 break Err(stop);
             }
         };
         outcome.map_err(|stop| {
             // The request asks for a state, so a refusal is definite despite earlier attempts.
-            course.may_be_received &= !matches!(stop, Stop::Refused { .. });
-            course.error(stop, Instant::now())
+            retry.may_be_received &= !matches!(stop, Stop::Refused { .. });
+            retry.error(stop, Instant::now())
         })
     }
 
     fn ask_leader(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         group: GroupId,
         body: &RequestBody,
     ) -> Result<(NodeId, Reply), Stop> {
-        self.caller.shard(course, b"")?;
-        self.caller.ask(course, Aim::Group(group), body.clone())
+        self.caller.shard(retry, b"")?;
+        self.caller.ask(retry, Aim::Group(group), body.clone())
     }
 }

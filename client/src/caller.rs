@@ -10,10 +10,10 @@ use rand_pcg::Pcg32;
 
 use crate::classify::{Disposition, classify};
 use crate::config::ClientConfig;
-use crate::course::{Aim, Course, Next, Stop};
 use crate::error::LinkError;
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
+use crate::retry::{Aim, Next, RetryState, Stop};
 use crate::router::{Place, Router};
 use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId};
 
@@ -47,14 +47,14 @@ impl Caller {
     }
 
     /// Returns a key's shard, first connecting to learn the shard count if necessary.
-    pub(crate) fn shard(&mut self, course: &mut Course, key: &[u8]) -> Result<ShardId, Stop> {
+    pub(crate) fn shard(&mut self, retry: &mut RetryState, key: &[u8]) -> Result<ShardId, Stop> {
         loop {
             if let Some(shard) = self.router.shard(key) {
                 return Ok(shard);
             }
-            let place = self.choose(course, Aim::Anyone);
-            if self.link(course, &place)?.is_none() {
-                self.pause(course)?;
+            let place = self.choose(retry, Aim::Anyone);
+            if self.link(retry, &place)?.is_none() {
+                self.pause(retry)?;
             }
         }
     }
@@ -62,7 +62,7 @@ impl Caller {
     /// Retries a request until it gets a reply of the matching type.
     pub(crate) fn ask(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         aim: Aim,
         body: RequestBody,
     ) -> Result<(NodeId, Reply), Stop> {
@@ -70,16 +70,16 @@ impl Caller {
         if let (Some(node), RequestBody::Read { .. } | RequestBody::Write { .. }) =
             (self.pinned, &request.body)
         {
-            return self.ask_once(course, aim, node, &mut request);
+            return self.ask_once(retry, aim, node, &mut request);
         }
         loop {
-            let next = match self.attempt(course, aim, &mut request)? {
+            let next = match self.attempt(retry, aim, &mut request)? {
                 Ok(answer) => return Ok(answer),
                 Err(next) => next,
             };
             match next {
-                Next::Follow if course.hop() => {}
-                Next::Follow | Next::Pause => self.pause(course)?,
+                Next::Follow if retry.hop() => {}
+                Next::Follow | Next::Pause => self.pause(retry)?,
             }
         }
     }
@@ -87,40 +87,40 @@ impl Caller {
     /// The single attempt of a pinned client, which may use all of the remaining time.
     fn ask_once(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         aim: Aim,
         node: NodeId,
         request: &mut Request,
     ) -> Result<(NodeId, Reply), Stop> {
         let Some(place) = self.router.place_of(node) else {
-            course.note(node, "address unknown");
+            retry.note(node, "address unknown");
             return Err(Stop::OutOfTime);
         };
-        self.link_within(course, &place, Duration::MAX)?.ok_or(Stop::OutOfTime)?;
-        let timeout = course.left(Instant::now()).ok_or(Stop::OutOfTime)?;
-        self.call(course, aim, node, request, timeout)?.map_err(|_retry| Stop::OutOfTime)
+        self.link_within(retry, &place, Duration::MAX)?.ok_or(Stop::OutOfTime)?;
+        let timeout = retry.left(Instant::now()).ok_or(Stop::OutOfTime)?;
+        self.call(retry, aim, node, request, timeout)?.map_err(|_retry| Stop::OutOfTime)
     }
 
     /// One attempt at one node.
     fn attempt(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         aim: Aim,
         request: &mut Request,
     ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
-        let place = self.choose(course, aim);
-        let Some(node) = self.link(course, &place)? else { return Ok(Err(Next::Pause)) };
-        if aim == Aim::Anyone && course.insists() && self.router.would_rather_than(node, Instant::now()) {
+        let place = self.choose(retry, aim);
+        let Some(node) = self.link(retry, &place)? else { return Ok(Err(Next::Pause)) };
+        if aim == Aim::Anyone && retry.insists() && self.router.would_rather_than(node, Instant::now()) {
             return Ok(Err(Next::Follow));
         }
-        let timeout = course.patience(Instant::now(), self.attempt_timeout, &request.body)?;
-        self.call(course, aim, node, request, timeout)
+        let timeout = retry.patience(Instant::now(), self.attempt_timeout, &request.body)?;
+        self.call(retry, aim, node, request, timeout)
     }
 
     /// Sends `request` on the open connection to `node` and classifies the result.
     fn call(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         aim: Aim,
         node: NodeId,
         request: &mut Request,
@@ -135,10 +135,10 @@ impl Caller {
         self.next_id += 1;
         let link = self.links.get_mut(&node).expect("linked just now");
         let place = Place { address: link.address.clone(), node: Some(node) };
-        let error = match link.call(request, group, timeout, course.deadline) {
+        let error = match link.call(request, group, timeout, retry.deadline) {
             Ok(answer) => {
                 let group = (aim != Aim::Anyone).then_some(group);
-                return match classify(&mut self.router, course, group, &request.body, node, answer.reply) {
+                return match classify(&mut self.router, retry, group, &request.body, node, answer.reply) {
                     Disposition::Answer(reply) => Ok(Ok((node, reply))),
                     Disposition::Retry(next) => Ok(Err(next)),
                     Disposition::Reconnect(next) => {
@@ -150,12 +150,12 @@ impl Caller {
             }
             Err(CallError::NotSent(error)) => error,
             Err(CallError::Lost(error)) => {
-                course.may_be_received |= !mutant("timeout-reported-as-failure");
+                retry.may_be_received |= !mutant("timeout-reported-as-failure");
                 error
             }
         };
         self.links.remove(&node);
-        self.give_up_on(course, &place, &error);
+        self.give_up_on(retry, &place, &error);
         Ok(Err(Next::Pause))
     }
 
@@ -169,9 +169,9 @@ impl Caller {
 
     /// Picks the leader if the request needs it. Otherwise picks the preferred or a connected node, and after
     /// a failure goes round-robin.
-    fn choose(&mut self, course: &Course, aim: Aim) -> Place {
+    fn choose(&mut self, retry: &RetryState, aim: Aim) -> Place {
         let now = Instant::now();
-        let untroubled = course.is_untroubled();
+        let untroubled = retry.is_untroubled();
         let hidden = aim == Aim::Anyone && self.router.is_preferred_hidden(now);
         let known = match aim {
             Aim::Leader(_) | Aim::Group(_) => {
@@ -179,7 +179,7 @@ impl Caller {
                 let leader = self.router.leader(group, now).or_else(|| self.router.member(group, now));
                 leader.or_else(|| self.router.preferred(now).filter(|_| untroubled))
             }
-            Aim::Anyone => self.router.preferred(now).filter(|_| course.insists()),
+            Aim::Anyone => self.router.preferred(now).filter(|_| retry.insists()),
         };
         let connected = || {
             self.links.keys().find_map(|&node| self.router.place_of(node)).filter(|_| untroubled && !hidden)
@@ -188,19 +188,19 @@ impl Caller {
     }
 
     /// Ensures a connection to `place`. Returns its node, or `None` if connecting failed.
-    fn link(&mut self, course: &mut Course, place: &Place) -> Result<Option<NodeId>, Stop> {
-        let attempt = course.attempt_time(self.attempt_timeout);
-        self.link_within(course, place, attempt)
+    fn link(&mut self, retry: &mut RetryState, place: &Place) -> Result<Option<NodeId>, Stop> {
+        let attempt = retry.attempt_time(self.attempt_timeout);
+        self.link_within(retry, place, attempt)
     }
 
     fn link_within(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         place: &Place,
         attempt: Duration,
     ) -> Result<Option<NodeId>, Stop> {
-        let timeout = course.left(Instant::now()).ok_or(Stop::OutOfTime)?.min(attempt);
-        course.attempt();
+        let timeout = retry.left(Instant::now()).ok_or(Stop::OutOfTime)?.min(attempt);
+        retry.attempt();
         if let Some(node) = place.node.filter(|node| self.links.contains_key(node)) {
             if self.links[&node].is_open() {
                 return Ok(Some(node));
@@ -229,8 +229,8 @@ impl Caller {
                 Ok(Some(node))
             }
             Err(error) => {
-                self.give_up_on(course, place, &error);
-                if course.met_only_strangers(self.router.endpoints()) {
+                self.give_up_on(retry, place, &error);
+                if retry.met_only_strangers(self.router.endpoints()) {
                     return Err(Stop::Strangers(format!("{}: {error}", place.address)));
                 }
                 Ok(None)
@@ -238,8 +238,8 @@ impl Caller {
         }
     }
 
-    fn give_up_on(&mut self, course: &mut Course, place: &Place, error: &LinkError) {
-        course.failed(&place.address, error, self.attempt_timeout);
+    fn give_up_on(&mut self, retry: &mut RetryState, place: &Place, error: &LinkError) {
+        retry.failed(&place.address, error, self.attempt_timeout);
         self.router.failed(place, Instant::now());
         if let LinkError::WrongNode { .. } = error {
             self.router.mistaken(&place.address);
@@ -247,8 +247,8 @@ impl Caller {
     }
 
     /// Sleeps for the next backoff interval, unless that would pass the deadline.
-    pub(crate) fn pause(&mut self, course: &mut Course) -> Result<(), Stop> {
-        let pause = course.pause(Instant::now(), &mut self.jitter)?;
+    pub(crate) fn pause(&mut self, retry: &mut RetryState) -> Result<(), Stop> {
+        let pause = retry.pause(Instant::now(), &mut self.jitter)?;
         thread::sleep(pause);
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! It decides whether a reply ends an operation, and whether a write is still known not to have happened. It
 //! updates the routing table and the retry state, and performs no I/O.
 
-use crate::course::{Course, Next, Stop};
 use crate::mutant::mutant;
+use crate::retry::{Next, RetryState, Stop};
 use crate::router::Router;
 use crate::wire::{GroupId, NodeId, Owner, ReadLevel, RefusalReason, Reply, RequestBody, WriteOp};
 
@@ -24,7 +24,7 @@ pub(crate) enum Disposition {
 /// Classifies `node`'s reply to `request`. `group` is the group addressed, or `None` if any node would do.
 pub(crate) fn classify(
     router: &mut Router,
-    course: &mut Course,
+    retry: &mut RetryState,
     group: Option<GroupId>,
     request: &RequestBody,
     node: NodeId,
@@ -32,13 +32,13 @@ pub(crate) fn classify(
 ) -> Disposition {
     match reply {
         Reply::Refused(reason) => {
-            course.may_be_received &= !mutant("last-refusal-reported");
-            course.note(node, &reason.to_string());
+            retry.may_be_received &= !mutant("last-refusal-reported");
+            retry.note(node, &reason.to_string());
             classify_refusal(router, group, node, reason)
         }
         Reply::Unknown => {
-            course.note(node, "accepted the request but does not know its outcome");
-            course.may_be_received = true;
+            retry.note(node, "accepted the request but does not know its outcome");
+            retry.may_be_received = true;
             Disposition::Retry(Next::Pause)
         }
         reply if answers(&reply, request) => {
@@ -48,8 +48,8 @@ pub(crate) fn classify(
             Disposition::Answer(reply)
         }
         _ => {
-            course.note(node, "protocol error: the reply does not fit the request");
-            course.may_be_received = true;
+            retry.note(node, "protocol error: the reply does not fit the request");
+            retry.may_be_received = true;
             Disposition::Reconnect(Next::Pause)
         }
     }

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use crate::caller::Caller;
 use crate::config::{ClientConfig, check_address};
-use crate::course::{Aim, Course, Stop};
 use crate::error::{ClientError, LinkError};
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
+use crate::retry::{Aim, RetryState, Stop};
 use crate::wire::txn::{Txn, TxnResult};
 use crate::wire::{
     GroupId, KEY_BYTES_MAX, NodeId, NodeStatus, ReadLevel, Reply, Request, RequestBody, SessionId, ShardId,
@@ -106,10 +106,10 @@ impl Client {
     /// Any [`ClientError`] except `Unknown`, since a read has no effect.
     pub fn get(&mut self, key: &[u8], level: ReadLevel) -> Result<Got, ClientError> {
         check_length("key", key, KEY_BYTES_MAX)?;
-        let mut course = Course::new(Instant::now(), self.deadline);
-        let outcome = self.read(&mut course, key, level);
-        course.may_be_received = false;
-        let (node, reply) = outcome.map_err(|stop| course.error(stop, Instant::now()))?;
+        let mut retry = RetryState::new(Instant::now(), self.deadline);
+        let outcome = self.read(&mut retry, key, level);
+        retry.may_be_received = false;
+        let (node, reply) = outcome.map_err(|stop| retry.error(stop, Instant::now()))?;
         let Reply::Value(found) = reply else { unreachable!("the reply's type matches the request") };
         let (value, version) = found.unzip();
         Ok(Got { value, version, node })
@@ -185,8 +185,13 @@ impl Client {
         self.caller.pinned = Some(node);
     }
 
-    fn read(&mut self, course: &mut Course, key: &[u8], level: ReadLevel) -> Result<(NodeId, Reply), Stop> {
-        let shard = self.caller.shard(course, key)?;
+    fn read(
+        &mut self,
+        retry: &mut RetryState,
+        key: &[u8],
+        level: ReadLevel,
+    ) -> Result<(NodeId, Reply), Stop> {
+        let shard = self.caller.shard(retry, key)?;
         let router = &self.caller.router;
         let aim = match level {
             ReadLevel::Linearizable => Aim::Leader(shard),
@@ -200,7 +205,7 @@ impl Client {
             }
             ReadLevel::Follower | ReadLevel::Stale => Aim::Anyone,
         };
-        self.caller.ask(course, aim, RequestBody::Read { key: key.to_vec(), level })
+        self.caller.ask(retry, aim, RequestBody::Read { key: key.to_vec(), level })
     }
 
     fn write_plainly(&mut self, key: &[u8], op: &WriteOp) -> Result<Written, ClientError> {
@@ -209,16 +214,16 @@ impl Client {
 
     fn write(&mut self, key: &[u8], op: &WriteOp) -> Result<(NodeId, Reply), ClientError> {
         check_length("key", key, KEY_BYTES_MAX)?;
-        let mut course = Course::new(Instant::now(), self.deadline);
+        let mut retry = RetryState::new(Instant::now(), self.deadline);
         loop {
-            match self.write_in_session(&mut course, key, op) {
+            match self.write_in_session(&mut retry, key, op) {
                 Ok(answer) => return Ok(answer),
                 // No attempt can have taken effect, so retrying in a new session is safe.
-                Err(Stop::SessionLost { .. }) if !course.may_be_received => {}
-                Err(stop) => return Err(course.error(stop, Instant::now())),
+                Err(Stop::SessionLost { .. }) if !retry.may_be_received => {}
+                Err(stop) => return Err(retry.error(stop, Instant::now())),
             }
-            if let Err(stop) = self.caller.pause(&mut course) {
-                return Err(course.error(stop, Instant::now()));
+            if let Err(stop) = self.caller.pause(&mut retry) {
+                return Err(retry.error(stop, Instant::now()));
             }
         }
     }
@@ -226,20 +231,20 @@ impl Client {
     /// Executes the write in its shard's session, and drops the session if it has expired.
     fn write_in_session(
         &mut self,
-        course: &mut Course,
+        retry: &mut RetryState,
         key: &[u8],
         op: &WriteOp,
     ) -> Result<(NodeId, Reply), Stop> {
-        let shard = self.caller.shard(course, key)?;
-        let (session, sequence) = self.next_sequence(course, shard)?;
+        let shard = self.caller.shard(retry, key)?;
+        let (session, sequence) = self.next_sequence(retry, shard)?;
         // Writes are sequential, so all earlier ones are answered or abandoned.
         let settled = sequence - 1;
         let body = RequestBody::Write { session, sequence, settled, key: key.to_vec(), op: op.clone() };
-        let outcome = self.caller.ask(course, Aim::Leader(shard), body);
+        let outcome = self.caller.ask(retry, Aim::Leader(shard), body);
         if mutant("sequence-reused-after-timeout") && outcome.is_err() {
             self.sessions.insert(shard, Session { id: session, sequence });
         }
-        course.may_be_received |= mutant("control-failure-reported-as-unknown");
+        retry.may_be_received |= mutant("control-failure-reported-as-unknown");
         if let Err(Stop::SessionLost { .. }) = outcome {
             self.sessions.remove(&shard);
         }
@@ -247,11 +252,11 @@ impl Client {
     }
 
     /// A session of the shard, and a sequence number that was never used in it.
-    fn next_sequence(&mut self, course: &mut Course, shard: ShardId) -> Result<(SessionId, u64), Stop> {
+    fn next_sequence(&mut self, retry: &mut RetryState, shard: ShardId) -> Result<(SessionId, u64), Stop> {
         if !self.sessions.contains_key(&shard) {
-            let opened = self.caller.ask(course, Aim::Leader(shard), RequestBody::OpenSession { shard });
+            let opened = self.caller.ask(retry, Aim::Leader(shard), RequestBody::OpenSession { shard });
             // A lost `OpenSession` affects no key, and an unused session expires.
-            course.may_be_received = false;
+            retry.may_be_received = false;
             let (_, Reply::SessionOpened(id)) = opened? else {
                 unreachable!("the reply's type matches the request")
             };

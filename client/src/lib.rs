@@ -19,12 +19,12 @@ mod classify;
 pub mod cli;
 mod client;
 mod config;
-mod course;
 pub mod duration;
 mod error;
 mod link;
 mod mutant;
 mod pipe;
+mod retry;
 mod router;
 mod shards;
 mod watch;
@@ -35,4 +35,9 @@ pub use config::{ATTEMPT_TIMEOUT_DEFAULT, ClientConfig, DEADLINE_DEFAULT, Prefer
 pub use error::{ClientError, LinkError, Tries};
 pub use pipe::{Done, OPERATIONS_MAX, Operation, Pipeline};
 pub use shards::{CONTROLLER, members_of};
-pub use watch::{Behind, Told, Watch};
+pub use watch::{Watch, WatchEvent, WatchPosition};
+
+#[doc(hidden)]
+pub use WatchEvent as Told;
+#[doc(hidden)]
+pub use WatchPosition as Behind;

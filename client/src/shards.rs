@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::{Client, status};
-use crate::course::{Aim, Course, Stop, WATCH_TIME};
 use crate::error::ClientError;
+use crate::retry::{Aim, RetryState, Stop, WATCH_TIME};
 use crate::wire::{
     AdminChange, CommandId, Configuration, Decision, GroupId, GroupStatus, Members, NodeId, NodeStatus,
     Reply, RequestBody, RoleName,
@@ -127,12 +127,12 @@ impl Client {
     fn ask_whom(&mut self, aim: Aim, body: RequestBody) -> Result<(NodeId, Reply), ClientError> {
         // Allow for the long poll.
         let more = if matches!(body, RequestBody::Watch { .. }) { WATCH_TIME } else { Duration::ZERO };
-        let mut course = Course::new(Instant::now(), self.deadline + more);
+        let mut retry = RetryState::new(Instant::now(), self.deadline + more);
         let changes = matches!(body, RequestBody::Admin { .. });
-        self.caller.ask(&mut course, aim, body).map_err(|stop| {
+        self.caller.ask(&mut retry, aim, body).map_err(|stop| {
             // A query has no effect, and a refusal is definite despite earlier attempts.
-            course.may_be_received &= changes && !matches!(stop, Stop::Refused { .. });
-            course.error(stop, Instant::now())
+            retry.may_be_received &= changes && !matches!(stop, Stop::Refused { .. });
+            retry.error(stop, Instant::now())
         })
     }
 }

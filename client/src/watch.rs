@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use crate::caller::Caller;
 use crate::client::check_length;
 use crate::config::ClientConfig;
-use crate::course::{Course, WATCH_TIME};
 use crate::error::ClientError;
 use crate::pipe::{Done, Operation, Pipeline};
+use crate::retry::{RetryState, WATCH_TIME};
 use crate::wire::{Change, Interest, KEY_BYTES_MAX, Mark, MarkError, RefusalReason, Reply, ShardId};
 
 /// The position from which a watch resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Behind {
+pub enum WatchPosition {
     /// The position in a single watched shard. [`Mark::BEGINNING`] is valid for any number of shards.
     Mark(Mark),
     /// A position per shard.
@@ -57,7 +57,7 @@ const ASKED_MAX: usize = 900;
 
 /// A change and its shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct WatchEvent {
     /// The shard.
     pub shard: ShardId,
     /// The change.
@@ -93,7 +93,11 @@ impl Watch {
     /// # Errors
     /// [`ClientError::Config`] or [`ClientError::TooLong`] for invalid arguments; others if the cluster is
     /// unreachable.
-    pub fn open(config: ClientConfig, of: Interest, behind: Option<&Behind>) -> Result<Watch, ClientError> {
+    pub fn open(
+        config: ClientConfig,
+        of: Interest,
+        behind: Option<&WatchPosition>,
+    ) -> Result<Watch, ClientError> {
         check_length("key or prefix", of.bytes(), KEY_BYTES_MAX)?;
         config.check()?;
         let shards = shards_of(&config, &of)?;
@@ -120,14 +124,14 @@ impl Watch {
     /// # Errors
     /// [`ClientError::Refused`] with [`RefusalReason::Compacted`] ends the watch: undelivered changes are no
     /// longer retained. Other errors mean that a shard was unreachable; calling again misses nothing.
-    pub fn next(&mut self, timeout: Duration) -> Result<Option<Told>, ClientError> {
+    pub fn next(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         let until = Instant::now() + timeout;
         loop {
             while let Some((shard, news)) = self.inbox.pop_front() {
                 match news {
                     News::Change(change) => {
                         self.follow(shard).behind = Some(change.mark);
-                        return Ok(Some(Told { shard, change }));
+                        return Ok(Some(WatchEvent { shard, change }));
                     }
                     News::Upto(upto, turn) => self.go_on(shard, upto, turn),
                 }
@@ -142,22 +146,22 @@ impl Watch {
 
     /// The position after all delivered changes, from which another watch can resume.
     #[must_use]
-    pub fn behind(&self) -> Behind {
+    pub fn behind(&self) -> WatchPosition {
         let marks = self.shards.iter().map(|(&shard, followed)| (shard, followed.behind.unwrap_or_default()));
         let marks: BTreeMap<ShardId, Mark> = marks.collect();
         match marks.first_key_value() {
-            Some((_, &mark)) if marks.len() == 1 => Behind::Mark(mark),
-            Some(_) | None => Behind::Shards(marks),
+            Some((_, &mark)) if marks.len() == 1 => WatchPosition::Mark(mark),
+            Some(_) | None => WatchPosition::Shards(marks),
         }
     }
 
     /// That position with one shard's mark replaced.
-    pub(crate) fn behind_but(&self, shard: ShardId, mark: Mark) -> Behind {
+    pub(crate) fn behind_but(&self, shard: ShardId, mark: Mark) -> WatchPosition {
         match self.behind() {
-            Behind::Mark(_) => Behind::Mark(mark),
-            Behind::Shards(mut marks) => {
+            WatchPosition::Mark(_) => WatchPosition::Mark(mark),
+            WatchPosition::Shards(mut marks) => {
                 marks.insert(shard, mark);
-                Behind::Shards(marks)
+                WatchPosition::Shards(marks)
             }
         }
     }
@@ -238,24 +242,24 @@ fn is_final(error: &ClientError) -> bool {
 /// The shards that may hold the watched keys. Contacts the cluster for the shard count.
 fn shards_of(config: &ClientConfig, of: &Interest) -> Result<Vec<ShardId>, ClientError> {
     let mut caller = Caller::new(config.clone());
-    let mut course = Course::new(Instant::now(), config.deadline);
-    caller.shard(&mut course, of.bytes()).map_err(|stop| course.error(stop, Instant::now()))?;
+    let mut retry = RetryState::new(Instant::now(), config.deadline);
+    caller.shard(&mut retry, of.bytes()).map_err(|stop| retry.error(stop, Instant::now()))?;
     let count = caller.router.shards().and_then(|count| u32::try_from(count).ok()).expect("told just now");
     Ok(of.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]))
 }
 
 /// Each shard's starting mark; empty to start from now.
-fn marks(shards: &[ShardId], behind: Option<&Behind>) -> Result<BTreeMap<ShardId, Mark>, ClientError> {
+fn marks(shards: &[ShardId], behind: Option<&WatchPosition>) -> Result<BTreeMap<ShardId, Mark>, ClientError> {
     match behind {
         None => Ok(BTreeMap::new()),
-        Some(Behind::Mark(mark)) if shards.len() == 1 || *mark == Mark::BEGINNING => {
+        Some(WatchPosition::Mark(mark)) if shards.len() == 1 || *mark == Mark::BEGINNING => {
             Ok(shards.iter().map(|&shard| (shard, *mark)).collect())
         }
-        Some(Behind::Mark(mark)) => Err(ClientError::Config(format!(
+        Some(WatchPosition::Mark(mark)) => Err(ClientError::Config(format!(
             "{mark} is a position in one shard, but the keys span {}: expected one for each, as s0=1.42,s1=…",
             shards.len()
         ))),
-        Some(Behind::Shards(marks)) => {
+        Some(WatchPosition::Shards(marks)) => {
             let missing = shards.iter().find(|shard| !marks.contains_key(shard));
             match missing {
                 None => Ok(shards.iter().map(|shard| (*shard, marks[shard])).collect()),
@@ -267,31 +271,31 @@ fn marks(shards: &[ShardId], behind: Option<&Behind>) -> Result<BTreeMap<ShardId
     }
 }
 
-impl fmt::Display for Behind {
+impl fmt::Display for WatchPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Behind::Mark(mark) => write!(f, "{mark}"),
-            Behind::Shards(marks) => marks.iter().enumerate().try_for_each(|(at, (shard, mark))| {
+            WatchPosition::Mark(mark) => write!(f, "{mark}"),
+            WatchPosition::Shards(marks) => marks.iter().enumerate().try_for_each(|(at, (shard, mark))| {
                 write!(f, "{}{shard}={mark}", if at == 0 { "" } else { "," })
             }),
         }
     }
 }
 
-impl FromStr for Behind {
+impl FromStr for WatchPosition {
     type Err = MarkError;
 
     /// Parses the [`fmt::Display`] form.
     fn from_str(text: &str) -> Result<Self, MarkError> {
         if !text.contains('=') {
-            return text.parse().map(Behind::Mark);
+            return text.parse().map(WatchPosition::Mark);
         }
         let wrong = |part: &str| MarkError(part.to_owned());
         let one = |part: &str| {
             let (shard, mark) = part.split_once('=').ok_or_else(|| wrong(part))?;
             Ok((shard.parse().map_err(|_| wrong(part))?, mark.parse()?))
         };
-        text.split(',').map(one).collect::<Result<_, _>>().map(Behind::Shards)
+        text.split(',').map(one).collect::<Result<_, _>>().map(WatchPosition::Shards)
     }
 }
 
@@ -302,16 +306,16 @@ mod tests {
     #[test]
     fn places_print_and_read_back() {
         for text in ["1.42", "0.0", "s0=1.42,s7=2.9+3"] {
-            assert_eq!(text.parse::<Behind>().expect("it is one").to_string(), text);
+            assert_eq!(text.parse::<WatchPosition>().expect("it is one").to_string(), text);
         }
         for wrong in ["", "x", "s0=", "s0=1.2,", "0=1.2", "s0=1.2,1.3"] {
-            assert!(wrong.parse::<Behind>().is_err(), "{wrong}");
+            assert!(wrong.parse::<WatchPosition>().is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn a_place_fits_the_shards_that_are_watched_or_is_refused() {
-        let behind = |text: &str| text.parse::<Behind>().expect("it is one");
+        let behind = |text: &str| text.parse::<WatchPosition>().expect("it is one");
         let (one, two) = ([ShardId(3)], [ShardId(0), ShardId(1)]);
         let begin =
             |shards: &[ShardId], text: &str| marks(shards, Some(&behind(text))).map(|marks| marks.len()).ok();

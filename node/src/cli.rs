@@ -19,7 +19,7 @@ use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
 use crate::stderr;
-use crate::storage::{Acquaintances, StorageError};
+use crate::storage::{KnownPeers, StorageError};
 
 /// The node failed while it ran: a failed sync, a failed event loop.
 const EXIT_FAILED: u8 = 1;
@@ -181,7 +181,7 @@ fn start(args: StartArgs) -> ExitCode {
     let mut server = match Server::bind_tuned(&config, tuning).and_then(with_signals) {
         Ok(server) => server,
         Err(ServerError::Storage(error)) if error.forgot() => {
-            let met = Acquaintances::of(&config.dir).ok().and_then(|met| met.newest());
+            let met = KnownPeers::of(&config.dir).ok().and_then(|met| met.newest());
             let replaced = replacement(&config, met.unwrap_or(id));
             let hint = match &error {
                 StorageError::Unreadable { .. } => {

@@ -3,7 +3,7 @@
 //! ```text
 //!   whole                                                      applied
 //!   s ≤ D, head or mirror readable                             its intact entries are applied, the others become FAULTY
-//!   s ≤ D, neither readable                                    a HOLE: groups are in doubt until something later tells
+//!   s ≤ D, neither readable                                    a HOLE: groups are in doubt until a later frame resolves it
 //!   s > D, mirror and contents whole                           applied
 //!   s > D, head or mirror readable, contents not               TORN: the log ends before it; its votes count nevertheless
 //!   s > D, neither readable                                    TORN: the log ends before it

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::outcome::{Printer, judged, line_without_key};
+use super::outcome::{Printer, line_without_key, outcome_of};
 use super::status::{addresses, ask_all, names};
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::Client;
@@ -246,7 +246,7 @@ fn failed(
     hint_if_unknown: &str,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    let (name, exit) = judged(error);
+    let (name, exit) = outcome_of(error);
     if printer.json {
         let mut line = line_without_key(command, name);
         line.extend(group.map(|group| ("group".to_owned(), json!(group.to_string()))));

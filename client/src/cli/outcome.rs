@@ -158,7 +158,7 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn failed(&mut self, command: &str, key: &[u8], error: &ClientError) -> Exit {
-        let (name, exit) = judged(error);
+        let (name, exit) = outcome_of(error);
         if self.json {
             let mut line = line(command, name, key);
             line.insert("error".into(), json!(error.to_string()));
@@ -183,7 +183,7 @@ impl<'a> Printer<'a> {
 }
 
 /// The outcome name and exit code for an error.
-pub(super) fn judged(error: &ClientError) -> (&'static str, Exit) {
+pub(super) fn outcome_of(error: &ClientError) -> (&'static str, Exit) {
     match error {
         ClientError::Config(_) | ClientError::Txn(_) => ("usage", Exit::Usage),
         error if error.may_have_happened() => ("unknown", Exit::Unknown),

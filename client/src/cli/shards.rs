@@ -10,14 +10,14 @@ use serde_json::json;
 use super::bar::bar;
 use super::configuration::{as_json, as_text, members_as_json};
 use super::joining::{Joining, sort};
-use super::outcome::{Printer, judged, line_without_key};
+use super::outcome::{Printer, line_without_key, outcome_of};
 use super::status::table;
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::{Client, welcome};
 use crate::config::{ClientConfig, DEADLINE_DEFAULT, Prefer};
 use crate::error::ClientError;
 use crate::shards::{creation, members_of};
-use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Objection, ShardId};
+use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, RejectReason, ShardId};
 
 /// Default timeout for a change's migrations. A group exports about 980 MB per minute.
 const MOVES_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
@@ -137,7 +137,7 @@ Examples:
 }
 
 /// One command's client, deadline and output.
-struct Desk<'a, 'p> {
+struct AdminContext<'a, 'p> {
     command: &'static str,
     client: Client,
     /// Time for one request.
@@ -157,8 +157,8 @@ pub(super) fn shards(
 ) -> Exit {
     let (command, no_wait, change) = match args.command {
         ShardsCommand::Show { number, watch } => {
-            return match Desk::new("shards show", endpoints, timeout, watched, printer) {
-                Ok(mut desk) => desk.show(number, watch),
+            return match AdminContext::new("shards show", endpoints, timeout, watched, printer) {
+                Ok(mut admin) => admin.show(number, watch),
                 Err(exit) => exit,
             };
         }
@@ -169,8 +169,8 @@ pub(super) fn shards(
             ("shards cancel", no_wait, AdminChange::CancelMove { shard })
         }
     };
-    match Desk::new(command, endpoints, timeout, watched, printer) {
-        Ok(mut desk) => desk.change(&change, no_wait),
+    match AdminContext::new(command, endpoints, timeout, watched, printer) {
+        Ok(mut admin) => admin.change(&change, no_wait),
         Err(exit) => exit,
     }
 }
@@ -187,21 +187,21 @@ pub(super) fn groups(
         GroupsCommand::Join { .. } => "groups join",
         GroupsCommand::Leave { .. } => "groups leave",
     };
-    let mut desk = match Desk::new(command, endpoints, timeout, watched, printer) {
-        Ok(desk) => desk,
+    let mut admin = match AdminContext::new(command, endpoints, timeout, watched, printer) {
+        Ok(admin) => admin,
         Err(exit) => return exit,
     };
     match &args.command {
-        GroupsCommand::List => desk.list(),
-        GroupsCommand::Join { groups, no_wait } => desk.join(groups, *no_wait),
+        GroupsCommand::List => admin.list(),
+        GroupsCommand::Join { groups, no_wait } => admin.join(groups, *no_wait),
         GroupsCommand::Leave { groups, no_wait } => {
             let leaving: BTreeSet<GroupId> = groups.iter().copied().collect();
-            desk.change(&AdminChange::Leave(leaving), *no_wait)
+            admin.change(&AdminChange::Leave(leaving), *no_wait)
         }
     }
 }
 
-impl<'a, 'p> Desk<'a, 'p> {
+impl<'a, 'p> AdminContext<'a, 'p> {
     fn new(
         command: &'static str,
         endpoints: Vec<String>,
@@ -218,7 +218,7 @@ impl<'a, 'p> Desk<'a, 'p> {
         };
         let until = Instant::now() + timeout.unwrap_or(MOVES_TIMEOUT_DEFAULT);
         match Client::new(config) {
-            Ok(client) => Ok(Desk { command, client, patience, endpoints, until, watched, printer }),
+            Ok(client) => Ok(AdminContext { command, client, patience, endpoints, until, watched, printer }),
             Err(error) => {
                 Err(printer.usage(&error.to_string(), "an endpoint is host:port, like 127.0.0.1:7101"))
             }
@@ -413,7 +413,7 @@ impl<'a, 'p> Desk<'a, 'p> {
     }
 
     fn failed(&mut self, error: &ClientError) -> Exit {
-        let (name, exit) = judged(error);
+        let (name, exit) = outcome_of(error);
         let hint = match error {
             ClientError::Unknown(_) => "check `ordeal kv shards show` before repeating the command",
             ClientError::Refused { .. } => "see: ordeal kv shards show",
@@ -435,13 +435,13 @@ impl<'a, 'p> Desk<'a, 'p> {
     }
 }
 
-fn hint(objection: &Objection) -> &'static str {
+fn hint(objection: &RejectReason) -> &'static str {
     match objection {
-        Objection::GroupThere { .. } | Objection::GroupUnknown { .. } | Objection::GroupLeaving { .. } => {
-            "see: ordeal kv groups list"
-        }
-        Objection::GroupWasThere { .. } => "name it without nodes: ordeal kv groups join g2",
-        Objection::LastGroup => "let another group join first: ordeal kv groups join g2=n1,n2,n3",
+        RejectReason::GroupThere { .. }
+        | RejectReason::GroupUnknown { .. }
+        | RejectReason::GroupLeaving { .. } => "see: ordeal kv groups list",
+        RejectReason::GroupWasThere { .. } => "name it without nodes: ordeal kv groups join g2",
+        RejectReason::LastGroup => "let another group join first: ordeal kv groups join g2=n1,n2,n3",
         _ => "see: ordeal kv shards show",
     }
 }

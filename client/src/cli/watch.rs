@@ -10,11 +10,11 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::outcome::{Printer, bytes_into, judged, line_without_key, quoted};
+use super::outcome::{Printer, bytes_into, line_without_key, outcome_of, quoted};
 use super::{Exit, with_codes};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
-use crate::watch::{Behind, Told, Watch};
+use crate::watch::{Watch, WatchEvent, WatchPosition};
 use crate::wire::{Interest, RefusalReason};
 
 /// Polling interval for interrupts.
@@ -44,7 +44,7 @@ pub(super) struct WatchArgs {
     prefix: Option<OsString>,
     /// Start after this version, as printed by a watch or a write; 0.0 is the beginning [default: now]
     #[arg(long, value_name = "VERSION")]
-    from: Option<Behind>,
+    from: Option<WatchPosition>,
 }
 
 /// Watches until interrupted or stdout closes.
@@ -106,10 +106,10 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
 }
 
 /// Describes the starting position. The marks of many shards are printed only at the end.
-fn beginning(behind: &Behind) -> String {
+fn beginning(behind: &WatchPosition) -> String {
     match behind {
-        Behind::Mark(mark) => format!("watching from {mark}"),
-        Behind::Shards(marks) => format!("watching {} shards", marks.len()),
+        WatchPosition::Mark(mark) => format!("watching from {mark}"),
+        WatchPosition::Shards(marks) => format!("watching {} shards", marks.len()),
     }
 }
 
@@ -125,8 +125,8 @@ fn frame(what: &str, words: &str, behind: &str, printer: &mut Printer<'_>) {
     }
 }
 
-fn tell(told: &Told, of_many: bool, printer: &mut Printer<'_>) {
-    let Told { shard, change } = told;
+fn tell(told: &WatchEvent, of_many: bool, printer: &mut Printer<'_>) {
+    let WatchEvent { shard, change } = told;
     if printer.json {
         let mut line: Map<String, Value> = line_without_key("watch", "done");
         line.insert("what".into(), json!(if change.value.is_some() { "put" } else { "delete" }));
@@ -153,7 +153,7 @@ fn failed(of: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit
         ClientError::Config(what) => printer
             .usage(what, "`--from` takes the position that a watch of the same keys printed at its end"),
         ClientError::Refused { reason: RefusalReason::Compacted { shard, oldest }, .. } => {
-            let (outcome, exit) = judged(error);
+            let (outcome, exit) = outcome_of(error);
             if printer.json {
                 let mut line = line_without_key("watch", outcome);
                 line.insert("what".into(), json!("compacted"));
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_watch_of_many_shards_begins_with_a_short_line() {
         for (place, words) in [("1.42", "watching from 1.42"), ("s0=0.0,s1=1.42", "watching 2 shards")] {
-            assert_eq!(beginning(&place.parse::<Behind>().expect("a place")), words);
+            assert_eq!(beginning(&place.parse::<WatchPosition>().expect("a place")), words);
         }
     }
 }

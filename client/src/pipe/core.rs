@@ -11,8 +11,8 @@ use super::links::{LinkId, Links};
 use super::ops::{Done, OPERATIONS_MAX, Op, OpId, Operation, Ops, Purpose, Stage};
 use super::session::Session;
 use crate::config::ClientConfig;
-use crate::course::{Aim, Course, Next, Stop};
 use crate::error::{ClientError, LinkError};
+use crate::retry::{Aim, Next, RetryState, Stop};
 use crate::router::{Place, Router};
 use crate::wire::{
     Answer, ClusterId, FrameWriter, GroupId, NodeId, ReadLevel, Reply, RequestBody, SessionId, ShardId,
@@ -81,8 +81,8 @@ impl Core {
             return Err(operation);
         }
         self.now = now;
-        let course = Course::new(now, self.deadline);
-        let id = self.ops.add(Purpose::Submitted(token), operation.into(), course);
+        let retry = RetryState::new(now, self.deadline);
+        let id = self.ops.add(Purpose::Submitted(token), operation.into(), retry);
         self.ready.push_back(id);
         self.run();
         Ok(())
@@ -125,7 +125,7 @@ impl Core {
                 continue;
             }
             let handed_out = op_id.serial() <= link.handed_out;
-            self.ops.expect(op_id).course.may_be_received |= handed_out;
+            self.ops.expect(op_id).retry.may_be_received |= handed_out;
             self.failed_at(op_id, &place.address, error);
         }
         for op_id in link.waiting {
@@ -158,7 +158,7 @@ impl Core {
             return;
         }
         self.request_is_over(id);
-        self.judge(op_id, id, answer.node, answer.reply);
+        self.on_reply(op_id, id, answer.node, answer.reply);
         self.run();
     }
 
@@ -170,7 +170,7 @@ impl Core {
         }
         for slot in 0..self.ops.slots() {
             let Some(op) = self.ops.at(slot) else { continue };
-            let (id, deadline) = (op.id, op.course.deadline);
+            let (id, deadline) = (op.id, op.retry.deadline);
             match op.stage {
                 Stage::Sent { link, at, patience } if now >= at + patience => {
                     self.silent(id, link, at, patience);
@@ -221,7 +221,7 @@ impl Core {
     fn advance(&mut self, id: OpId) -> Result<(), Stop> {
         let now = self.now;
         let op = self.ops.expect(id);
-        op.course.left(now).ok_or(Stop::OutOfTime)?;
+        op.retry.left(now).ok_or(Stop::OutOfTime)?;
         if op.shard.is_none() {
             op.shard = match &op.body {
                 RequestBody::Read { key, .. } | RequestBody::Write { key, .. } => self.router.shard(key),
@@ -241,7 +241,7 @@ impl Core {
         if matches!(op.body, RequestBody::Write { .. }) && op.number.is_none() && !self.number(id, shard) {
             return Ok(());
         }
-        let insists = self.ops.expect(id).course.insists();
+        let insists = self.ops.expect(id).retry.insists();
         match self.link_for(id, aim)? {
             Some((node, _)) if insists && aim == Aim::Anyone && self.router.would_rather_than(node, now) => {
                 self.next(id, Next::Follow);
@@ -255,9 +255,9 @@ impl Core {
     /// Gives a write its number in the session of its shard, or parks it with the session.
     fn number(&mut self, id: OpId, shard: ShardId) -> bool {
         let session = self.sessions.entry(shard).or_insert_with(|| {
-            let course = Course::new(self.now, self.deadline);
+            let retry = RetryState::new(self.now, self.deadline);
             let body = RequestBody::OpenSession { shard };
-            self.ready.push_back(self.ops.add(Purpose::Session(shard), body, course));
+            self.ready.push_back(self.ops.add(Purpose::Session(shard), body, retry));
             Session::default()
         });
         let Some(number) = session.number() else {
@@ -276,14 +276,14 @@ impl Core {
     fn link_for(&mut self, id: OpId, aim: Aim) -> Result<Option<(NodeId, LinkId)>, Stop> {
         let lane = id.slot() % self.lanes;
         let op = self.ops.expect(id);
-        op.course.attempt();
+        op.retry.attempt();
         if let Aim::Leader(shard) = aim
             && let Some(node) = self.router.leading(self.router.group(shard).unwrap_or(GroupId(0)))
             && let Some(link) = self.links.to(node, lane)
         {
             return Ok(Some((node, link)));
         }
-        let (untroubled, insists) = (op.course.is_untroubled(), op.course.insists());
+        let (untroubled, insists) = (op.retry.is_untroubled(), op.retry.insists());
         let place = self.choose((untroubled, insists), aim, lane);
         if let Some(node) = place.node
             && let Some(link) = self.links.to(node, lane)
@@ -331,7 +331,7 @@ impl Core {
         let group = self.group(aim);
         let (now, attempt_timeout) = (self.now, self.attempt_timeout);
         let op = self.ops.expect(id);
-        let patience = op.course.patience(now, attempt_timeout, &op.body)?;
+        let patience = op.retry.patience(now, attempt_timeout, &op.body)?;
         if let (RequestBody::Write { settled, .. }, Some(shard)) = (&mut op.body, op.shard)
             && let Some(session) = self.sessions.get(&shard).filter(|s| s.id == op.number.map(|(id, _)| id))
         {
@@ -366,27 +366,27 @@ impl Core {
         let op = self.ops.expect(id);
         // Only a write can have an unknown outcome; an unused session just expires.
         if !matches!(op.body, RequestBody::Write { .. }) {
-            op.course.may_be_received = false;
+            op.retry.may_be_received = false;
         }
-        let course = std::mem::replace(&mut op.course, Course::new(now, Duration::ZERO));
+        let retry = std::mem::replace(&mut op.retry, RetryState::new(now, Duration::ZERO));
         if let Purpose::Session(shard) = op.purpose {
             self.ops.remove(id);
-            return self.unopened(shard, &course, &stop);
+            return self.unopened(shard, &retry, &stop);
         }
-        self.finish(id, Err(course.error(stop, now)));
+        self.finish(id, Err(retry.error(stop, now)));
     }
 
     /// Handles a failure to open a session. Waiting writes with time left retry, unless the failure is
     /// permanent.
-    fn unopened(&mut self, shard: ShardId, course: &Course, stop: &Stop) {
+    fn unopened(&mut self, shard: ShardId, retry: &RetryState, stop: &Stop) {
         let Some(session) = self.sessions.remove(&shard) else { return };
         for id in session.waiting {
             let Some(op) = self.ops.find(id) else { continue };
-            if matches!(stop, Stop::OutOfTime) && op.course.deadline > course.deadline {
+            if matches!(stop, Stop::OutOfTime) && op.retry.deadline > retry.deadline {
                 self.ready.push_back(id);
                 continue;
             }
-            op.course.inherit(course);
+            op.retry.inherit(retry);
             self.stop(id, stop.clone());
         }
     }

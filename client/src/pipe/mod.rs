@@ -17,9 +17,9 @@
 
 mod core;
 mod driver;
-mod judgement;
 mod links;
 mod ops;
+mod replies;
 mod session;
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use super::links::LinkId;
-use crate::course::Course;
 use crate::error::ClientError;
+use crate::retry::RetryState;
 use crate::wire::{
     Interest, KEY_BYTES_MAX, Mark, NodeId, ReadLevel, Reply, RequestBody, SessionId, ShardId,
     VALUE_BYTES_MAX, WriteOp,
@@ -102,7 +102,7 @@ pub(super) struct Op {
     pub(super) shard: Option<ShardId>,
     /// Session and sequence number of a write, once it has them: the same on every retry.
     pub(super) number: Option<(SessionId, u64)>,
-    pub(super) course: Course,
+    pub(super) retry: RetryState,
     pub(super) stage: Stage,
 }
 
@@ -136,14 +136,14 @@ impl Ops {
         self.serial
     }
 
-    pub(super) fn add(&mut self, purpose: Purpose, body: RequestBody, course: Course) -> OpId {
+    pub(super) fn add(&mut self, purpose: Purpose, body: RequestBody, retry: RetryState) -> OpId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
         let id = self.fresh(slot);
         self.submitted += usize::from(matches!(purpose, Purpose::Submitted(_)));
-        let op = Op { id, purpose, body, shard: None, number: None, course, stage: Stage::Queued };
+        let op = Op { id, purpose, body, shard: None, number: None, retry, stage: Stage::Queued };
         self.slots[slot] = Some(op);
         id
     }

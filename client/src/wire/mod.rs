@@ -46,6 +46,9 @@ pub use protocol::{
 };
 pub use shards::{
     ADDRESS_BYTES_MAX, AdminChange, Cause, Configuration, Decision, EPOCH_FIRST, GROUPS_MAX, GroupInfo,
-    MEMBERS_MAX, Members, Move, MoveEnd, NUMBER_FIRST, Objection, Owner, SHARDS_MAX,
+    MEMBERS_MAX, Members, Move, MoveEnd, NUMBER_FIRST, Owner, RejectReason, SHARDS_MAX,
 };
 pub use writer::FrameWriter;
+
+#[doc(hidden)]
+pub use RejectReason as Objection;

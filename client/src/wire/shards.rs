@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{CommandId, DirectoryId, GroupId, MoveId, NodeId, ShardId};
 
+#[doc(hidden)]
+pub use RejectReason as Objection;
+
 /// Maximum shards. Every configuration and handshake lists all their owners.
 pub const SHARDS_MAX: u32 = 4_096;
 /// Maximum data groups, including leaving ones. Each costs every node a heartbeat and a file.
@@ -178,12 +181,12 @@ pub enum Decision {
         current: u64,
     },
     /// Rejected without effect.
-    Refused(Objection),
+    Refused(RejectReason),
 }
 
 /// Why the controller rejects a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Objection {
+pub enum RejectReason {
     /// A join or leave names no group.
     #[error("no group is named")]
     NoGroup,
@@ -339,11 +342,11 @@ mod tests {
 
     #[test]
     fn objections_name_what_they_are_about() {
-        let far = Objection::ShardUnknown { shard: ShardId(64), shards: 64 };
+        let far = RejectReason::ShardUnknown { shard: ShardId(64), shards: 64 };
         assert_eq!(far.to_string(), "there is no s64, the last one is s63");
         let (node, group, other) = (NodeId(1), GroupId(2), GroupId(3));
         let (address, elsewhere) = ("a:1".to_owned(), "b:1".to_owned());
-        let two = Objection::TwoAddresses { node, group, address, other, elsewhere };
+        let two = RejectReason::TwoAddresses { node, group, address, other, elsewhere };
         assert_eq!(two.to_string(), "n1 is at a:1 for g2, and at b:1 for g3");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, Reply, RequestBody, ShardId, Version};
-use ordeal_client::{Behind, ClientError, Watch};
+use ordeal_client::{ClientError, Watch, WatchPosition};
 
 use crate::fake::{Act, alone, config};
 
@@ -38,11 +38,11 @@ fn a_watch_goes_on_where_it_was_whatever_happens_until_changes_are_forgotten() {
     let node = alone(move |_| script.pop_front().unwrap_or(Act::Silence));
     let of = || Interest::Key(b"k".to_vec());
     let mut watch = Watch::open(config(&[node.address()]), of(), None).expect("the node answers");
-    assert_eq!(watch.behind(), Behind::Mark(mark(3)));
+    assert_eq!(watch.behind(), WatchPosition::Mark(mark(3)));
     for index in [4, 6, 9] {
         let next = watch.next(Duration::from_secs(10)).expect("it is told").expect("in time");
         assert_eq!((next.shard, next.change.mark), (shard, mark(index)));
-        assert_eq!(watch.behind(), Behind::Mark(mark(index)), "what was handed out, and no more");
+        assert_eq!(watch.behind(), WatchPosition::Mark(mark(index)), "what was handed out, and no more");
     }
     let error = watch.next(Duration::from_secs(10)).expect_err("they are forgotten");
     assert!(matches!(&error, ClientError::Refused { reason, .. } if *reason == compacted), "{error}");

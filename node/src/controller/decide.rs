@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{
     ADDRESS_BYTES_MAX, AdminChange, Cause, CommandId, GROUPS_MAX, GroupId, GroupInfo, MEMBERS_MAX, Members,
-    MoveEnd, MoveId, NodeId, Objection, Owner, ShardId,
+    MoveEnd, MoveId, NodeId, Owner, RejectReason, ShardId,
 };
 
 use super::balance::balance;
@@ -12,7 +12,7 @@ use super::config::{ShardState, State, Step};
 
 impl State {
     /// The step for an admin command.
-    pub(super) fn admin(&self, id: CommandId, change: &AdminChange) -> Result<Step, Objection> {
+    pub(super) fn admin(&self, id: CommandId, change: &AdminChange) -> Result<Step, RejectReason> {
         let mut step = Step::new(Cause::Asked { command: id, change: change.clone() });
         let mut targets = self.targets.clone();
         match change {
@@ -24,7 +24,7 @@ impl State {
                 let members: BTreeSet<&NodeId> = groups.values().flat_map(BTreeMap::keys).collect();
                 step.groups = self.joined(groups)?;
                 if !members.into_iter().eq(directories.keys()) {
-                    return Err(Objection::Directories);
+                    return Err(RejectReason::Directories);
                 }
                 self.share_out(&step, &mut targets);
             }
@@ -38,7 +38,7 @@ impl State {
             }
             &AdminChange::CancelMove { shard } => {
                 let before = self.known(shard)?;
-                before.open.ok_or(Objection::NotMoving { shard })?;
+                before.open.ok_or(RejectReason::NotMoving { shard })?;
                 targets[shard.0 as usize] = self.stays(before.owner.group)?;
             }
         }
@@ -55,10 +55,10 @@ impl State {
     }
 
     /// The step for a membership report.
-    pub(super) fn members(&self, group: GroupId, at: u64, members: &Members) -> Result<Step, Objection> {
+    pub(super) fn members(&self, group: GroupId, at: u64, members: &Members) -> Result<Step, RejectReason> {
         let known = self.group(group)?;
         if at <= known.at {
-            return Err(Objection::MembersOutdated { group, at: known.at });
+            return Err(RejectReason::MembersOutdated { group, at: known.at });
         }
         fit(group, members)?;
         let mut step = Step::new(Cause::Members { group, at });
@@ -80,34 +80,34 @@ impl State {
         Some(step)
     }
 
-    fn group(&self, group: GroupId) -> Result<&GroupInfo, Objection> {
-        self.configuration.groups.get(&group).ok_or(Objection::GroupUnknown { group })
+    fn group(&self, group: GroupId) -> Result<&GroupInfo, RejectReason> {
+        self.configuration.groups.get(&group).ok_or(RejectReason::GroupUnknown { group })
     }
 
-    fn known(&self, shard: ShardId) -> Result<ShardState, Objection> {
+    fn known(&self, shard: ShardId) -> Result<ShardState, RejectReason> {
         let shards = u32::try_from(self.targets.len()).expect("SHARDS_MAX at most");
-        self.shard(shard).ok_or(Objection::ShardUnknown { shard, shards })
+        self.shard(shard).ok_or(RejectReason::ShardUnknown { shard, shards })
     }
 
-    fn stays(&self, group: GroupId) -> Result<GroupId, Objection> {
-        if self.group(group)?.leaving { Err(Objection::GroupLeaving { group }) } else { Ok(group) }
+    fn stays(&self, group: GroupId) -> Result<GroupId, RejectReason> {
+        if self.group(group)?.leaving { Err(RejectReason::GroupLeaving { group }) } else { Ok(group) }
     }
 
     /// The groups that a join changes.
     fn joined(
         &self,
         joining: &BTreeMap<GroupId, Members>,
-    ) -> Result<BTreeMap<GroupId, Option<GroupInfo>>, Objection> {
+    ) -> Result<BTreeMap<GroupId, Option<GroupInfo>>, RejectReason> {
         if joining.is_empty() {
-            return Err(Objection::NoGroup);
+            return Err(RejectReason::NoGroup);
         }
         let groups = &self.configuration.groups;
         for (&group, members) in joining {
             if group == GroupId(0) {
-                return Err(Objection::Controller);
+                return Err(RejectReason::Controller);
             }
             if groups.get(&group).is_some_and(|info| !info.leaving) {
-                return Err(Objection::GroupThere { group });
+                return Err(RejectReason::GroupThere { group });
             }
             fit(group, members)?;
             if let Some((&node, _)) = members.iter().find(|(_, address)| address.is_empty()) {
@@ -120,7 +120,7 @@ impl State {
         let all: Vec<(GroupId, &Members)> =
             there.chain(joining.iter().map(|(&group, m)| (group, m))).collect();
         if all.len() > GROUPS_MAX as usize {
-            return Err(Objection::TooManyGroups { limit: GROUPS_MAX });
+            return Err(RejectReason::TooManyGroups { limit: GROUPS_MAX });
         }
         for (&group, members) in joining {
             all.iter().try_for_each(|&(other, others)| one_address(group, members, other, others))?;
@@ -131,9 +131,12 @@ impl State {
     }
 
     /// The groups that a leave changes.
-    fn left(&self, leaving: &BTreeSet<GroupId>) -> Result<BTreeMap<GroupId, Option<GroupInfo>>, Objection> {
+    fn left(
+        &self,
+        leaving: &BTreeSet<GroupId>,
+    ) -> Result<BTreeMap<GroupId, Option<GroupInfo>>, RejectReason> {
         if leaving.is_empty() {
-            return Err(Objection::NoGroup);
+            return Err(RejectReason::NoGroup);
         }
         let mut groups = BTreeMap::new();
         for &group in leaving {
@@ -141,7 +144,7 @@ impl State {
             groups.insert(group, Some(GroupInfo { leaving: true, ..self.group(group)?.clone() }));
         }
         if self.staying() == *leaving {
-            return Err(Objection::LastGroup);
+            return Err(RejectReason::LastGroup);
         }
         Ok(groups)
     }
@@ -177,25 +180,30 @@ impl State {
 }
 
 /// Validates a group's members. A group's own report may have empty addresses, from an old log.
-fn fit(group: GroupId, members: &Members) -> Result<(), Objection> {
+fn fit(group: GroupId, members: &Members) -> Result<(), RejectReason> {
     if !(1..=MEMBERS_MAX).contains(&members.len()) || members.contains_key(&NodeId(0)) {
         let members = members.len() as u64;
-        return Err(Objection::Members { group, members, limit: MEMBERS_MAX as u64 });
+        return Err(RejectReason::Members { group, members, limit: MEMBERS_MAX as u64 });
     }
     let long = members.iter().find(|(_, address)| address.len() > ADDRESS_BYTES_MAX);
     long.map_or(Ok(()), |(&node, address)| Err(bad_address(group, node, address.len())))
 }
 
-fn bad_address(group: GroupId, node: NodeId, bytes: usize) -> Objection {
-    Objection::Address { group, node, bytes: bytes as u64, limit: ADDRESS_BYTES_MAX as u64 }
+fn bad_address(group: GroupId, node: NodeId, bytes: usize) -> RejectReason {
+    RejectReason::Address { group, node, bytes: bytes as u64, limit: ADDRESS_BYTES_MAX as u64 }
 }
 
 /// Checks that a node in two groups has the same address in both.
-fn one_address(group: GroupId, members: &Members, other: GroupId, others: &Members) -> Result<(), Objection> {
+fn one_address(
+    group: GroupId,
+    members: &Members,
+    other: GroupId,
+    others: &Members,
+) -> Result<(), RejectReason> {
     for (&node, address) in members {
         if let Some(elsewhere) = others.get(&node).filter(|elsewhere| *elsewhere != address) {
             let (address, elsewhere) = (address.clone(), elsewhere.clone());
-            return Err(Objection::TwoAddresses { node, group, address, other, elsewhere });
+            return Err(RejectReason::TwoAddresses { node, group, address, other, elsewhere });
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::{
     self, AdminChange, Cause, CommandId, Configuration, Decision, DirectoryId, GROUPS_MAX, GroupId, Members,
-    MoveEnd, MoveId, NodeId, Objection, ShardId,
+    MoveEnd, MoveId, NodeId, RejectReason, ShardId,
 };
 
 use super::Command;
@@ -130,7 +130,7 @@ impl Machine {
             Cause::Asked { .. } | Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => None,
         });
         if let Some((number, done)) = done {
-            let taken = Decision::Refused(Objection::IdTaken { number });
+            let taken = Decision::Refused(RejectReason::IdTaken { number });
             return Err(if done == change { Decision::Done { number } } else { taken });
         }
         let current = self.state.configuration.number;
@@ -138,24 +138,24 @@ impl Machine {
             return Err(Decision::Conflict { current });
         }
         if self.history.is_full() {
-            return Err(Decision::Refused(Objection::HistoryFull { limit: HISTORY_BYTES_MAX as u64 }));
+            return Err(Decision::Refused(RejectReason::HistoryFull { limit: HISTORY_BYTES_MAX as u64 }));
         }
         self.are_new(change).map_err(Decision::Refused)?;
         self.state.admin(id, change).map_err(Decision::Refused)
     }
 
     /// Rejects the reuse of a group id, since two bootstraps of one group could have disjoint quorums.
-    pub(super) fn are_new(&self, change: &AdminChange) -> Result<(), Objection> {
+    pub(super) fn are_new(&self, change: &AdminChange) -> Result<(), RejectReason> {
         let AdminChange::Create { groups, .. } = change else { return Ok(()) };
         let first = &self.history.first().groups;
         let was_there = |group: &&GroupId| first.contains_key(group) || self.created.contains_key(group);
         let there = |group: &GroupId| self.latest().groups.get(group).is_some_and(|info| !info.leaving);
         match groups.keys().find(was_there) {
-            Some(&group) if there(&group) => Err(Objection::GroupThere { group }),
+            Some(&group) if there(&group) => Err(RejectReason::GroupThere { group }),
             Some(_) if mutant("groups-made-twice") => Ok(()),
-            Some(&group) => Err(Objection::GroupWasThere { group }),
+            Some(&group) => Err(RejectReason::GroupWasThere { group }),
             None if first.len() + self.created.len() + groups.len() > GROUPS_MAX as usize => {
-                Err(Objection::TooManyGroups { limit: GROUPS_MAX })
+                Err(RejectReason::TooManyGroups { limit: GROUPS_MAX })
             }
             None => Ok(()),
         }
@@ -166,7 +166,7 @@ impl Machine {
             Ok(step) => return Ok(step),
             Err(objection) => objection,
         };
-        let newest = objection == Objection::MembersOutdated { group, at };
+        let newest = objection == RejectReason::MembersOutdated { group, at };
         let done = newest.then(|| {
             self.history.find_map(|cause| match cause {
                 Cause::Members { group: of, at: known } => ((of, known) == (&group, &at)).then_some(()),
@@ -189,8 +189,8 @@ impl Machine {
         });
         Err(match ended {
             Some((number, how)) if how == end => Decision::Done { number },
-            Some((number, _)) => Decision::Refused(Objection::MoveEndedOtherwise { id, number }),
-            None => Decision::Refused(Objection::MoveUnknown { shard, id }),
+            Some((number, _)) => Decision::Refused(RejectReason::MoveEndedOtherwise { id, number }),
+            None => Decision::Refused(RejectReason::MoveUnknown { shard, id }),
         })
     }
 

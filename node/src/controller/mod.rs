@@ -16,7 +16,7 @@
 //! * `decide`: validation of commands.
 //! * `history`: past configurations.
 //! * [`machine`]: the state machine.
-//! * [`snapshot`]: serialization.
+//! * [`snapshot`]: saving and restoring the state.
 
 mod balance;
 pub mod command;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{
     AdminChange, Cause, CommandId, Configuration, Decision, DirectoryId, EPOCH_FIRST, GroupId, Members, Move,
-    MoveEnd, MoveId, NodeId, Objection, Owner, ShardId,
+    MoveEnd, MoveId, NodeId, Owner, RejectReason, ShardId,
 };
 
 use super::*;
@@ -80,7 +80,7 @@ pub(super) fn counts(configuration: &Configuration) -> Vec<(u32, usize)> {
     configuration.groups.keys().map(|&group| (group.0, owns(group))).collect()
 }
 
-pub(super) fn refused(machine: &mut Machine, change: AdminChange) -> Objection {
+pub(super) fn refused(machine: &mut Machine, change: AdminChange) -> RejectReason {
     let (number, before) = (machine.latest().number, machine.digest());
     let decision = admin(machine, 7, number, change);
     assert_eq!(machine.digest(), before, "what is refused changes nothing");
@@ -244,7 +244,7 @@ fn a_retry_is_answered_as_the_first_time() {
         let before = machine.digest();
         assert_eq!(admin(machine, 42, 1, change.clone()), done);
         assert_eq!(admin(machine, 42, 3, change.clone()), done, "on whatever it is based now");
-        let taken = Decision::Refused(Objection::IdTaken { number: 2 });
+        let taken = Decision::Refused(RejectReason::IdTaken { number: 2 });
         assert_eq!(admin(machine, 42, 1, join([3])), taken, "another command is not done by the same id");
         assert_eq!(machine.digest(), before);
     }
@@ -266,11 +266,11 @@ fn a_move_ends_once() {
         assert_eq!(machine.latest().owner(shard), Some(Owner { group: to, epoch: 2 }));
         assert_eq!(machine.latest().number, number);
     }
-    let otherwise = Decision::Refused(Objection::MoveEndedOtherwise { id: MoveId(1), number });
+    let otherwise = Decision::Refused(RejectReason::MoveEndedOtherwise { id: MoveId(1), number });
     assert_eq!(end(&mut machine, shard, MoveId(1), MoveEnd::Cancelled), otherwise);
     for (shard, id) in [(0, 2), (1, 1), (2, 1), (0, 0)] {
         let (shard, id) = (ShardId(shard), MoveId(id));
-        let unknown = Decision::Refused(Objection::MoveUnknown { shard, id });
+        let unknown = Decision::Refused(RejectReason::MoveUnknown { shard, id });
         assert_eq!(end(&mut machine, shard, id, MoveEnd::Adopted), unknown);
     }
     // The end of an old move, told late, ends no later one of the same shard.
@@ -312,11 +312,11 @@ fn a_cancelled_move_leaves_the_shard_where_it_is_or_brings_it_back() {
         assert_eq!(machine.latest().moves.len(), left);
         settle(&mut machine);
         assert_eq!(machine.latest().owners[0].group, GroupId(1));
-        assert_eq!(refused(&mut machine, cancel(0)), Objection::NotMoving { shard: ShardId(0) });
+        assert_eq!(refused(&mut machine, cancel(0)), RejectReason::NotMoving { shard: ShardId(0) });
     }
     let mut machine = controller(2, [1, 2]);
     ask(&mut machine, leave([1]));
-    let leaving = Objection::GroupLeaving { group: GroupId(1) };
+    let leaving = RejectReason::GroupLeaving { group: GroupId(1) };
     assert_eq!(refused(&mut machine, cancel(0)), leaving, "nobody stays with a group that goes");
 }
 
@@ -373,7 +373,7 @@ fn a_group_says_who_its_members_are() {
     let mut machine = controller(4, [1, 2]);
     let group = GroupId(1);
     let mut say = |at, of| apply(&mut machine, &Command::GroupMembers { group, at, members: members(of) });
-    let outdated = |at| Decision::Refused(Objection::MembersOutdated { group, at });
+    let outdated = |at| Decision::Refused(RejectReason::MembersOutdated { group, at });
     assert_eq!(say(0, 5), outdated(0), "as it joined is known");
     assert_eq!(say(7, 5), Decision::Done { number: 2 });
     assert_eq!(say(9, 6), Decision::Done { number: 3 });
@@ -382,7 +382,7 @@ fn a_group_says_who_its_members_are() {
     assert_eq!(machine.latest().groups[&group].members, members(6));
     let unknown = Command::GroupMembers { group: GroupId(9), at: 1, members: members(9) };
     let decision = apply(&mut machine, &unknown);
-    assert_eq!(decision, Decision::Refused(Objection::GroupUnknown { group: GroupId(9) }));
+    assert_eq!(decision, Decision::Refused(RejectReason::GroupUnknown { group: GroupId(9) }));
     // It goes, and comes back elsewhere, set up anew: its log begins anew, too.
     ask(&mut machine, leave([1]));
     ask(&mut machine, AdminChange::Join([(group, members(8))].into()));

@@ -14,7 +14,7 @@ use super::node::Engine;
 use super::requests::check_length;
 use super::waiters::{Awaited, Waiter};
 use crate::raft::{Index, Role};
-use crate::shard::Told;
+use crate::shard::ChangeBatch;
 
 /// Maximum pending watches per node, each for one shard. They also count as pending requests.
 pub const WATCHES_MAX: usize = 4_096;
@@ -143,7 +143,7 @@ impl Engine {
         let machine = self.groups[group].state.data().expect("of a data group");
         match machine.changes(watch.shard, &watch.of, watch.behind, CHANGES_BYTES_MAX) {
             Err(reason) => Some(Reply::Refused(reason)),
-            Ok(Told { changes, upto, bytes }) => {
+            Ok(ChangeBatch { changes, upto, bytes }) => {
                 let is_late = is_tick && watch.until <= self.moves.ticks();
                 if changes.is_empty() && watch.behind.is_some() && !is_late {
                     watch.behind = Some(upto);

@@ -23,7 +23,7 @@ const AHEAD: usize = 64;
 const AHEAD_MIN: usize = 8;
 
 /// The parts of the engine that event processing needs.
-pub(super) struct Concerned<'a> {
+pub(super) struct EventContext<'a> {
     pub(super) config: &'a EngineConfig,
     pub(super) waiters: &'a mut Waiters,
     pub(super) turn: &'a mut Turn,
@@ -34,7 +34,7 @@ pub(super) struct Concerned<'a> {
 
 impl Group {
     /// Processes the pending Raft events in order.
-    pub(super) fn happen(&mut self, node: &mut Concerned<'_>) {
+    pub(super) fn happen(&mut self, node: &mut EventContext<'_>) {
         let mut events = std::mem::take(&mut self.ready.events);
         for some in events.chunks(AHEAD) {
             self.look_ahead(some);
@@ -47,7 +47,7 @@ impl Group {
         }
     }
 
-    fn happened(&mut self, event: &Event, node: &mut Concerned<'_>) {
+    fn happened(&mut self, event: &Event, node: &mut EventContext<'_>) {
         match *event {
             Event::Apply(ref entry) => self.apply(entry, node),
             // The snapshot that was loaded at start-up.
@@ -112,7 +112,7 @@ impl Group {
         }
     }
 
-    fn apply(&mut self, entry: &Entry, node: &mut Concerned<'_>) {
+    fn apply(&mut self, entry: &Entry, node: &mut EventContext<'_>) {
         let index = entry.id.index;
         let Effect { reply, moves, leftover } = match &entry.payload {
             Payload::Noop | Payload::Membership(_) => {

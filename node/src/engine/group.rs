@@ -7,10 +7,10 @@ use ordeal_client::wire::{
     GroupId, GroupStatus, NodeId, PeerMode, PeerStatus, RefusalReason, Reply, RoleName, ShardId,
 };
 
+use super::backoff::Backoff;
 use super::changes::OfGroup;
 use super::config::{EngineConfig, EngineError};
 use super::io::{Output, Restored};
-use super::pause::Pause;
 use super::state::State;
 use super::waiters::{Waiter, Waiters};
 use super::watched::Watched;
@@ -47,7 +47,7 @@ pub(super) struct Group {
     /// Whether the next one is due already.
     pub(super) is_late: bool,
     /// Backoff after a snapshot for a follower failed for lack of space.
-    pub(super) no_space: Pause,
+    pub(super) no_space: Backoff,
     /// Remaining ticks of the raised snapshot threshold that applies during imports.
     pub(super) settling: u32,
     /// The received snapshot that is being decoded.
@@ -99,7 +99,7 @@ impl Group {
             bytes_since: 0,
             taking: false,
             is_late: false,
-            no_space: Pause::default(),
+            no_space: Backoff::default(),
             settling: 0,
             restoring: None,
             issued: Ticket::default(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ordeal_client::wire::{Answer, GroupId, NodeId, Request};
 
 use super::state::State;
-use crate::mover::Letter;
+use crate::mover::Envelope;
 use crate::raft::{LogId, Membership, Message, Persist, Snapshot};
 use crate::shard::Leftover;
 
@@ -41,7 +41,7 @@ pub enum Input {
         /// The target group.
         group: GroupId,
         /// The message.
-        letter: Box<Letter>,
+        letter: Box<Envelope>,
     },
     /// A controller command from a group's leader. It is validated before use.
     Control(Arc<[u8]>),
@@ -100,7 +100,7 @@ pub enum Output {
         /// The target group.
         group: GroupId,
         /// The message.
-        letter: Box<Letter>,
+        letter: Box<Envelope>,
     },
     /// Send a command to the controller.
     Control {

@@ -12,6 +12,7 @@
 //! * `moves`, `frozen`: shard routing and migration.
 //! * `snapshot`, `writes`, `space`, `backoff`: snapshot policy, write ordering and full disks.
 
+mod backoff;
 mod changes;
 pub mod config;
 mod created;
@@ -23,7 +24,6 @@ pub mod io;
 mod members;
 mod moves;
 pub mod node;
-mod pause;
 mod requests;
 mod snapshot;
 mod space;

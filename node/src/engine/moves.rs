@@ -16,7 +16,7 @@ use super::io::{ClientKey, Output};
 use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
 use crate::controller::{self, Command};
-use crate::mover::{EXPORTS_MAX, Letter, Message, PARCELS_MAX, Wish};
+use crate::mover::{Action, EXPORTS_MAX, Envelope, Message, PARCELS_MAX};
 use crate::raft::Role;
 
 /// Long-poll duration for configuration watches: one second.
@@ -38,7 +38,7 @@ pub(super) struct Moves {
     /// The last sender for each group, and when it sent.
     leaders: BTreeMap<GroupId, (NodeId, u64)>,
     /// Migration messages between groups on this node.
-    letters: VecDeque<(GroupId, Letter)>,
+    letters: VecDeque<(GroupId, Envelope)>,
     /// Configuration watches and their deadlines.
     watchers: VecDeque<(u64, u64)>,
     ticks: u64,
@@ -225,7 +225,7 @@ impl Engine {
     }
 
     /// Handles a migration message. A follower forwards it to its leader, at most once.
-    pub(super) fn letter(&mut self, from: NodeId, group: GroupId, letter: Letter) {
+    pub(super) fn letter(&mut self, from: NodeId, group: GroupId, letter: Envelope) {
         if self.moves.configuration.groups.contains_key(&letter.from) {
             self.moves.leaders.insert(letter.from, (letter.writer, self.moves.ticks));
         }
@@ -239,14 +239,14 @@ impl Engine {
         }
     }
 
-    fn take_letter(&mut self, group: GroupId, letter: Letter) {
+    fn take_letter(&mut self, group: GroupId, letter: Envelope) {
         // A dropped message is retransmitted.
         if self.moves.letters.len() < LETTERS_MAX {
             self.moves.letters.push_back((group, letter));
         }
     }
 
-    fn hear(&mut self, group: GroupId, letter: Letter) {
+    fn hear(&mut self, group: GroupId, letter: Envelope) {
         let member = &mut self.groups[group];
         if !member.leads() || group == CONTROLLER {
             return;
@@ -263,26 +263,28 @@ impl Engine {
     fn do_wishes(&mut self, group: GroupId) -> bool {
         let member = &mut self.groups[group];
         let Some((_, mover)) = &mut member.mover else { return false };
-        let wishes: Vec<Wish> = mover.wishes().collect();
+        let wishes: Vec<Action> = mover.wishes().collect();
         let any = !wishes.is_empty();
         for wish in wishes {
             match wish {
-                Wish::Propose(command) => {
+                Action::Propose(command) => {
                     if self.has_room_for(group, &command) {
                         let member = &mut self.groups[group];
                         // A refused step is proposed again later.
                         let _busy = member.raft.propose(command);
                     }
                 }
-                Wish::Tell(to, message) => self.write_to(group, to, message),
-                Wish::Ended { shard, id, end } => self.tell_controller(&Command::MoveEnd { shard, id, end }),
+                Action::Tell(to, message) => self.write_to(group, to, message),
+                Action::Ended { shard, id, end } => {
+                    self.tell_controller(&Command::MoveEnd { shard, id, end });
+                }
             }
         }
         any
     }
 
     fn write_to(&mut self, from: GroupId, to: GroupId, message: Message) {
-        let letter = Letter { from, writer: self.config.node, message };
+        let letter = Envelope { from, writer: self.config.node, message };
         let here = self.groups.get(to).filter(|member| !member.raft.membership().is_empty());
         if here.is_some_and(Group::leads) {
             return self.take_letter(to, letter);

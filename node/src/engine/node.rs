@@ -7,7 +7,7 @@ use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, Reply, Welcome};
 
 use super::changes::Watches;
 use super::config::{CONTROLLER, EngineConfig, EngineError};
-use super::events::Concerned;
+use super::events::EventContext;
 use super::frozen::Frozen;
 use super::group::Group;
 use super::groups::Groups;
@@ -323,7 +323,7 @@ impl Engine {
     /// Processes all groups' events and replies to the waiters.
     fn happen(&mut self) {
         let Engine { config, waiters, turn, outputs, replies, groups, .. } = self;
-        let mut node = Concerned { config, waiters, turn, outputs, replies };
+        let mut node = EventContext { config, waiters, turn, outputs, replies };
         for member in groups.iter_mut().filter(|member| !member.ready.events.is_empty()) {
             member.happen(&mut node);
         }

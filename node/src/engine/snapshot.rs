@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::backoff::Backoff;
 use super::config::EngineConfig;
 use super::group::Group;
 use super::io::{SnapshotJob, TakenSnapshot};
-use super::pause::Pause;
 use crate::shard::Machine;
 
 /// A quiesced group takes a snapshot when its log exceeds both this size and 1/`REST_SHARE` of the state.
@@ -74,7 +74,7 @@ impl Group {
         let TakenSnapshot { group: _, snapshot, bytes } = taken;
         assert!(self.taking, "{}: a snapshot was asked for before it is taken", self.id);
         (self.taking, self.is_quiet) = (false, false);
-        self.no_space = Pause::default();
+        self.no_space = Backoff::default();
         if snapshot.last == self.snapshot {
             self.snapshot_bytes = bytes;
         }

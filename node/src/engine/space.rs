@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
 
+use super::backoff::Backoff;
 use super::node::Engine;
-use super::pause::Pause;
 use crate::raft::{Raft, Role};
 
 /// Backoff between leadership transfers on a full disk, from 30 s to an hour. Each costs a term and reserved
@@ -22,7 +22,7 @@ const STEP_BYTES_MAX: usize = 1 << 10;
 pub(super) struct Space {
     is_full: bool,
     /// Until leadership may be handed over again.
-    rest: Pause,
+    rest: Backoff,
 }
 
 impl Engine {
@@ -50,7 +50,7 @@ impl Engine {
         self.space.rest.forget();
         for group in self.groups.iter_mut() {
             group.raft.accept_entries();
-            group.no_space = Pause::default();
+            group.no_space = Backoff::default();
         }
     }
 

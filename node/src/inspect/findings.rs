@@ -8,7 +8,7 @@ use ordeal_wal::media::{Directory, Media};
 use ordeal_wal::{FrameSeen, GroupState, Recovered, Seen, SegmentSeen, SyncMode, WalError};
 
 use super::WalArgs;
-use super::words;
+use super::describe;
 use crate::raft::LogId;
 
 /// The result of an inspection.
@@ -282,7 +282,7 @@ fn entries(media: &dyn Media, frame: &FrameSeen) -> Result<Vec<Entry>, WalError>
     ordeal_wal::entries_of(media, frame, |entry| {
         let id = LogId::new(entry.index, entry.term);
         let words = match entry.content {
-            Some(content) => words::of(entry.group, id, content),
+            Some(content) => describe::of(entry.group, id, content),
             None => Err("damaged".to_owned()),
         };
         entries.push(Entry { group: entry.group, id, bytes: entry.bytes, words });

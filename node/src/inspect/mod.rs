@@ -1,10 +1,10 @@
 //! `ordeal node inspect wal`: prints a node's WAL as text or JSON lines. It is read-only and takes no lock.
 //! On a running node, it shows at least everything acknowledged when it started.
 
+mod describe;
 mod findings;
 mod json;
 mod text;
-mod words;
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;

@@ -7,8 +7,8 @@ use ordeal_client::wire::{Configuration, GroupId, Move, MoveEnd, MoveId, ShardId
 
 use super::message::{Message, Way};
 use super::{
-    ASK_TICKS, CATCH_UP_TICKS, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX, LOST_TRIES_MAX, Mover, NOTED_MAX,
-    PARCEL_BYTES, PARCELS_MAX, RESEND_TICKS, Saying, Wish,
+    ASK_TICKS, Action, CATCH_UP_TICKS, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX, LOST_TRIES_MAX, Mover,
+    NOTED_MAX, PARCEL_BYTES, PARCELS_MAX, RESEND_TICKS, Throttled,
 };
 use crate::mutant::mutant;
 use crate::shard::Machine;
@@ -118,14 +118,14 @@ impl Sending {
 }
 
 /// Capacity for further exports.
-struct Room {
+struct Capacity {
     /// Remaining total capacity.
     left: usize,
     /// Current exports per recipient, including stalled ones.
     leaving: BTreeMap<GroupId, usize>,
 }
 
-impl Room {
+impl Capacity {
     /// Reserves capacity for an export to `to`, if there is any.
     fn takes(&mut self, to: GroupId) -> bool {
         let leaving = self.leaving.entry(to).or_default();
@@ -159,14 +159,14 @@ impl Mover {
                 Stage::Leaving { epoch, id, to } => {
                     let is_over = newest.is_none_or(|(open, unwanted)| open > id || (open == id && unwanted));
                     if is_over || self.notes_too_much(machine, shard) {
-                        self.propose_once(shard, id, Saying::ExportCancel, Step::ExportCancel);
+                        self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
                     } else {
                         self.send(machine, Leaving { shard, id, to, epoch, frozen: false });
                     }
                 }
                 Stage::Frozen { epoch, id, to } => {
                     if configuration.owner(shard).is_some_and(|owner| owner.epoch > epoch) {
-                        self.propose_once(shard, id, Saying::ExportDone, Step::ExportDone);
+                        self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone);
                     } else {
                         self.send(machine, Leaving { shard, id, to, epoch, frozen: true });
                     }
@@ -177,16 +177,16 @@ impl Mover {
     }
 
     /// Acts on a migration from this group that the controller has opened.
-    fn wish_of_controller(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Room) {
+    fn wish_of_controller(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Capacity) {
         let Move { id, to, epoch, unwanted, .. } = open;
         match machine.stage(shard) {
             Stage::Owned { epoch: now } if now == epoch => {
                 if machine.is_spent(shard, id) {
                     self.ended(shard, id, MoveEnd::Cancelled);
                 } else if unwanted {
-                    self.propose_once(shard, id, Saying::ExportCancel, Step::ExportCancel);
+                    self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
                 } else if room.takes(to) {
-                    self.propose_once(shard, id, Saying::ExportBegin, Step::ExportBegin { epoch, to });
+                    self.propose_once(shard, id, Throttled::ExportBegin, Step::ExportBegin { epoch, to });
                 }
             }
             Stage::Away { epoch: now, .. } if now > epoch => self.ended(shard, id, MoveEnd::Adopted),
@@ -201,9 +201,9 @@ impl Mover {
 
     /// The capacity left by running and just proposed exports. A stalled export counts only against its own
     /// recipient.
-    fn room(&self, machine: &Machine, on_their_way: &[ShardId]) -> Room {
-        let proposed = self.said.iter().filter(|((shard, saying), _)| {
-            *saying == Saying::ExportBegin && matches!(machine.stage(*shard), Stage::Owned { .. })
+    fn room(&self, machine: &Machine, on_their_way: &[ShardId]) -> Capacity {
+        let proposed = self.said.iter().filter(|((shard, action), _)| {
+            *action == Throttled::ExportBegin && matches!(machine.stage(*shard), Stage::Owned { .. })
         });
         let mut taken = proposed.count();
         let mut leaving: BTreeMap<GroupId, usize> = BTreeMap::new();
@@ -213,7 +213,7 @@ impl Mover {
                 taken += usize::from(self.goes_on(shard));
             }
         }
-        Room { left: EXPORTS_MAX.saturating_sub(taken), leaving }
+        Capacity { left: EXPORTS_MAX.saturating_sub(taken), leaving }
     }
 
     /// Whether the recipient has made progress recently.
@@ -229,8 +229,8 @@ impl Mover {
     }
 
     pub(super) fn ended(&mut self, shard: ShardId, id: MoveId, end: MoveEnd) {
-        if self.is_time_to(shard, id, Saying::Ended) {
-            self.wishes.push(Wish::Ended { shard, id, end });
+        if self.is_time_to(shard, id, Throttled::Ended) {
+            self.wishes.push(Action::Ended { shard, id, end });
         }
     }
 
@@ -245,7 +245,7 @@ impl Mover {
         cursor: Option<Cursor>,
     ) {
         if mutant("moves-deleted-by-shard") && fate == Fate::Adopted {
-            return self.propose_once(shard, id, Saying::ExportDone, Step::ExportDone);
+            return self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone);
         }
         let (frozen, of, to) = match machine.stage(shard) {
             Stage::Leaving { id, to, .. } => (false, id, to),
@@ -256,9 +256,11 @@ impl Mover {
             return;
         }
         match (fate, frozen) {
-            (Fate::Adopted, true) => self.propose_once(shard, id, Saying::ExportDone, Step::ExportDone),
-            (Fate::Refused, true) => self.propose_once(shard, id, Saying::Unfreeze, Step::Unfreeze),
-            (Fate::Refused, false) => self.propose_once(shard, id, Saying::ExportCancel, Step::ExportCancel),
+            (Fate::Adopted, true) => self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone),
+            (Fate::Refused, true) => self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze),
+            (Fate::Refused, false) => {
+                self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
+            }
             (Fate::Adopted, false) => {}
             (Fate::Open, _) => {
                 let now = self.now;
@@ -278,7 +280,7 @@ impl Mover {
         let Leaving { shard, id, to, epoch, frozen } = leaving;
         let now = self.now;
         let began_here =
-            || self.sending.contains_key(&shard) || self.said.contains_key(&(shard, Saying::ExportBegin));
+            || self.sending.contains_key(&shard) || self.said.contains_key(&(shard, Throttled::ExportBegin));
         if mutant("moves-not-resumed") && !began_here() {
             return;
         }
@@ -293,7 +295,7 @@ impl Mover {
         }
         let silent = sending.frozen.map_or(0, |since| now - since.max(sending.news));
         if silent >= ASK_TICKS {
-            if self.is_time_to(shard, id, Saying::Ask) {
+            if self.is_time_to(shard, id, Throttled::Ask) {
                 self.tell(to, Message::Ask { shard, id, epoch: epoch + 1 });
             }
             return;
@@ -307,7 +309,7 @@ impl Mover {
             sending.go_on_from(None);
         }
         let Some(at) = sending.at.clone() else {
-            if self.is_time_to(shard, id, Saying::Offer) {
+            if self.is_time_to(shard, id, Throttled::Offer) {
                 self.tell(to, Message::Offer { shard, id, epoch: epoch + 1 });
             }
             return;
@@ -322,7 +324,7 @@ impl Mover {
             let counts = catching_up.doubled == 0 || catching_up.counted < now;
             catching_up.counted = now;
             if counts && machine.left_to_send(shard, &at, limit + 1).is_some_and(|left| left <= limit) {
-                self.propose_once(shard, id, Saying::Freeze, Step::Freeze);
+                self.propose_once(shard, id, Throttled::Freeze, Step::Freeze);
             }
         }
         while self.send_part(machine, leaving, &at) {}

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::shard::moving::{Cursor, Fate, Seal};
 
+#[doc(hidden)]
+pub use Envelope as Letter;
+
 /// The range that a chunk covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Way {
@@ -30,7 +33,7 @@ impl Message {
 
 /// A migration message with its origin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Letter {
+pub struct Envelope {
     /// The sending group.
     pub from: GroupId,
     /// That group's leader at the time of sending. A message that reaches a follower is forwarded once.

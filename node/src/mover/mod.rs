@@ -17,9 +17,9 @@ mod tests;
 #[cfg(test)]
 mod tests_invariants;
 #[cfg(test)]
-mod tests_silence;
+mod tests_scripted;
 #[cfg(test)]
-mod tests_stories;
+mod tests_silence;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,13 @@ use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
 use crate::shard::moving::Step;
 use crate::shard::{Command, Machine};
 use donor::Sending;
-pub use message::{Letter, Message};
+pub use message::{Envelope, Message};
 use recipient::Receiving;
+
+#[doc(hidden)]
+pub use Action as Wish;
+#[doc(hidden)]
+pub use Envelope as Letter;
 
 /// Maximum concurrent exports per group, not counting stalled ones; also the maximum per recipient.
 pub const EXPORTS_MAX: usize = 4;
@@ -79,7 +84,7 @@ pub const NOTED_MAX: usize = 1 << 17;
 
 /// An action that the mover requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
+pub enum Action {
     /// Propose a command to this group's log.
     Propose(Arc<[u8]>),
     /// Send a message to another group's leader.
@@ -112,13 +117,13 @@ pub struct Mover {
     sending: BTreeMap<ShardId, Sending>,
     receiving: BTreeMap<ShardId, Receiving>,
     /// When each rate-limited action last happened.
-    said: BTreeMap<(ShardId, Saying), (MoveId, u64)>,
-    wishes: Vec<Wish>,
+    said: BTreeMap<(ShardId, Throttled), (MoveId, u64)>,
+    wishes: Vec<Action>,
 }
 
 /// The rate-limited actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Saying {
+enum Throttled {
     ExportBegin,
     ExportCancel,
     Freeze,
@@ -188,36 +193,36 @@ impl Mover {
     /// Whether the recipient recently reported that it adopted this frozen shard.
     #[must_use]
     pub fn is_taken(&self, shard: ShardId, id: MoveId) -> bool {
-        self.said.get(&(shard, Saying::ExportDone)).is_some_and(|&(of, _)| of == id)
+        self.said.get(&(shard, Throttled::ExportDone)).is_some_and(|&(of, _)| of == id)
     }
 
     /// Drains the pending actions, in order.
-    pub fn wishes(&mut self) -> impl Iterator<Item = Wish> {
+    pub fn wishes(&mut self) -> impl Iterator<Item = Action> {
         self.wishes.drain(..)
     }
 
     fn tell(&mut self, to: GroupId, message: Message) {
-        self.wishes.push(Wish::Tell(to, message));
+        self.wishes.push(Action::Tell(to, message));
     }
 
     fn propose(&mut self, shard: ShardId, id: MoveId, step: Step<'_>) {
-        self.wishes.push(Wish::Propose(Command::Move { shard, id, step }.encode()));
+        self.wishes.push(Action::Propose(Command::Move { shard, id, step }.encode()));
     }
 
     /// Proposes a step, unless it was proposed recently.
-    fn propose_once(&mut self, shard: ShardId, id: MoveId, saying: Saying, step: Step<'_>) {
-        if self.is_time_to(shard, id, saying) {
+    fn propose_once(&mut self, shard: ShardId, id: MoveId, action: Throttled, step: Step<'_>) {
+        if self.is_time_to(shard, id, action) {
             self.propose(shard, id, step);
         }
     }
 
     /// Whether the rate limit allows the action. If so, records it.
-    fn is_time_to(&mut self, shard: ShardId, id: MoveId, saying: Saying) -> bool {
-        let last = self.said.get(&(shard, saying));
+    fn is_time_to(&mut self, shard: ShardId, id: MoveId, action: Throttled) -> bool {
+        let last = self.said.get(&(shard, action));
         if last.is_some_and(|&(of, at)| of == id && at + AGAIN_TICKS > self.now) {
             return false;
         }
-        self.said.insert((shard, saying), (id, self.now));
+        self.said.insert((shard, action), (id, self.now));
         true
     }
 }

@@ -4,7 +4,7 @@
 use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
 
 use super::message::{Message, Way};
-use super::{AGAIN_TICKS, FORSAKEN_TICKS, Mover, Saying};
+use super::{AGAIN_TICKS, FORSAKEN_TICKS, Mover, Throttled};
 use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, Fate, Seal, Stage, Step};
@@ -42,7 +42,7 @@ impl Mover {
             // A migration that is no longer listed has ended. If it was never listed, our configuration may
             // be stale.
             if !open && (receiving.listed || self.now - receiving.heard >= FORSAKEN_TICKS) {
-                self.propose_once(shard, id, Saying::Refuse, Step::Refuse { epoch });
+                self.propose_once(shard, id, Throttled::Refuse, Step::Refuse { epoch });
             }
         }
         let own = self.group;
@@ -113,7 +113,7 @@ impl Mover {
                 }
             }
             (Fate::Open, _) => {
-                self.propose_once(shard, id, Saying::ImportBegin, Step::ImportBegin { epoch, from });
+                self.propose_once(shard, id, Throttled::ImportBegin, Step::ImportBegin { epoch, from });
             }
             (fate @ (Fate::Adopted | Fate::Refused), _) => {
                 self.tell(from, Message::Progress { shard, id, fate, cursor: None });
@@ -148,7 +148,7 @@ impl Mover {
         }
         if !machine.is_parcel(shard, &way.from, &way.to, bytes) {
             // An incompatible or corrupt chunk must not enter the log.
-            return self.propose_once(shard, id, Saying::Refuse, Step::Refuse { epoch });
+            return self.propose_once(shard, id, Throttled::Refuse, Step::Refuse { epoch });
         }
         (receiving.next, receiving.proposed, receiving.log_end) = (way.to, self.now, None);
         let step = match seal {
@@ -167,7 +167,7 @@ impl Mover {
             return;
         }
         if machine.fate(shard, id, epoch) == Fate::Open {
-            self.propose_once(shard, id, Saying::Refuse, Step::Refuse { epoch });
+            self.propose_once(shard, id, Throttled::Refuse, Step::Refuse { epoch });
         } else {
             self.decided(machine, shard, id, from, epoch);
         }
@@ -184,7 +184,7 @@ impl Mover {
 
     fn decided(&mut self, machine: &Machine, shard: ShardId, id: MoveId, to: GroupId, epoch: u64) {
         let fate = machine.fate(shard, id, epoch);
-        if self.is_time_to(shard, id, Saying::Decided) {
+        if self.is_time_to(shard, id, Throttled::Decided) {
             self.tell(to, Message::Progress { shard, id, fate, cursor: None });
         }
     }

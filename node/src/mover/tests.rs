@@ -151,7 +151,7 @@ impl World {
             group.knows = if hears { latest } else { group.knows };
             let known = self.controller.query(group.knows).expect("it was the newest once");
             group.mover.look(&group.machine, &known);
-            let wishes: Vec<Wish> = group.mover.wishes().collect();
+            let wishes: Vec<Action> = group.mover.wishes().collect();
             self.is_bounded(id, &wishes);
             wishes.into_iter().for_each(|wish| self.fulfil(id, wish));
         }
@@ -195,11 +195,11 @@ impl World {
 
     /// In a tick a group sends so many bytes of shards that it still serves, and so many parts of each shard; without new leaders
     /// few shards leave it at a time.
-    fn is_bounded(&self, id: GroupId, wishes: &[Wish]) {
+    fn is_bounded(&self, id: GroupId, wishes: &[Action]) {
         let machine = &self.groups[&id].machine;
         let (mut sent, mut last, mut parts) = (0, 0, BTreeMap::new());
         for wish in wishes {
-            if let Wish::Tell(_, Message::Part { shard, bytes, .. } | Message::Last { shard, bytes, .. }) =
+            if let Action::Tell(_, Message::Part { shard, bytes, .. } | Message::Last { shard, bytes, .. }) =
                 wish
             {
                 *parts.entry(*shard).or_insert(0) += 1;
@@ -216,13 +216,13 @@ impl World {
         assert!(leaving <= EXPORTS_MAX || self.layout.trouble.is_some(), "{leaving} shards leave {id}");
     }
 
-    fn fulfil(&mut self, id: GroupId, wish: Wish) {
+    fn fulfil(&mut self, id: GroupId, wish: Action) {
         match wish {
-            Wish::Propose(command) => {
+            Action::Propose(command) => {
                 let at = self.now + 1;
                 self.groups.get_mut(&id).expect("a group").proposed.push((at, command));
             }
-            Wish::Tell(to, message) => {
+            Action::Tell(to, message) => {
                 for _ in 0..if self.is_trouble() { 2 } else { 1 } {
                     if !self.is_trouble() {
                         let at = self.later();
@@ -230,7 +230,7 @@ impl World {
                     }
                 }
             }
-            Wish::Ended { shard, id, end } => {
+            Action::Ended { shard, id, end } => {
                 if !self.is_trouble() {
                     self.decide(&controller::Command::MoveEnd { shard, id, end });
                 }

@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::{AdminChange, Members, NodeId};
 
-use super::tests_stories::{DONOR, OTHER, RECIPIENT, Side, again, offer, progress, sending, upto};
+use super::tests_scripted::{DONOR, OTHER, RECIPIENT, Side, again, offer, progress, sending, upto};
 use super::*;
 use crate::controller;
 use crate::shard::moving::{Cursor, Fate, Stage};
@@ -73,7 +73,7 @@ fn shards_that_leave_take_turns() {
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
     let firsts = (0..AGAIN_TICKS * EXPORTS_MAX as u64).filter_map(|_| {
         donor.pass(1).into_iter().find_map(|wish| match wish {
-            Wish::Tell(_, Message::Offer { shard, .. }) => Some(shard),
+            Action::Tell(_, Message::Offer { shard, .. }) => Some(shard),
             _ => None,
         })
     });
@@ -103,7 +103,7 @@ fn what_changes_is_not_noted_for_ever_for_a_recipient_that_is_away() {
     donor.pass(FORSAKEN_TICKS - 1);
     assert!(matches!(donor.stage(), Stage::Leaving { .. }), "it may come back");
     let wishes = donor.pass(1);
-    assert!(wishes.iter().any(|wish| matches!(wish, Wish::Ended { end: MoveEnd::Cancelled, .. })));
+    assert!(wishes.iter().any(|wish| matches!(wish, Action::Ended { end: MoveEnd::Cancelled, .. })));
     assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
 }
 
@@ -125,12 +125,12 @@ fn a_recipient_whose_disk_is_full_is_sent_less_and_less() {
     let mut sent = 0;
     for _tick in 0..1_000 {
         let mut wishes = donor.pass(1);
-        if wishes.iter().any(|wish| matches!(wish, Wish::Tell(_, Message::Offer { .. }))) {
+        if wishes.iter().any(|wish| matches!(wish, Action::Tell(_, Message::Offer { .. }))) {
             wishes.extend(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))));
         }
         let bytes = wishes.iter().map(|wish| match wish {
-            Wish::Tell(_, Message::Part { bytes, .. }) => bytes.len(),
-            Wish::Tell(..) | Wish::Propose(_) | Wish::Ended { .. } => 0,
+            Action::Tell(_, Message::Part { bytes, .. }) => bytes.len(),
+            Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => 0,
         });
         sent += bytes.sum::<usize>();
     }
@@ -140,12 +140,12 @@ fn a_recipient_whose_disk_is_full_is_sent_less_and_less() {
 /// Where commits are slow, copies of what waits for them would make them slower still.
 #[test]
 fn a_part_that_waits_for_its_commit_is_not_proposed_again() {
-    let Wish::Tell(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
+    let Action::Tell(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
     let mut recipient = Side::recipient();
     recipient.hear(DONOR, offer());
     let proposes = |recipient: &mut Side| {
         recipient.mover.hear(&recipient.machine, DONOR, part.clone());
-        recipient.mover.wishes().any(|wish| matches!(wish, Wish::Propose(_)))
+        recipient.mover.wishes().any(|wish| matches!(wish, Action::Propose(_)))
     };
     assert!(proposes(&mut recipient));
     recipient.waiting = 1;

@@ -233,8 +233,8 @@ impl Raft {
     /// "The leader steps down (returns to follower state) once it has committed the C_new log entry" (§6). It
     /// asks the most up-to-date voter to campaign, which saves an election timeout.
     fn leave(&mut self) {
-        if let Some(heir) = self.best_heir() {
-            self.send_timeout_now(heir);
+        if let Some(transferee) = self.best_transferee() {
+            self.send_timeout_now(transferee);
         }
         self.become_follower(self.hard_state.term, None);
     }

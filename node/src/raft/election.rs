@@ -23,9 +23,9 @@ use crate::mutant::mutant;
 
 /// Why an election starts.
 #[derive(Debug, Clone, Copy)]
-enum Wish {
-    Own,
-    OfTheLeader,
+enum Campaign {
+    Timeout,
+    Transfer,
 }
 
 impl Raft {
@@ -161,7 +161,7 @@ impl Raft {
             State::Candidate(votes) if !pre && asked == own && term == own => votes.record(from, granted),
             State::Candidate(votes) if mutant("stale-vote-reply") && !pre => votes.record(from, granted),
             State::Candidate(votes) if mutant("pre-vote-counted") && asked == own => {
-                votes.record(from, granted)
+                votes.record(from, granted);
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) | State::Leader(_) => return,
         }
@@ -174,7 +174,7 @@ impl Raft {
         let won = |votes: &Votes| latest.has_majority(|voter| votes.of_voter(voter) == Some(true));
         let lost = |votes: &Votes| !latest.has_majority(|voter| votes.of_voter(voter) != Some(false));
         match &self.state {
-            State::PreCandidate(votes) if won(votes) => self.become_candidate(Wish::Own),
+            State::PreCandidate(votes) if won(votes) => self.become_candidate(Campaign::Timeout),
             State::Candidate(votes) if won(votes) => {
                 if self.durability.holds(self.hard_state) {
                     self.become_leader();
@@ -203,7 +203,7 @@ impl Raft {
     fn ask_again(&mut self) {
         match (&self.state, self.hard_state.term.checked_add(1)) {
             (State::PreCandidate(_), Some(next)) => self.ask_pre_votes(next),
-            (State::Candidate(_), _) => self.ask_votes(Wish::Own),
+            (State::Candidate(_), _) => self.ask_votes(Campaign::Timeout),
             (State::PreCandidate(_) | State::Follower | State::Leader(_), _) => {}
         }
     }
@@ -216,9 +216,9 @@ impl Raft {
         }
     }
 
-    fn ask_votes(&mut self, wish: Wish) {
+    fn ask_votes(&mut self, campaign: Campaign) {
         let (term, last, handed_over) =
-            (self.hard_state.term, self.log.last(), matches!(wish, Wish::OfTheLeader));
+            (self.hard_state.term, self.log.last(), matches!(campaign, Campaign::Transfer));
         for to in self.other_voters() {
             let request = Message::RequestVote { term, last, pre: false, handed_over };
             self.output.send_after_persist(to, request);
@@ -227,13 +227,13 @@ impl Raft {
 
     /// "To begin an election, a follower increments its current term and transitions to candidate state. It
     /// then votes for itself and issues RequestVote RPCs in parallel to each of the other servers" (§5.2).
-    fn become_candidate(&mut self, wish: Wish) {
+    fn become_candidate(&mut self, campaign: Campaign) {
         let Some(term) = self.hard_state.term.checked_add(1) else { return };
         self.enter_term(term, Some(self.config.id));
         self.reset_timer();
         self.leader = None;
         self.state = State::Candidate(Votes::of(self.config.id));
-        self.ask_votes(wish);
+        self.ask_votes(campaign);
     }
 
     /// Restarts the timer, because the vote requests are only sent now.
@@ -243,8 +243,8 @@ impl Raft {
     }
 
     /// Campaigns without a pre-vote, as the target of a leadership transfer (thesis §3.10).
-    pub(super) fn campaign_as_heir(&mut self) {
-        self.become_candidate(Wish::OfTheLeader);
+    pub(super) fn campaign_as_transferee(&mut self) {
+        self.become_candidate(Campaign::Transfer);
     }
 
     fn become_leader(&mut self) {

@@ -23,24 +23,24 @@ pub mod membership;
 pub mod message;
 pub mod ready;
 
-mod acceptance;
-mod beginning;
+mod bootstrap;
 mod changes;
 mod commit;
 mod durability;
 mod election;
+mod follower;
 mod hint;
 mod invariants;
 mod lease;
 mod log;
 mod output;
 mod progress;
+mod quiesce;
 mod quorum;
 mod read_index;
 mod reads;
 mod repair;
 mod replication;
-mod rest;
 mod shared_bytes;
 mod snapshot;
 mod transfer;
@@ -67,11 +67,11 @@ use lease::Lease;
 use log::Log;
 use output::Output;
 use progress::Progress;
+use quiesce::Quiescence;
 use quorum::Votes;
-use read_index::Asking;
+use read_index::FollowerReads;
 use reads::{Confirmed, Reader, Reads};
 use repair::{Repair, Repairing};
-use rest::Rest;
 use snapshot::Partial;
 use transfer::Handover;
 
@@ -102,7 +102,7 @@ pub struct Raft {
     /// The snapshot being installed.
     installing: Option<LogId>,
     timer: Timer,
-    rest: Rest,
+    rest: Quiescence,
     repair: Repair,
     /// Ticks since the start.
     now: u64,
@@ -110,7 +110,7 @@ pub struct Raft {
     /// Number of the last heartbeat broadcast. Never reset, so that an old reply cannot confirm a later read.
     round: u64,
     confirmed_reads: Confirmed,
-    asking: Asking,
+    asking: FollowerReads,
     /// Remaining bytes for commands while the disk is nearly full.
     room_bytes: Option<usize>,
     output: Output,
@@ -205,14 +205,14 @@ impl Raft {
                 since_candidate: u32::MAX,
                 since_promise: 0,
             },
-            rest: Rest::default(),
+            rest: Quiescence::default(),
             repair: Repair::of(&lost, state_lost),
             now: 0,
             // Members share the seed of their group: each draws from a stream of its own.
             rng: Pcg32::new(config.seed, u64::from(config.id.0)),
             round: 0,
             confirmed_reads: Confirmed::default(),
-            asking: Asking::new(config.incarnation),
+            asking: FollowerReads::new(config.incarnation),
             room_bytes: None,
             output: Output::new(hard_state.term),
             config,

@@ -17,7 +17,7 @@ use crate::mutant::mutant;
 
 /// Reads that wait for the leader's answer.
 #[derive(Debug, Clone)]
-pub(super) struct Asking {
+pub(super) struct FollowerReads {
     /// Number of the last request.
     number: u64,
     /// (Number of the read's first request, token), in order.
@@ -32,10 +32,10 @@ pub(super) struct Asking {
     leader: Option<NodeId>,
 }
 
-impl Asking {
+impl FollowerReads {
     /// Numbers requests from `incarnation + 1`.
     pub(super) fn new(incarnation: u64) -> Self {
-        Asking {
+        FollowerReads {
             number: incarnation,
             asked: VecDeque::new(),
             next: Vec::new(),
@@ -69,7 +69,7 @@ impl Raft {
 
     /// Sends a request for the queued reads, unless one is in flight.
     pub(super) fn ask_leader_if_due(&mut self) {
-        let Asking { asked, next, leader: Some(leader), .. } = &self.asking else { return };
+        let FollowerReads { asked, next, leader: Some(leader), .. } = &self.asking else { return };
         if asked.is_empty() && !next.is_empty() {
             let to = *leader;
             self.asking.unanswered = 0;
@@ -88,7 +88,7 @@ impl Raft {
 
     /// Retries an unanswered request under a new number. Fails the reads after an election timeout.
     pub(super) fn tick_reads(&mut self) {
-        let Asking { asked, leader: Some(leader), elapsed, unanswered, .. } = &mut self.asking else {
+        let FollowerReads { asked, leader: Some(leader), elapsed, unanswered, .. } = &mut self.asking else {
             return;
         };
         if asked.is_empty() {

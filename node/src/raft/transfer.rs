@@ -50,13 +50,13 @@ impl Raft {
         if to == Some(own) {
             return Ok(own);
         }
-        let heir = match to {
+        let transferee = match to {
             Some(node) => {
                 Some(node).filter(|&node| self.membership().voters().contains(&node) && self.answers(node))
             }
-            None => self.best_heir(),
+            None => self.best_transferee(),
         };
-        let to = heir.ok_or(TransferError::NoHeir)?;
+        let to = transferee.ok_or(TransferError::NoHeir)?;
         let State::Leader(leader) = &mut self.state else { return Err(TransferError::NoHeir) };
         if leader.handover.as_ref().is_none_or(|handover| handover.to != to) {
             leader.handover = Some(Handover::new(to));
@@ -83,13 +83,13 @@ impl Raft {
     }
 
     /// The reachable voter of the new configuration with the highest match index.
-    pub(super) fn best_heir(&self) -> Option<NodeId> {
+    pub(super) fn best_transferee(&self) -> Option<NodeId> {
         let State::Leader(leader) = &self.state else { return None };
         let voters = self.membership().voters();
-        let heirs = leader.followers.iter().filter(|(node, follower)| {
+        let transferees = leader.followers.iter().filter(|(node, follower)| {
             voters.contains(node) && follower.match_index > 0 && follower.answers(&self.config)
         });
-        heirs.max_by_key(|(_, follower)| follower.match_index).map(|(&node, _)| node)
+        transferees.max_by_key(|(_, follower)| follower.match_index).map(|(&node, _)| node)
     }
 
     /// "The prior leader fully updates the target server's log … then sends a TimeoutNow request to the
@@ -98,16 +98,16 @@ impl Raft {
         let last = self.log.last().index;
         let State::Leader(leader) = &mut self.state else { return };
         let Some(handover) = leader.handover.as_mut().filter(|handover| !handover.asked) else { return };
-        let heir = handover.to;
-        if leader.followers.get(&heir).is_some_and(|follower| follower.match_index == last) {
+        let transferee = handover.to;
+        if leader.followers.get(&transferee).is_some_and(|follower| follower.match_index == last) {
             handover.asked = true;
-            self.send_timeout_now(heir);
+            self.send_timeout_now(transferee);
         }
     }
 
-    pub(super) fn send_timeout_now(&mut self, heir: NodeId) {
+    pub(super) fn send_timeout_now(&mut self, transferee: NodeId) {
         self.give_up_lease();
-        self.output.send_now(heir, Message::TimeoutNow { term: self.hard_state.term });
+        self.output.send_now(transferee, Message::TimeoutNow { term: self.hard_state.term });
     }
 
     /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts the
@@ -126,7 +126,7 @@ impl Raft {
         let ours = term == self.hard_state.term && self.leader.is_none_or(|leader| leader == from);
         let able = self.may_campaign() && !self.disk_stalls() && !self.lacks_entries();
         if ours && !matches!(self.state, State::Leader(_)) && able {
-            self.campaign_as_heir();
+            self.campaign_as_transferee();
         }
     }
 }

@@ -19,13 +19,13 @@ use ordeal_client::wire::{
 };
 use tracing::{debug, info, warn};
 
+use super::admission::Admission;
 use super::connection::{Connection, End};
-use super::guest::{Guest, GuestRole, body};
-use super::house::House;
+use super::inbound::{Inbound, InboundRole, body};
 use super::limits::{ACCEPTED_MAX, CLIENT_OUT_BYTES_MAX, CLIENT_VALUES_BYTES_MAX, READ_BYTES, SWEEP_EVERY};
-use super::told::Told;
+use super::log_once::LogOnce;
 use crate::engine::ClientKey;
-use crate::mover::Letter;
+use crate::mover::Envelope;
 use crate::raft;
 use crate::storage::StorageError;
 
@@ -35,7 +35,7 @@ pub(super) enum Event {
     /// A Raft message.
     Peer { from: NodeId, group: GroupId, message: raft::Message },
     /// A migration message.
-    Letter { from: NodeId, group: GroupId, letter: Box<Letter> },
+    Letter { from: NodeId, group: GroupId, letter: Box<Envelope> },
     /// A controller command from a group's leader.
     Control(Arc<[u8]>),
     /// A node-level heartbeat.
@@ -61,9 +61,9 @@ pub(super) enum Event {
 /// nothing per turn.
 #[derive(Debug)]
 pub(super) struct Incoming {
-    house: House,
+    admission: Admission,
     /// By token. Tokens are never reused, so they also identify clients to the engine.
-    guests: BTreeMap<usize, Guest>,
+    inbounds: BTreeMap<usize, Inbound>,
     next_token: usize,
     ready: Vec<usize>,
     held: Vec<usize>,
@@ -74,15 +74,15 @@ pub(super) struct Incoming {
     /// The newest connection of each peer.
     peers: BTreeMap<NodeId, usize>,
     /// Rejections that have been logged.
-    refused: Told,
+    refused: LogOnce,
 }
 
 impl Incoming {
     /// Creates an empty set, with tokens starting at `first_token`.
-    pub(super) fn new(house: House, first_token: usize, now: Instant) -> Self {
+    pub(super) fn new(admission: Admission, first_token: usize, now: Instant) -> Self {
         Incoming {
-            house,
-            guests: BTreeMap::new(),
+            admission,
+            inbounds: BTreeMap::new(),
             next_token: first_token,
             ready: Vec::new(),
             held: Vec::new(),
@@ -90,7 +90,7 @@ impl Incoming {
             sweep_at: now + SWEEP_EVERY,
             clients: 0,
             peers: BTreeMap::new(),
-            refused: Told::default(),
+            refused: LogOnce::default(),
         }
     }
 
@@ -103,9 +103,10 @@ impl Incoming {
         now: Instant,
         events: &mut Vec<Event>,
     ) {
-        if self.guests.len() >= ACCEPTED_MAX {
-            let is_nobody = |guest: &Guest| matches!(guest.role, GuestRole::Stranger | GuestRole::Leaving);
-            let Some((&oldest, _)) = self.guests.iter().find(|(_, guest)| is_nobody(guest)) else {
+        if self.inbounds.len() >= ACCEPTED_MAX {
+            let is_nobody =
+                |inbound: &Inbound| matches!(inbound.role, InboundRole::Unidentified | InboundRole::Leaving);
+            let Some((&oldest, _)) = self.inbounds.iter().find(|(_, inbound)| is_nobody(inbound)) else {
                 warn!(%remote, limit = ACCEPTED_MAX, "connection dropped, there are too many");
                 return;
             };
@@ -117,7 +118,7 @@ impl Incoming {
             .and_then(|connection| connection.set_nodelay().map(|()| connection));
         match connection {
             Ok(connection) => {
-                self.guests.insert(token, Guest::new(connection, now));
+                self.inbounds.insert(token, Inbound::new(connection, now));
             }
             Err(error) => debug!(%remote, reason = %error, "cannot set up an accepted connection"),
         }
@@ -125,20 +126,20 @@ impl Incoming {
 
     /// Updates the handshake reply.
     pub(super) fn tell(&mut self, welcome: Welcome) {
-        self.house.welcome = welcome;
+        self.admission.welcome = welcome;
     }
 
     /// Returns a pending fatal error.
     pub(super) fn failure(&mut self) -> Result<(), StorageError> {
-        self.house.failure.take().map_or(Ok(()), Err)
+        self.admission.failure.take().map_or(Ok(()), Err)
     }
 
     /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
         let token = event.token().0;
-        let Some(guest) = self.guests.get_mut(&token) else { return };
-        guest.connection.note(event);
-        guest.list(token, &mut self.ready, &mut self.unsent);
+        let Some(inbound) = self.inbounds.get_mut(&token) else { return };
+        inbound.connection.note(event);
+        inbound.list(token, &mut self.ready, &mut self.unsent);
     }
 
     /// Reads from the ready connections, within the per-turn limits. While the disk queue `is_full`, only
@@ -155,16 +156,16 @@ impl Incoming {
             self.ready.append(&mut self.held);
         }
         for token in std::mem::take(&mut self.ready) {
-            let Some(guest) = self.guests.get_mut(&token) else { continue };
-            if is_full && guest.role == GuestRole::Client {
+            let Some(inbound) = self.inbounds.get_mut(&token) else { continue };
+            if is_full && inbound.role == InboundRole::Client {
                 self.held.push(token);
                 continue;
             }
-            guest.ready = false;
+            inbound.ready = false;
             if let Err(end) = self.guest_turn(token, registry, scratch, now, events) {
                 self.end(token, &end, registry, events);
-            } else if let Some(guest) = self.guests.get_mut(&token) {
-                guest.list(token, &mut self.ready, &mut self.unsent);
+            } else if let Some(inbound) = self.inbounds.get_mut(&token) {
+                inbound.list(token, &mut self.ready, &mut self.unsent);
             }
         }
         if self.sweep_at <= now {
@@ -175,9 +176,9 @@ impl Incoming {
 
     /// Closes connections that have timed out.
     fn sweep(&mut self, registry: &Registry, now: Instant, events: &mut Vec<Event>) {
-        self.guests.values_mut().for_each(|guest| guest.connection.rest());
-        let overdue = |(&token, guest): (&usize, &mut Guest)| guest.is_overdue(now).then_some(token);
-        let tokens: Vec<usize> = self.guests.iter_mut().filter_map(overdue).collect();
+        self.inbounds.values_mut().for_each(|inbound| inbound.connection.rest());
+        let overdue = |(&token, inbound): (&usize, &mut Inbound)| inbound.is_overdue(now).then_some(token);
+        let tokens: Vec<usize> = self.inbounds.iter_mut().filter_map(overdue).collect();
         for token in tokens {
             self.end(token, &End::Silent, registry, events);
         }
@@ -194,8 +195,8 @@ impl Incoming {
     ) {
         // The client may have disconnected.
         let Ok(token) = usize::try_from(to.0) else { return };
-        let Some(guest) = self.guests.get_mut(&token) else { return };
-        let mut send = |answer, most| guest.connection.send(Kind::Reply, GroupId(0), answer, most);
+        let Some(inbound) = self.inbounds.get_mut(&token) else { return };
+        let mut send = |answer, most| inbound.connection.send(Kind::Reply, GroupId(0), answer, most);
         let ask_again = match answer.reply {
             Reply::Value(_) | Reply::Changes { .. } => Some(Reply::Refused(RefusalReason::Busy)),
             // The write may have taken effect; a retry gets the cached reply.
@@ -210,9 +211,9 @@ impl Incoming {
             None => send(answer, CLIENT_OUT_BYTES_MAX),
         };
         if is_queued {
-            guest.list(token, &mut self.ready, &mut self.unsent);
+            inbound.list(token, &mut self.ready, &mut self.unsent);
         } else {
-            let bytes = guest.connection.waiting_bytes();
+            let bytes = inbound.connection.waiting_bytes();
             self.end(token, &End::Unread { bytes }, registry, events);
         }
     }
@@ -220,11 +221,11 @@ impl Incoming {
     /// Writes queued output. A blocked socket raises an event when it is writable again.
     pub(super) fn flush(&mut self, registry: &Registry, events: &mut Vec<Event>) {
         for token in std::mem::take(&mut self.unsent) {
-            let Some(guest) = self.guests.get_mut(&token) else { continue };
-            let flushed = guest.connection.flush();
+            let Some(inbound) = self.inbounds.get_mut(&token) else { continue };
+            let flushed = inbound.connection.flush();
             // Clear this last, so that a blocked connection is not listed again before its event.
-            guest.unsent = false;
-            guest.list_ready(token, &mut self.ready);
+            inbound.unsent = false;
+            inbound.list_ready(token, &mut self.ready);
             if let Err(end) = flushed {
                 self.end(token, &end, registry, events);
             }
@@ -244,26 +245,26 @@ impl Incoming {
         now: Instant,
         events: &mut Vec<Event>,
     ) -> Result<(), End> {
-        let Some(guest) = self.guests.get_mut(&token) else { return Ok(()) };
-        if guest.is_paused() {
+        let Some(inbound) = self.inbounds.get_mut(&token) else { return Ok(()) };
+        if inbound.is_paused() {
             return Ok(());
         }
-        match guest.role {
-            GuestRole::Leaving => guest.connection.discard(scratch),
-            GuestRole::Stranger => {
-                guest.connection.read_turn(scratch)?;
-                match guest.connection.next_message() {
+        match inbound.role {
+            InboundRole::Leaving => inbound.connection.discard(scratch),
+            InboundRole::Unidentified => {
+                inbound.connection.read_turn(scratch)?;
+                match inbound.connection.next_message() {
                     Some(message) => self.greet(token, &message, registry, now, events),
                     None => Ok(()),
                 }
             }
-            GuestRole::Client => {
-                guest.connection.read_turn(scratch)?;
-                guest.take_requests(ClientKey(token as u64), events)
+            InboundRole::Client => {
+                inbound.connection.read_turn(scratch)?;
+                inbound.take_requests(ClientKey(token as u64), events)
             }
-            GuestRole::Peer(from) => {
-                guest.connection.read_turn(scratch)?;
-                guest.take_peer_messages(from, now, events)
+            InboundRole::Peer(from) => {
+                inbound.connection.read_turn(scratch)?;
+                inbound.take_peer_messages(from, now, events)
             }
         }
     }
@@ -280,9 +281,9 @@ impl Incoming {
             return Err(End::Kind(message.kind));
         }
         let hello: Hello = body(message)?;
-        let answer = self.house.admit(&hello, self.clients);
-        let Some(guest) = self.guests.get_mut(&token) else { return Ok(()) };
-        let remote = guest.connection.remote();
+        let answer = self.admission.admit(&hello, self.clients);
+        let Some(inbound) = self.inbounds.get_mut(&token) else { return Ok(()) };
+        let remote = inbound.connection.remote();
         if let Err(refusal) = answer {
             // Rejected peers reconnect many times per second, so log each reason once.
             let role = match hello.role {
@@ -294,25 +295,25 @@ impl Incoming {
                 warn!(%remote, %role, %reason, "handshake refused");
             }
             // The queue is still empty, so the refusal fits.
-            let _queued = guest.connection.send(Kind::Refused, GroupId(0), &refusal, CLIENT_OUT_BYTES_MAX);
-            guest.connection.flush()?;
-            guest.connection.close_our_side();
-            guest.role = GuestRole::Leaving;
-            guest.since = now;
+            let _queued = inbound.connection.send(Kind::Refused, GroupId(0), &refusal, CLIENT_OUT_BYTES_MAX);
+            inbound.connection.flush()?;
+            inbound.connection.close_our_side();
+            inbound.role = InboundRole::Leaving;
+            inbound.since = now;
             return Ok(());
         }
         let _queued =
-            guest.connection.send(Kind::Welcome, GroupId(0), &self.house.welcome, CLIENT_OUT_BYTES_MAX);
-        guest.since = now;
+            inbound.connection.send(Kind::Welcome, GroupId(0), &self.admission.welcome, CLIENT_OUT_BYTES_MAX);
+        inbound.since = now;
         match hello.role {
             Role::Client => {
-                guest.connection.set_keepalive()?;
-                guest.role = GuestRole::Client;
+                inbound.connection.set_keepalive()?;
+                inbound.role = InboundRole::Client;
                 self.clients += 1;
                 debug!(%remote, "client connected");
             }
             Role::Peer { from, .. } => {
-                guest.role = GuestRole::Peer(from);
+                inbound.role = InboundRole::Peer(from);
                 info!(%remote, peer = %from, "peer connected");
                 events.push(Event::PeerCame { from, address: hello.address });
                 if let Some(old) = self.peers.insert(from, token) {
@@ -324,17 +325,21 @@ impl Incoming {
     }
 
     fn end(&mut self, token: usize, end: &End, registry: &Registry, events: &mut Vec<Event>) {
-        let Some(guest) = self.guests.remove(&token) else { return };
-        let remote = guest.connection.remote();
-        match guest.role {
-            GuestRole::Leaving => debug!(%remote, reason = %end, "refused connection ended"),
-            GuestRole::Stranger if matches!(end, End::Closed) => debug!(%remote, "connection ended unused"),
+        let Some(inbound) = self.inbounds.remove(&token) else { return };
+        let remote = inbound.connection.remote();
+        match inbound.role {
+            InboundRole::Leaving => debug!(%remote, reason = %end, "refused connection ended"),
+            InboundRole::Unidentified if matches!(end, End::Closed) => {
+                debug!(%remote, "connection ended unused");
+            }
             // Log each host's reason once.
-            GuestRole::Stranger if self.refused.is_news(format!("{}: {end}", remote.ip())) => {
+            InboundRole::Unidentified if self.refused.is_news(format!("{}: {end}", remote.ip())) => {
                 warn!(%remote, reason = %end, "unidentified connection ended");
             }
-            GuestRole::Stranger => debug!(%remote, reason = %end, "unidentified connection ended again"),
-            GuestRole::Client => {
+            InboundRole::Unidentified => {
+                debug!(%remote, reason = %end, "unidentified connection ended again");
+            }
+            InboundRole::Client => {
                 self.clients -= 1;
                 events.push(Event::ClientGone(ClientKey(token as u64)));
                 match end {
@@ -342,7 +347,7 @@ impl Incoming {
                     _ => warn!(%remote, reason = %end, "client's connection ended"),
                 }
             }
-            GuestRole::Peer(from) => {
+            InboundRole::Peer(from) => {
                 if self.peers.get(&from) == Some(&token) {
                     self.peers.remove(&from);
                     events.push(Event::PeerGone(from));
@@ -358,6 +363,6 @@ impl Incoming {
                 }
             }
         }
-        guest.connection.close(registry);
+        inbound.connection.close(registry);
     }
 }

@@ -14,7 +14,7 @@ const CLIENTS_MAX: usize = 400;
 pub const ACCEPTED_MAX: usize = 500;
 
 /// Distinct rejection reasons that are logged.
-pub const REFUSALS_TOLD_MAX: usize = 1_000;
+pub const REFUSALS_LOGGED_MAX: usize = 1_000;
 
 /// Connections accepted per turn, so that a connection storm does not starve other work.
 pub const ACCEPTS_PER_TURN: usize = 64;

@@ -24,7 +24,7 @@ use crate::storage::Identity;
 
 /// This node's side of the handshake.
 #[derive(Debug)]
-pub(super) struct Us {
+pub(super) struct LocalNode {
     pub(super) identity: Identity,
     /// Our data directory's id.
     pub(super) directory: DirectoryId,
@@ -124,7 +124,12 @@ impl Link {
         Ok(())
     }
 
-    pub(super) fn turn(&mut self, us: &Us, scratch: &mut [u8; READ_BYTES], now: Instant) -> Result<(), End> {
+    pub(super) fn turn(
+        &mut self,
+        us: &LocalNode,
+        scratch: &mut [u8; READ_BYTES],
+        now: Instant,
+    ) -> Result<(), End> {
         match &mut self.phase {
             Phase::Vacant | Phase::Resting { .. } => Ok(()),
             Phase::Connecting { connection, since } => {
@@ -175,8 +180,8 @@ impl Link {
         matches!(self.phase, Phase::Up { .. })
     }
 
-    fn greet(&mut self, us: &Us, now: Instant) {
-        let Us { identity, directory, address, founders } = us;
+    fn greet(&mut self, us: &LocalNode, now: Instant) {
+        let LocalNode { identity, directory, address, founders } = us;
         let phase = std::mem::replace(&mut self.phase, Phase::Resting { until: now });
         let Phase::Connecting { mut connection, since } = phase else {
             unreachable!("only a connecting link greets")

@@ -18,25 +18,25 @@ use tracing::{debug, info, warn};
 use super::connection::End;
 use super::incoming::Event;
 use super::limits::{LINKS_MAX, PEER_OUT_BYTES_MAX, READ_BYTES, REDIAL_MS};
-use super::link::{Link, Phase, Us};
+use super::link::{Link, LocalNode, Phase};
 use crate::raft;
 
 /// All links of a node.
 #[derive(Debug)]
 pub(super) struct Links {
-    us: Us,
+    us: LocalNode,
     /// Address overrides from `--dial`.
     dial: BTreeMap<NodeId, SocketAddr>,
     /// Addresses from `--member`, useful if the log's are out of date.
     flags: BTreeMap<NodeId, SocketAddr>,
     /// Advertised addresses of the members and, below, of the peers that connected to us.
     members: BTreeMap<NodeId, String>,
-    guests: BTreeMap<NodeId, String>,
+    inbounds: BTreeMap<NodeId, String>,
     /// Slots, which are reused. A slot's index determines its token.
     links: Vec<Link>,
     by_node: BTreeMap<NodeId, usize>,
     first_token: usize,
-    chance: Pcg64,
+    rng: Pcg64,
     /// Unreported disconnections and, below, new connections.
     closed: Vec<NodeId>,
     up: Vec<NodeId>,
@@ -47,22 +47,22 @@ pub(super) struct Links {
 impl Links {
     /// Creates an empty set that uses [`LINKS_MAX`] tokens from `first_token`.
     pub(super) fn new(
-        us: Us,
+        us: LocalNode,
         dial: BTreeMap<NodeId, SocketAddr>,
         flags: BTreeMap<NodeId, SocketAddr>,
         first_token: usize,
-        chance: Pcg64,
+        rng: Pcg64,
     ) -> Self {
         Links {
             us,
             dial,
             flags,
             members: BTreeMap::new(),
-            guests: BTreeMap::new(),
+            inbounds: BTreeMap::new(),
             links: Vec::new(),
             by_node: BTreeMap::new(),
             first_token,
-            chance,
+            rng,
             closed: Vec::new(),
             up: Vec::new(),
             disowned_by: BTreeMap::new(),
@@ -77,18 +77,24 @@ impl Links {
     }
 
     /// Records that a peer connected to us, and ends the reconnect delay of our link to it.
-    pub(super) fn came(&mut self, guest: NodeId, address: Option<String>, registry: &Registry, now: Instant) {
-        let link = self.by_node.get(&guest).and_then(|&place| self.links.get_mut(place));
+    pub(super) fn came(
+        &mut self,
+        inbound: NodeId,
+        address: Option<String>,
+        registry: &Registry,
+        now: Instant,
+    ) {
+        let link = self.by_node.get(&inbound).and_then(|&place| self.links.get_mut(place));
         if let Some(Link { phase: Phase::Resting { until }, .. }) = link {
             *until = now;
         }
         if let Some(address) =
-            address.filter(|_| guest != self.us.identity.node && self.guests.len() < LINKS_MAX)
+            address.filter(|_| inbound != self.us.identity.node && self.inbounds.len() < LINKS_MAX)
         {
             let said = address.parse().ok();
-            self.guests.insert(guest, address);
+            self.inbounds.insert(inbound, address);
             self.relink(registry, now);
-            let link = self.by_node.get(&guest).and_then(|&place| self.links.get_mut(place));
+            let link = self.by_node.get(&inbound).and_then(|&place| self.links.get_mut(place));
             if let Some(link) = link.filter(|link| matches!(link.phase, Phase::Resting { .. })) {
                 // Prefer the address that the peer has just advertised.
                 let place = link.addresses.iter().position(|address| Some(*address) == said);
@@ -98,8 +104,8 @@ impl Links {
     }
 
     /// Records that a peer's inbound connection ended.
-    pub(super) fn gone(&mut self, guest: NodeId, registry: &Registry, now: Instant) {
-        self.guests.remove(&guest);
+    pub(super) fn gone(&mut self, inbound: NodeId, registry: &Registry, now: Instant) {
+        self.inbounds.remove(&inbound);
         self.relink(registry, now);
     }
 
@@ -159,7 +165,7 @@ impl Links {
     /// Each peer's candidate addresses: from the log, from its handshake, then from the flags.
     fn wanted(&self) -> BTreeMap<NodeId, Vec<SocketAddr>> {
         let mut wanted: BTreeMap<NodeId, Vec<SocketAddr>> = BTreeMap::new();
-        for (&node, text) in self.members.iter().chain(&self.guests) {
+        for (&node, text) in self.members.iter().chain(&self.inbounds) {
             match self.dial.get(&node).copied().map_or_else(|| text.parse(), Ok) {
                 Ok(address) => wanted.entry(node).or_default().push(address),
                 Err(_) => warn!(peer = %node, address = text, "no address to dial"),
@@ -295,7 +301,7 @@ impl Links {
     }
 
     fn end(&mut self, place: usize, end: &End, registry: &Registry, now: Instant) {
-        let rest = Duration::from_millis(self.chance.random_range(REDIAL_MS));
+        let rest = Duration::from_millis(self.rng.random_range(REDIAL_MS));
         let link = &mut self.links[place];
         let phase = std::mem::replace(&mut link.phase, Phase::Resting { until: now + rest });
         let address = link.address();

@@ -13,20 +13,20 @@
 //! timers fire. All limits are in `limits.rs`. A connection error closes that connection; a disk error or a
 //! violated invariant ends the process.
 
+mod admission;
 mod clock;
 mod connection;
 mod disk;
 mod error;
-mod guest;
-mod house;
+mod inbound;
 mod incoming;
 mod leaders;
 mod limits;
 mod link;
 mod links;
+mod log_once;
 mod losses;
 mod snapshots;
-mod told;
 
 use std::fmt;
 use std::io;
@@ -51,14 +51,14 @@ pub use error::ServerError;
 use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};
 use crate::storage::{Storage, StorageError};
+use admission::{Admission, unfit};
 use clock::Clock;
 use disk::{Disk, Store};
 use error::loop_error;
-use house::{House, unfit};
 use incoming::{Event, Incoming};
 use leaders::Leaders;
 use limits::{ACCEPT_REST, ACCEPTS_PER_TURN, HANDOVER_MAX, LINKS_MAX, READ_BYTES};
-use link::Us;
+use link::LocalNode;
 use links::Links;
 use losses::Losses;
 use snapshots::SnapshotThread;
@@ -174,15 +174,15 @@ impl Server {
         let waker = Waker::new(registry, WAKER).map_err(loop_error("waker"))?;
 
         // Nodes that share a seed must not reconnect in lockstep.
-        let chance = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
+        let rng = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
         let address = config.members.get(&us.node).map_or_else(String::new, ToString::to_string);
         let (dial, flags) = (config.dial.clone(), config.members.clone());
-        let said = Us { identity: us, directory, address, founders: founders.clone() };
-        let mut links = Links::new(said, dial, flags, FIRST_LINK, chance);
+        let said = LocalNode { identity: us, directory, address, founders: founders.clone() };
+        let mut links = Links::new(said, dial, flags, FIRST_LINK, rng);
         links.follow(engine.members(), registry, now);
-        let (welcome, acquaintances) = (engine.welcome(), storage.acquaintances()?);
-        let house = House { us, welcome, founders, acquaintances, failure: None };
-        let incoming = Incoming::new(house, FIRST_LINK + LINKS_MAX, now);
+        let (welcome, known_peers) = (engine.welcome(), storage.acquaintances()?);
+        let admission = Admission { us, welcome, founders, known_peers, failure: None };
+        let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
         let waker = Arc::new(waker);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
         let disk = Disk::start(storage, &waker)?;

@@ -8,9 +8,12 @@ use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Versio
 
 use super::machine::{Machine, refusal};
 
+#[doc(hidden)]
+pub use ChangeBatch as Told;
+
 /// A batch of changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct ChangeBatch {
     /// The changes, in order.
     pub changes: Vec<Change>,
     /// The position up to which the batch is complete.
@@ -31,14 +34,14 @@ impl Machine {
         of: &Interest,
         behind: Option<Mark>,
         bytes_max: usize,
-    ) -> Result<Told, RefusalReason> {
+    ) -> Result<ChangeBatch, RefusalReason> {
         let held = match self.held.get(&shard) {
             Some(held) if held.is_frozen() => return Err(RefusalReason::Frozen { shard }),
             Some(held) => held,
             None => return Err(refusal(&self.away, shard)),
         };
         let now = Mark::behind(Version { epoch: held.epoch, index: self.applied });
-        let mut told = Told { changes: Vec::new(), upto: now, bytes: 0 };
+        let mut told = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
         let Some(behind) = behind else { return Ok(told) };
         let history = held.kv.history();
         if behind < history.floor() {

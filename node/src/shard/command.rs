@@ -7,7 +7,7 @@
 //!             |  key …                             of a delete
 //!             |  key … | expected … | new …        of a compare-and-set
 //!             |  key … | transaction …             of a transaction, see `wire::txn`
-//!             |  parcel …                          of a part of a shard that moves
+//!             |  chunk …                           of a migration step
 //! ```
 //!
 //! Keys and values come last and unencoded, so that the state can share a put's bytes with the log.

@@ -9,7 +9,7 @@ use ordeal_client::wire::{GroupId, Mark, MoveId, Reply, SessionId, ShardId, enco
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
-use super::moving::{Cursor, Parcel, Part};
+use super::moving::{Chunk, Cursor, Part};
 use super::records::{Record, push, push_event, push_items, push_session};
 use crate::kv::{Item, Kv, REPLY_BYTES, Session, digest};
 use crate::mutant::mutant;
@@ -124,7 +124,7 @@ impl Export {
         kv: &Kv,
         from: &Cursor,
         bytes_max: usize,
-    ) -> Parcel {
+    ) -> Chunk {
         let mut packing = Packing { contents: Vec::with_capacity(bytes_max + bytes_max / 4), bytes_max };
         let to = match from {
             Cursor::Items { after } => packing.items(kv, after.as_deref()),
@@ -147,7 +147,7 @@ impl Export {
         let length = u32::try_from(packing.contents.len()).expect("a parcel ends with what makes it long");
         push(&mut bytes, &Record::Way { from: Cow::Borrowed(from), to: Cow::Borrowed(&to), bytes: length });
         bytes.append(&mut packing.contents);
-        Parcel { shard, from: from.clone(), to, bytes }
+        Chunk { shard, from: from.clone(), to, bytes }
     }
 }
 

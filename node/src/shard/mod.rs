@@ -31,7 +31,10 @@ mod tests_moves_random;
 #[cfg(test)]
 mod tests_moves_writes;
 
-pub use changes::Told;
+pub use changes::ChangeBatch;
 pub use command::{COMMAND_VERSION, Command, CommandError};
 pub use machine::{Applied, EPOCH_FIRST, Leftover, Machine};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotError};
+
+#[doc(hidden)]
+pub use ChangeBatch as Told;

@@ -25,6 +25,9 @@
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use Chunk as Parcel;
+
 /// A position in a shard's copy. Everything before it has been received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cursor {
@@ -193,7 +196,7 @@ pub enum Fate {
 
 /// A chunk of a migrating shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parcel {
+pub struct Chunk {
     /// The shard.
     pub shard: ShardId,
     /// Where it begins.

@@ -8,7 +8,7 @@ use ordeal_client::wire::{GroupId, MoveId, MoveStage, MoveStatus, ShardId};
 use super::export::Export;
 use super::import::{Contents, Import, way_of};
 use super::machine::{Away, Held, Leftover, LeftoverOf, Machine};
-use super::moving::{Cursor, Fate, Parcel, Seal, Stage, Step};
+use super::moving::{Chunk, Cursor, Fate, Seal, Stage, Step};
 use crate::mutant::mutant;
 
 impl Machine {
@@ -128,7 +128,7 @@ impl Machine {
 
     /// The next chunk of an exported shard, of about `bytes_max`.
     #[must_use]
-    pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Parcel> {
+    pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Chunk> {
         let held = self.held.get(&shard)?;
         let export = held.leaving.as_ref()?;
         Some(export.parcel((shard, held.epoch), &held.kv, from, bytes_max))

@@ -16,7 +16,7 @@ fn whole(epoch: u64, index: u64) -> Mark {
     Mark::behind(Version { epoch, index })
 }
 
-fn told(machine: &Machine, behind: Mark) -> Told {
+fn told(machine: &Machine, behind: Mark) -> ChangeBatch {
     machine.changes(SHARD, &ALL, Some(behind), usize::MAX).expect("it is told")
 }
 
@@ -24,7 +24,8 @@ fn told(machine: &Machine, behind: Mark) -> Told {
 fn told_in_pieces(machine: &Machine, mut behind: Mark) -> Vec<Change> {
     let mut all = Vec::new();
     loop {
-        let Told { changes, upto, .. } = machine.changes(SHARD, &ALL, Some(behind), 1).expect("it is told");
+        let ChangeBatch { changes, upto, .. } =
+            machine.changes(SHARD, &ALL, Some(behind), 1).expect("it is told");
         assert!(upto > behind || changes.is_empty(), "{upto} is behind {behind}");
         assert!(changes.len() <= 1, "one byte is enough");
         behind = upto;
@@ -112,7 +113,7 @@ fn expected() -> Vec<Change> {
 #[test]
 fn every_change_is_told_once_and_then_how_far_nothing_happened() {
     let (machine, expected) = (example(), expected());
-    let Told { changes, upto, .. } = told(&machine, Mark::BEGINNING);
+    let ChangeBatch { changes, upto, .. } = told(&machine, Mark::BEGINNING);
     assert_eq!((&changes, upto), (&expected, whole(1, 8)));
     assert_eq!(told_in_pieces(&machine, Mark::BEGINNING), expected);
     for (at, change) in expected.iter().enumerate() {

@@ -7,9 +7,9 @@ use std::path::Path;
 use ordeal_client::wire::NodeId;
 
 use super::StorageError;
-use super::roll::Roll;
+use super::node_list::NodeList;
 
-const MEMBERS: Roll = Roll { file: "members", title: "ordeal first members" };
+const MEMBERS: NodeList = NodeList { file: "members", title: "ordeal first members" };
 
 /// The initial members, if they have been recorded.
 pub(super) fn known(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {

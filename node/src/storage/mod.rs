@@ -25,15 +25,15 @@
 //!
 //! A failed write or sync is fatal and never retried. Only recovery can determine what reached the disk.
 
-mod acquaintances;
 mod durable;
 mod entry;
 mod error;
 mod first_members;
 mod identity;
 mod journal;
+mod known_peers;
+mod node_list;
 mod recovery;
-mod roll;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -46,15 +46,18 @@ use ordeal_client::wire::{DirectoryId, GroupId, NodeId};
 use ordeal_wal::media::Directory;
 use ordeal_wal::{Begun, SyncMode, Synced};
 
-pub use acquaintances::Acquaintances;
 pub(crate) use entry::decode as decode_entry;
 pub use error::StorageError;
 pub use identity::{FORMAT, Identity};
 pub use journal::Journal;
+pub use known_peers::KnownPeers;
 pub use snapshots::{SnapshotFiles, Snapshots};
 
 use crate::engine::Batch;
 use crate::raft::Recovered;
+
+#[doc(hidden)]
+pub use KnownPeers as Acquaintances;
 
 /// Storage settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,8 +171,8 @@ impl Storage {
     ///
     /// # Errors
     /// If the `peers` file cannot be read.
-    pub fn acquaintances(&self) -> Result<Acquaintances, StorageError> {
-        Acquaintances::of(&self.dir)
+    pub fn acquaintances(&self) -> Result<KnownPeers, StorageError> {
+        KnownPeers::of(&self.dir)
     }
 
     /// Makes a batch durable.

@@ -11,7 +11,7 @@ mod full_disk;
 mod layout;
 mod links;
 mod pipeline;
+mod quiesce;
 mod repair;
-mod rest;
 mod strangers;
 mod support;

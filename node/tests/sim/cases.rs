@@ -2,7 +2,7 @@
 
 use crate::args::{Args, SECONDS};
 use crate::plan::Plan;
-use crate::play::{Course, judge_alone, play};
+use crate::run::{SimResult, check_on_this_thread, play};
 use crate::script::Script;
 use crate::script_file;
 use crate::shrink;
@@ -43,7 +43,7 @@ pub fn run(args: &Args) -> bool {
         println!("test {name} ... {}", if passed.is_ok() { "ok" } else { "FAILED" });
         if passed.is_err() {
             failed += 1;
-            println!("  {}", crate::play::last_panic());
+            println!("  {}", crate::run::last_panic());
         }
     }
     println!(
@@ -58,7 +58,7 @@ fn seconds() -> u64 {
     if cfg!(debug_assertions) { SECONDS_SLOW } else { SECONDS }
 }
 
-fn play_seed(seed: u64) -> Course {
+fn play_seed(seed: u64) -> SimResult {
     let plan = Plan::new(seed, seconds());
     play(&plan, &Script::new(&plan), false)
 }
@@ -91,8 +91,8 @@ fn the_same_seed(_: &Args) {
 }
 
 /// A world whose clients read whatever the nearest node has, and which is found out.
-fn stale_world() -> (Plan, Script, Course) {
-    judge_alone();
+fn stale_world() -> (Plan, Script, SimResult) {
+    check_on_this_thread();
     let worlds = (0..10).map(|seed| Plan { stale_reads: 1, ..Plan::new(seed, 20) });
     let played = worlds.map(|plan| {
         let script = Script::new(&plan);
@@ -138,7 +138,7 @@ fn a_script_reads_back(_: &Args) {
 
 /// `ordeal run --schedule` plays the same file in its own tests.
 fn a_schedule(_: &Args) {
-    judge_alone();
+    check_on_this_thread();
     let text = include_str!("../../../tests/both_worlds.schedule");
     let (plan, script) = script_file::parse(text).expect("a schedule");
     assert_eq!((plan.nodes, plan.clients, plan.seconds), (3, 4, 8));

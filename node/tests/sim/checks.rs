@@ -19,7 +19,7 @@ use ordeal_node::raft::{Entry, Index, LogId, Membership, Payload, Role, Status, 
 
 use crate::disk::Disk;
 use crate::node::Node;
-use crate::parcel::NODES_MAX;
+use crate::packet::NODES_MAX;
 use crate::plan::Plan;
 use crate::shards::Owners;
 

@@ -13,9 +13,9 @@ use ordeal_wal::media::{Fault, Media, Memory, Tear};
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
-use crate::deaths::{Death, Power};
+use crate::crashes::{Death, Power};
 use crate::shadow::Shadow;
-use crate::shelf::Shelf;
+use crate::snapshots::Shelf;
 
 /// Small, so that the log turns to a new segment often, frees old ones and moves what is live in them.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;

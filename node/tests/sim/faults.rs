@@ -5,7 +5,7 @@ use ordeal_node::engine::{CONTROLLER, ClientKey, Input};
 use ordeal_node::raft::Role;
 
 use crate::node::REDIAL_US;
-use crate::parcel::at;
+use crate::packet::at;
 use crate::script::{Fault, Ways, When, Who, Wish};
 use crate::world::{Event, World};
 

@@ -14,21 +14,21 @@ mod args;
 mod cases;
 mod checks;
 mod client;
-mod deaths;
+mod crashes;
 mod disk;
 mod faults;
 mod node;
-mod parcel;
+mod packet;
 mod plan;
-mod play;
 mod queue;
+mod run;
 mod schedule_file;
 mod script;
 mod script_file;
 mod shadow;
 mod shards;
-mod shelf;
 mod shrink;
+mod snapshots;
 mod sweep;
 mod trace;
 mod watcher;
@@ -50,7 +50,7 @@ const FAILED: u8 = 101;
 
 fn main() -> ExitCode {
     let args = Args::from_command_line();
-    play::catch_panics();
+    run::catch_panics();
     let passed = match (&args.script, args.seeds()) {
         (Some(path), _) => from_file(&args, path),
         (None, Some(mut seeds)) if args.shrink => seeds.all(|seed| {
@@ -77,8 +77,8 @@ fn from_file(args: &Args, path: &str) -> bool {
 
 /// Plays one world, and makes it short when it fails and that is asked for.
 fn one(args: &Args, plan: &Plan, script: &Script) -> bool {
-    play::judge_alone();
-    let course = play::play(plan, script, args.trace && !args.shrink);
+    run::check_on_this_thread();
+    let course = run::play(plan, script, args.trace && !args.shrink);
     let Some(failure) = &course.failure else {
         println!("nothing failed in {} events; course {:016x}", course.events, course.hash);
         return true;

@@ -11,9 +11,9 @@ use ordeal_node::storage::StorageError;
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
-use crate::deaths::Death;
+use crate::crashes::Death;
 use crate::disk::Disk;
-use crate::parcel::{Link, Parcel, at, extent};
+use crate::packet::{Link, Parcel, at, extent};
 use crate::plan::Plan;
 use crate::script::When;
 use crate::world::{Event, Work, World};

@@ -7,7 +7,7 @@ use ordeal_harness::lab::Shape;
 use ordeal_harness::lab::disk::Trouble;
 use ordeal_harness::plan::{self, Anchor, MembersChange, PlannedFault, ReadLevel, Role, Victims, kinds};
 
-use crate::deaths::{Death, Power};
+use crate::crashes::{Death, Power};
 use crate::plan::Plan;
 use crate::script::{Act, Fault, Line, Script, Ways, When, Who, Wish, calls};
 use crate::shards::Reshape;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 0.500 c3 write 1                      client 3 writes the key that is in use in slot 1
-//! 12.340 crash n2 after 3 for 0.800     n2 dies, 3 operations of its disk further on; more of its kind in `deaths.rs`
+//! 12.340 crash n2 after 3 for 0.800     n2 dies, 3 operations of its disk further on; more of its kind in `crashes.rs`
 //! 12.900 crash leader writing after 0 for 0.200     dies at its next write: what it says is said, what it writes is lost
 //! 12.950 crash n2 voting after all for 1.000        dies when it has voted, if it does within a second, and is back in a moment
 //! 13.000 cut n1 n2 > rest for 1.000     nothing from n1 and n2 reaches the others; `<`: the other way; `<>`: both
@@ -20,7 +20,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg32;
 
-use crate::deaths::{Death, add_disk_faults, fill_disks};
+use crate::crashes::{Death, add_disk_faults, fill_disks};
 use crate::plan::{OPERATIONS_A_SECOND, Plan, SECOND_US};
 use crate::shards::{Reshape, reshapes};
 

@@ -13,7 +13,7 @@ use std::str::FromStr;
 use ordeal_client::wire::NodeId;
 use ordeal_harness::plan::Script as Schedule;
 
-use crate::deaths::Death;
+use crate::crashes::Death;
 use crate::plan::{Plan, SECOND_US};
 use crate::schedule_file;
 use crate::script::{Act, CallKind, Fault, Line, Script, Ways, When, Who, Wish};

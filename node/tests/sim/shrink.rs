@@ -5,7 +5,7 @@
 //! Each node, link and client has its own random stream, so a removal changes little else.
 
 use crate::plan::{Plan, SECOND_US};
-use crate::play::{Failure, play};
+use crate::run::{Failure, play};
 use crate::script::{Act, Line, Script};
 
 /// Worlds played, at most: some minutes for the longest.

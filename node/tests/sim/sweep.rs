@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::args::{Args, SECONDS};
 use crate::plan::Plan;
-use crate::play::{Course, judge_alone, play};
+use crate::run::{SimResult, check_on_this_thread, play};
 use crate::script::Script;
 
 /// What came of a sweep.
@@ -61,7 +61,7 @@ pub fn sweep(args: &Args, seeds: Range<u64>) -> Sum {
         for _ in 0..args.threads {
             let (sender, next, stop, end) = (sender.clone(), &next, &stop, seeds.end);
             scope.spawn(move || {
-                judge_alone();
+                check_on_this_thread();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= end {
@@ -94,7 +94,7 @@ pub fn sweep(args: &Args, seeds: Range<u64>) -> Sum {
 }
 
 impl Sum {
-    fn take(&mut self, args: &Args, seed: u64, plan: &Plan, course: &Course) {
+    fn take(&mut self, args: &Args, seed: u64, plan: &Plan, course: &SimResult) {
         self.seeds += 1;
         if let Some(failure) = &course.failure {
             self.failed += 1;
@@ -159,7 +159,7 @@ impl Sum {
 }
 
 impl Speed {
-    fn take(&mut self, course: &Course) {
+    fn take(&mut self, course: &SimResult) {
         self.simulated += Duration::from_micros(course.simulated_us);
         self.spent += course.spent;
         self.operations += course.operations;

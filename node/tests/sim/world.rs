@@ -13,7 +13,7 @@ use rand_pcg::Pcg32;
 use crate::checks::Checks;
 use crate::client::{Action, Client, Hands, Sessions};
 use crate::node::Node;
-use crate::parcel::{Link, NODES_MAX, Parcel};
+use crate::packet::{Link, NODES_MAX, Parcel};
 use crate::plan::{Plan, SECOND_US};
 use crate::queue::Queue;
 use crate::script::{Act, CallKind, Fault, Line, Script};

@@ -1,7 +1,7 @@
 //! Opening, reading and reclaiming the log. `commit.rs` writes frames and `rollover.rs` switches segments.
 
 mod commit;
-mod turn;
+mod rollover;
 
 use std::collections::VecDeque;
 use std::io;

@@ -39,7 +39,7 @@ pub(super) struct Side {
 
 /// The benchmark's results.
 #[derive(Debug, Clone)]
-pub(super) struct Sheet {
+pub(super) struct Results {
     pub(super) reads: Side,
     pub(super) writes: Side,
     /// From the end of the warm-up until the last answer.
@@ -78,7 +78,7 @@ pub(super) struct Load<'a> {
     /// With `--rate`: when the next operation is due, and whether it waited for a slot.
     due: Instant,
     is_late: bool,
-    sheet: Sheet,
+    results: Results,
     /// For the progress line.
     answered: u64,
     unanswered: u64,
@@ -108,7 +108,7 @@ impl Load<'_> {
             tickets: args.operations,
             due: now,
             is_late: false,
-            sheet: Sheet::new(),
+            results: Results::new(),
             answered: 0,
             unanswered: 0,
         })
@@ -122,7 +122,7 @@ impl Load<'_> {
         mut self,
         mut progress: Option<&mut Printer<'_>>,
         stop: &AtomicBool,
-    ) -> Result<Sheet, ClientError> {
+    ) -> Result<Results, ClientError> {
         let failed = |error: io::Error| ClientError::Config(format!("event queue: {error}"));
         let started = Instant::now();
         let from = started + self.args.warm_up;
@@ -156,7 +156,7 @@ impl Load<'_> {
         if let Some(printer) = progress {
             printer.progress("");
         }
-        Ok(self.sheet)
+        Ok(self.results)
     }
 
     /// Starts the operations that are due. Returns the time until the next, or `None` at the end.
@@ -192,7 +192,7 @@ impl Load<'_> {
         let Some(rate) = self.args.rate else { return };
         let time = schedule.end - self.due.max(schedule.from);
         let due = u64::try_from(time.as_nanos().div_ceil(interval(rate).as_nanos())).unwrap_or(u64::MAX);
-        self.sheet.never_begun = self.tickets.map_or(due, |left| left.min(due));
+        self.results.never_begun = self.tickets.map_or(due, |left| left.min(due));
         self.due = schedule.end;
     }
 
@@ -234,12 +234,12 @@ impl Load<'_> {
         let count = if done.outcome.is_ok() { &mut self.answered } else { &mut self.unanswered };
         *count += 1;
         if is_measured {
-            self.sheet.note(
+            self.results.note(
                 kind,
                 done.outcome.map(|(_, reply)| matches!(reply, Reply::Value(None))),
                 now.saturating_duration_since(begun),
             );
-            self.sheet.time = now - schedule.from;
+            self.results.time = now - schedule.from;
         }
     }
 }
@@ -249,10 +249,10 @@ fn interval(rate: u64) -> Duration {
     Duration::from_secs(1).div_f64(rate as f64)
 }
 
-impl Sheet {
-    fn new() -> Sheet {
+impl Results {
+    fn new() -> Results {
         let (reads, writes) = (Side::new(), Side::new());
-        Sheet { reads, writes, time: Duration::ZERO, error: None, never_begun: 0 }
+        Results { reads, writes, time: Duration::ZERO, error: None, never_begun: 0 }
     }
 
     fn note(&mut self, kind: Kind, is_absent: Result<bool, ClientError>, took: Duration) {

@@ -143,7 +143,7 @@ pub(super) fn bench(
     }
     let shown = progress.then_some(printer as &mut Printer<'_>);
     match Load::new(config, args).and_then(|load| load.run(shown, &stop)) {
-        Ok(sheet) => report::report(args, &sheet, printer),
+        Ok(results) => report::report(args, &results, printer),
         Err(error) => printer.say(
             &format!("error: {error}\nhint: is there a file descriptor left? see `ulimit -n`"),
             Exit::NotDone,

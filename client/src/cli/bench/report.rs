@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::load::{Sheet, Side};
+use super::load::{Results, Side};
 use super::{BenchArgs, Distribution};
 use crate::cli::Exit;
 use crate::cli::outcome::{JSON_VERSION, Printer};
@@ -18,16 +18,16 @@ const QUANTILE_NAMES: [&str; 4] = ["p50_us", "p99_us", "p99_9_us", "max_us"];
 const HINT: &str = "`ordeal kv status` with the same endpoints shows which nodes answer";
 
 /// Prints the results. Succeeds if any operation did.
-pub(super) fn report(args: &BenchArgs, sheet: &Sheet, printer: &mut Printer<'_>) -> Exit {
-    let mut all = sheet.reads.clone();
-    all.add(&sheet.writes);
+pub(super) fn report(args: &BenchArgs, results: &Results, printer: &mut Printer<'_>) -> Exit {
+    let mut all = results.reads.clone();
+    all.add(&results.writes);
     let exit = if all.done() > 0 { Exit::Done } else { Exit::NotDone };
     if printer.json {
-        printer.line(&json_of(args, sheet, &all, exit), exit);
+        printer.line(&json_of(args, results, &all, exit), exit);
     } else {
-        printer.result(table(args, sheet, &all).as_bytes(), exit);
+        printer.result(table(args, results, &all).as_bytes(), exit);
     }
-    let reason = sheet.error.iter().map(|error| format!("; one of them: {error}")).collect::<String>();
+    let reason = results.error.iter().map(|error| format!("; one of them: {error}")).collect::<String>();
     let lost = all.failed + all.unknown;
     match exit {
         Exit::NotDone if lost == 0 => printer.say(
@@ -59,10 +59,10 @@ pub(super) fn per_second(count: u64, time: Duration) -> f64 {
     if time.is_zero() { 0.0 } else { count as f64 / time.as_secs_f64() }
 }
 
-fn table(args: &BenchArgs, sheet: &Sheet, all: &Side) -> String {
-    let sides = [("reads", &sheet.reads), ("writes", &sheet.writes), ("both", all)];
+fn table(args: &BenchArgs, results: &Results, all: &Side) -> String {
+    let sides = [("reads", &results.reads), ("writes", &results.writes), ("both", all)];
     let mut rows = vec![HEADINGS.map(str::to_owned)];
-    rows.extend(sides.map(|(name, side)| row(name, side, sheet.time)));
+    rows.extend(sides.map(|(name, side)| row(name, side, results.time)));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: [usize; HEADINGS.len()] = std::array::from_fn(width);
     let mut text = format!(
@@ -76,19 +76,19 @@ fn table(args: &BenchArgs, sheet: &Sheet, all: &Side) -> String {
         args.keys,
         distribution(args.distribution),
         args.seed,
-        sheet.time.as_secs_f64()
+        results.time.as_secs_f64()
     );
     for row in &rows {
         text += &format!("{:<1$}", row[0], widths[0]);
         row.iter().zip(widths).skip(1).for_each(|(cell, width)| text += &format!("  {cell:>width$}"));
         text.push('\n');
     }
-    if sheet.reads.absent > 0 {
+    if results.reads.absent > 0 {
         let hint = "`ordeal kv bench --reads 0` writes keys";
-        text += &format!("{} reads found no value, and are quicker: {hint}\n", sheet.reads.absent);
+        text += &format!("{} reads found no value, and are quicker: {hint}\n", results.reads.absent);
     }
-    if sheet.never_begun > 0 {
-        text += &format!("never begun: {}, which were due while all clients waited\n", sheet.never_begun);
+    if results.never_begun > 0 {
+        text += &format!("never begun: {}, which were due while all clients waited\n", results.never_begun);
     }
     text
 }
@@ -106,7 +106,7 @@ fn quantiles_us(side: &Side) -> [Option<u64>; 4] {
     QUANTILES.map(|quantile| (side.done() > 0).then(|| side.latency_us.value_at_quantile(quantile)))
 }
 
-fn json_of(args: &BenchArgs, sheet: &Sheet, all: &Side, exit: Exit) -> Map<String, Value> {
+fn json_of(args: &BenchArgs, results: &Results, all: &Side, exit: Exit) -> Map<String, Value> {
     let mut line = beginning(exit);
     line.insert("clients".into(), json!(args.clients));
     line.insert("connections".into(), json!(args.connections()));
@@ -117,13 +117,13 @@ fn json_of(args: &BenchArgs, sheet: &Sheet, all: &Side, exit: Exit) -> Map<Strin
     line.insert("keys".into(), json!(args.keys));
     line.insert("distribution".into(), json!(distribution(args.distribution)));
     line.insert("seed".into(), json!(args.seed));
-    line.insert("time_us".into(), json!(us(sheet.time)));
-    line.insert("never_begun".into(), json!(sheet.never_begun));
-    line.insert("absent".into(), json!(sheet.reads.absent));
-    for (name, side) in [("reads", &sheet.reads), ("writes", &sheet.writes), ("both", all)] {
-        line.insert(name.into(), json_of_side(side, sheet.time));
+    line.insert("time_us".into(), json!(us(results.time)));
+    line.insert("never_begun".into(), json!(results.never_begun));
+    line.insert("absent".into(), json!(results.reads.absent));
+    for (name, side) in [("reads", &results.reads), ("writes", &results.writes), ("both", all)] {
+        line.insert(name.into(), json_of_side(side, results.time));
     }
-    if let Some(error) = &sheet.error {
+    if let Some(error) = &results.error {
         line.insert("error".into(), json!(error));
     }
     line

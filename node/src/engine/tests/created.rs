@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{
-    AdminChange, Decision, DirectoryId, GroupId, NodeId, Objection, RefusalReason, Reply, RequestBody,
+    AdminChange, Decision, DirectoryId, GroupId, NodeId, RefusalReason, RejectReason, Reply, RequestBody,
 };
 
 use super::moves::{admin, leader, newest, owner, until, write};
@@ -111,7 +111,7 @@ fn a_group_is_made_on_its_nodes_and_gets_its_share() {
     let base = newest(&rig).number;
     assert_eq!(
         admin(&mut rig, 2, base, creation(3, [4, 5, 6])),
-        Decision::Refused(Objection::GroupWasThere { group: G3 })
+        Decision::Refused(RejectReason::GroupWasThere { group: G3 })
     );
     let members = [4, 5, 6].map(|node| (NodeId(node), format!("n{node}.test:4000"))).into();
     admin(&mut rig, 3, base, AdminChange::Join([(G3, members)].into()));
@@ -254,12 +254,12 @@ fn what_makes_no_sense_makes_no_group() {
     let members = [(N4, "n4.test:4000".to_owned())].into();
     assert_eq!(ask(2, AdminChange::Join([(G3, members)].into())), unfit("g3 has never existed"));
     let refused = |objection| Reply::Decided(Decision::Refused(objection));
-    assert_eq!(ask(3, creation(1, [4, 5, 6])), refused(Objection::GroupThere { group: G1 }));
+    assert_eq!(ask(3, creation(1, [4, 5, 6])), refused(RejectReason::GroupThere { group: G1 }));
     let AdminChange::Create { groups, mut directories } = creation(3, [4, 5, 6]) else {
         panic!("made above")
     };
     directories.remove(&N4);
-    assert_eq!(ask(4, AdminChange::Create { groups, directories }), refused(Objection::Directories));
+    assert_eq!(ask(4, AdminChange::Create { groups, directories }), refused(RejectReason::Directories));
     assert_eq!(newest(&rig).number, base);
     assert!(rig.engines.values().all(|engine| engine.member(G3).is_none()));
 }

@@ -7,6 +7,6 @@ mod driver;
 mod frozen;
 mod members;
 mod moves;
-mod rest;
+mod quiesce;
 mod rig;
 mod space;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{
-    AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Objection, ReadLevel, RefusalReason,
+    AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, ReadLevel, RefusalReason, RejectReason,
     Reply, RequestBody, SessionId, ShardId, WriteOp,
 };
 
@@ -229,11 +229,11 @@ fn a_group_that_leaves_owns_nothing_and_joins_again() {
     // Nothing is changed by what makes no sense.
     let base = newest(&rig).number;
     let last = AdminChange::Leave(BTreeSet::from([G2]));
-    assert_eq!(admin(&mut rig, 2, base, last), Decision::Refused(Objection::LastGroup));
+    assert_eq!(admin(&mut rig, 2, base, last), Decision::Refused(RejectReason::LastGroup));
     let nowhere = AdminChange::Move { shard: ShardId(0), to: GroupId(9) };
     assert_eq!(
         admin(&mut rig, 3, base, nowhere),
-        Decision::Refused(Objection::GroupUnknown { group: GroupId(9) })
+        Decision::Refused(RejectReason::GroupUnknown { group: GroupId(9) })
     );
     let outdated = AdminChange::Move { shard: ShardId(0), to: G2 };
     assert!(matches!(admin(&mut rig, 4, 1, outdated), Decision::Conflict { .. }));

@@ -9,11 +9,11 @@ use ordeal_client::wire::{
 use tracing::warn;
 
 use super::limits::clients_max;
-use crate::storage::{Acquaintances, Identity, StorageError};
+use crate::storage::{Identity, KnownPeers, StorageError};
 
 /// The state needed to answer a handshake.
 #[derive(Debug)]
-pub(super) struct House {
+pub(super) struct Admission {
     /// This node's identity.
     pub us: Identity,
     /// The reply to an accepted handshake.
@@ -21,12 +21,12 @@ pub(super) struct House {
     /// The initial members; empty if this node joined later.
     pub founders: Vec<NodeId>,
     /// The other nodes.
-    pub acquaintances: Acquaintances,
+    pub known_peers: KnownPeers,
     /// A fatal error from persisting a peer's identity.
     pub failure: Option<StorageError>,
 }
 
-impl House {
+impl Admission {
     /// Decides whether to accept a handshake, given the current number of clients.
     pub(super) fn admit(&mut self, hello: &Hello, clients: usize) -> Result<(), HandshakeRefusal> {
         if hello.magic != MAGIC || hello.version != PROTOCOL_VERSION {
@@ -60,11 +60,11 @@ impl House {
     /// The highest known node id.
     fn newest(&self) -> NodeId {
         let members = self.welcome.members.iter().map(|&(member, _)| member);
-        members.chain(self.acquaintances.newest()).fold(self.us.node, NodeId::max)
+        members.chain(self.known_peers.newest()).fold(self.us.node, NodeId::max)
     }
 
     fn recognize(&mut self, from: NodeId, directory: DirectoryId) -> Result<(), HandshakeRefusal> {
-        match self.acquaintances.recognize(from, directory) {
+        match self.known_peers.recognize(from, directory) {
             Ok(true) => Ok(()),
             Ok(false) => {
                 warn!(

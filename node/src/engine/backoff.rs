@@ -4,12 +4,12 @@ use std::ops::RangeInclusive;
 
 /// Ticks until the next try.
 #[derive(Debug, Default)]
-pub(super) struct Pause {
+pub(super) struct Backoff {
     left: u32,
     last: u32,
 }
 
-impl Pause {
+impl Backoff {
     /// Advances time by one tick.
     pub(super) fn tick(&mut self) {
         self.left = self.left.saturating_sub(1);

@@ -6,8 +6,8 @@ use super::core::Core;
 use super::links::LinkId;
 use super::ops::{OpId, Stage};
 use crate::classify::{Disposition, classify};
-use crate::course::{Aim, Next, Stop};
 use crate::error::LinkError;
+use crate::retry::{Aim, Next, Stop};
 use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId};
 
 /// On a busy but responsive connection, a request waits up to this many attempt timeouts before a retry.
@@ -15,10 +15,10 @@ const BUSY_TIMES: u32 = 4;
 
 impl Core {
     /// Handles the reply to an operation.
-    pub(super) fn judge(&mut self, id: OpId, link: LinkId, node: NodeId, reply: Reply) {
+    pub(super) fn on_reply(&mut self, id: OpId, link: LinkId, node: NodeId, reply: Reply) {
         let group = self.ops.expect(id).shard.map(|shard| self.group(Aim::Leader(shard)));
         let op = self.ops.expect(id);
-        match classify(&mut self.router, &mut op.course, group, &op.body, node, reply) {
+        match classify(&mut self.router, &mut op.retry, group, &op.body, node, reply) {
             Disposition::Answer(reply) => self.finish(id, Ok((node, reply))),
             Disposition::Retry(next) => self.next(id, next),
             Disposition::Reconnect(next) => {
@@ -37,7 +37,7 @@ impl Core {
         if let (Some(shard), Some((session, _))) = (shard, number) {
             self.forget_session(shard, Some(session));
         }
-        if self.ops.expect(id).course.may_be_received {
+        if self.ops.expect(id).retry.may_be_received {
             return self.stop(id, Stop::SessionLost { node, reason });
         }
         self.next(id, Next::Pause);
@@ -62,39 +62,39 @@ impl Core {
         let address = known.place.address.clone();
         let is_busy = !known.is_receiving && known.heard > at + patience / 2;
         let op = self.ops.expect(id);
-        let until = op.course.deadline.min(known.heard + self.attempt_timeout);
+        let until = op.retry.deadline.min(known.heard + self.attempt_timeout);
         if known.is_receiving && self.now < until {
             // A large reply is arriving and may be this one. A retry would only restart it.
             op.stage = Stage::Sent { link, at, patience: until - at };
             return;
         }
-        let longer = (patience * 2).min(op.course.deadline.saturating_duration_since(at));
+        let longer = (patience * 2).min(op.retry.deadline.saturating_duration_since(at));
         if is_busy && patience < longer && patience < self.attempt_timeout * BUSY_TIMES {
             // The request is probably queued at the node, where a duplicate would only add load.
             op.stage = Stage::Sent { link, at, patience: longer };
             return;
         }
-        op.course.may_be_received = true;
+        op.retry.may_be_received = true;
         self.request_is_over(link);
         self.failed_at(id, &address, &error);
     }
 
     pub(super) fn failed_at(&mut self, id: OpId, address: &str, error: &LinkError) {
-        let course = &mut self.ops.expect(id).course;
-        course.failed(address, error, self.attempt_timeout);
-        if course.met_only_strangers(self.router.endpoints()) {
+        let retry = &mut self.ops.expect(id).retry;
+        retry.failed(address, error, self.attempt_timeout);
+        if retry.met_only_strangers(self.router.endpoints()) {
             return self.stop(id, Stop::Strangers(format!("{address}: {error}")));
         }
         self.next(id, Next::Pause);
     }
 
     pub(super) fn next(&mut self, id: OpId, next: Next) {
-        let course = &mut self.ops.expect(id).course;
-        if next == Next::Follow && course.hop() {
+        let retry = &mut self.ops.expect(id).retry;
+        if next == Next::Follow && retry.hop() {
             let id = self.ops.renew(id, Stage::Queued);
             return self.ready.push_back(id);
         }
-        match course.pause(self.now, &mut self.jitter) {
+        match retry.pause(self.now, &mut self.jitter) {
             Ok(pause) => {
                 self.ops.renew(id, Stage::Paused { until: self.now + pause });
             }

@@ -88,16 +88,16 @@ impl Side {
     }
 
     /// Looks, and applies what it proposes, until it proposes nothing more; gives the other wishes.
-    pub(super) fn look(&mut self) -> Vec<Wish> {
+    pub(super) fn look(&mut self) -> Vec<Action> {
         let mut others = Vec::new();
         loop {
             self.mover.look(&self.machine, self.controller.latest());
-            let wishes: Vec<Wish> = self.mover.wishes().collect();
+            let wishes: Vec<Action> = self.mover.wishes().collect();
             let before = self.machine.applied();
             for wish in wishes {
                 match wish {
-                    Wish::Propose(command) => self.apply(&command),
-                    Wish::Tell(..) | Wish::Ended { .. } => others.push(wish),
+                    Action::Propose(command) => self.apply(&command),
+                    Action::Tell(..) | Action::Ended { .. } => others.push(wish),
                 }
             }
             if self.machine.applied() == before {
@@ -106,13 +106,13 @@ impl Side {
         }
     }
 
-    pub(super) fn hear(&mut self, from: GroupId, message: Message) -> Vec<Wish> {
+    pub(super) fn hear(&mut self, from: GroupId, message: Message) -> Vec<Action> {
         self.mover.hear(&self.machine, from, message);
         self.look()
     }
 
     /// What it wishes while so much time passes.
-    pub(super) fn pass(&mut self, ticks: u64) -> Vec<Wish> {
+    pub(super) fn pass(&mut self, ticks: u64) -> Vec<Action> {
         let tick = |_| {
             let applied = self.machine.applied();
             self.mover.tick(applied, applied + self.waiting);
@@ -139,27 +139,27 @@ pub(super) fn progress(fate: Fate, cursor: Option<Cursor>) -> Message {
 }
 
 /// The donor tells this to the recipient.
-fn tells(message: Message) -> Wish {
-    Wish::Tell(RECIPIENT, message)
+fn tells(message: Message) -> Action {
+    Action::Tell(RECIPIENT, message)
 }
 
 /// The recipient answers this.
-fn answers(fate: Fate, cursor: Option<Cursor>) -> Wish {
-    Wish::Tell(DONOR, progress(fate, cursor))
+fn answers(fate: Fate, cursor: Option<Cursor>) -> Action {
+    Action::Tell(DONOR, progress(fate, cursor))
 }
 
 /// The controller is told so.
-fn ended(end: MoveEnd) -> Wish {
-    Wish::Ended { shard: SHARD, id: MOVE, end }
+fn ended(end: MoveEnd) -> Action {
+    Action::Ended { shard: SHARD, id: MOVE, end }
 }
 
 /// The ways of the parts among what is wished.
-fn ways(wishes: &[Wish]) -> Vec<Way> {
-    let way = |wish: &Wish| match wish {
-        Wish::Tell(_, Message::Part { way, .. } | Message::Last { way, .. }) => Some(way.clone()),
-        Wish::Tell(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
-        | Wish::Propose(_)
-        | Wish::Ended { .. } => None,
+fn ways(wishes: &[Action]) -> Vec<Way> {
+    let way = |wish: &Action| match wish {
+        Action::Tell(_, Message::Part { way, .. } | Message::Last { way, .. }) => Some(way.clone()),
+        Action::Tell(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
+        | Action::Propose(_)
+        | Action::Ended { .. } => None,
     };
     wishes.iter().filter_map(way).collect()
 }
@@ -222,7 +222,7 @@ fn parts_that_are_lost_are_sent_again_from_where_the_recipient_is() {
 }
 
 /// Its parts were lost: it asks how far the recipient is, and goes on from there.
-pub(super) fn again(donor: &mut Side) -> Vec<Wish> {
+pub(super) fn again(donor: &mut Side) -> Vec<Action> {
     assert!(donor.pass(AGAIN_TICKS).contains(&tells(offer())), "how far is it?");
     donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)))
 }
@@ -234,9 +234,9 @@ fn a_part_that_came_to_nothing_or_too_early_is_asked_for_again() {
     recipient.hear(DONOR, offer());
     let here = || Some(Cursor::START);
     let sent = donor.hear(RECIPIENT, progress(Fate::Open, here()));
-    let [Wish::Tell(_, part), next, ..] = &sent[..] else { panic!("parts are sent") };
+    let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("parts are sent") };
     recipient.mover.hear(&recipient.machine, DONOR, part.clone());
-    assert!(matches!(recipient.mover.wishes().next(), Some(Wish::Propose(_))), "a leader that is deposed");
+    assert!(matches!(recipient.mover.wishes().next(), Some(Action::Propose(_))), "a leader that is deposed");
     assert_eq!(recipient.pass(AGAIN_TICKS), [answers(Fate::Open, here())]);
     let second = ways(std::slice::from_ref(next)).remove(0);
     let early = Message::Part { shard: SHARD, id: MOVE, way: second, bytes: Vec::new() };
@@ -274,8 +274,8 @@ fn who_has_many_that_wait_copies_slower() {
         donor.pass(100);
         let sent = donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
         let bytes = sent.iter().filter_map(|wish| match wish {
-            Wish::Tell(_, Message::Part { bytes, .. }) => Some(bytes.len()),
-            Wish::Tell(..) | Wish::Propose(_) | Wish::Ended { .. } => None,
+            Action::Tell(_, Message::Part { bytes, .. }) => Some(bytes.len()),
+            Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => None,
         });
         bytes.sum::<usize>()
     };
@@ -409,7 +409,7 @@ fn a_new_leader_goes_on() {
     let mut cursor = Cursor::START;
     while let Stage::Arriving { .. } = recipient.stage() {
         for wish in donor.hear(RECIPIENT, progress(Fate::Open, Some(cursor.clone()))) {
-            let Wish::Tell(RECIPIENT, message) = wish else { panic!("{wish:?}") };
+            let Action::Tell(RECIPIENT, message) = wish else { panic!("{wish:?}") };
             recipient.hear(DONOR, message);
         }
         if let Stage::Arriving { cursor: now, .. } = recipient.stage() {
@@ -471,7 +471,7 @@ fn a_group_gives_few_shards_away_at_a_time() {
         mover.tick(0, 0);
         mover.look(&machine, controller.latest());
         for wish in mover.wishes().collect::<Vec<_>>() {
-            if let Wish::Propose(command) = wish {
+            if let Action::Propose(command) = wish {
                 machine.apply(machine.applied() + 1, &command);
             }
         }
@@ -484,7 +484,7 @@ fn a_group_gives_few_shards_away_at_a_time() {
 #[test]
 fn bytes_that_are_no_part_or_another_are_not_proposed() {
     let (mut donor, sent) = sending(2);
-    let Wish::Tell(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
+    let Action::Tell(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
     let other = Way { to: Cursor::Sessions { after: None }, ..sent[0].clone() };
     for (way, bytes) in [(sent[0].clone(), b"nonsense".to_vec()), (other, bytes)] {
         let mut recipient = Side::recipient();

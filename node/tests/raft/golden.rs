@@ -2,42 +2,42 @@
 //! after an intended change:
 //!
 //! ```sh
-//! UPDATE_GOLDENFILES=1 cargo test -p ordeal-node --test raft stories && git diff node/tests/raft/stories
+//! UPDATE_GOLDENFILES=1 cargo test -p ordeal-node --test raft golden && git diff node/tests/raft/golden
 //! ```
 //!
 //! [`runner`] lists the commands.
 
+mod format;
 mod request;
-mod teller;
-mod words;
+mod runner;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use teller::Teller;
+use runner::ScriptRunner;
 
 fn directory() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/raft/stories")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/raft/golden")
 }
 
-fn tell(name: &str) {
+fn run(name: &str) {
     let script = directory().join(name).with_extension("txt");
-    goldenscript::run(&mut Teller::default(), script).unwrap_or_else(|error| panic!("{name}: {error}"));
+    goldenscript::run(&mut ScriptRunner::default(), script).unwrap_or_else(|error| panic!("{name}: {error}"));
 }
 
-/// A test a script, named after it.
-macro_rules! stories {
+/// One test per script, named after it.
+macro_rules! golden {
     ($($name:ident)*) => {
         $(#[test]
         fn $name() {
-            tell(stringify!($name));
+            run(stringify!($name));
         })*
 
-        const TOLD: &[&str] = &[$(stringify!($name)),*];
+        const SCRIPTS: &[&str] = &[$(stringify!($name)),*];
     };
 }
 
-stories! {
+golden! {
     figure_7_followers_of_a_new_leader
     figure_8_an_old_entry_on_a_majority
     figure_8_with_the_rule
@@ -68,7 +68,7 @@ stories! {
 /// A script that no test names would be one that cannot fail.
 #[test]
 fn every_script_is_told() {
-    let told: BTreeSet<String> = TOLD.iter().map(|name| format!("{name}.txt")).collect();
+    let told: BTreeSet<String> = SCRIPTS.iter().map(|name| format!("{name}.txt")).collect();
     let files = std::fs::read_dir(directory()).expect("the scripts");
     let names = files.map(|file| file.expect("a file").file_name().into_string().expect("a name"));
     let scripts: BTreeSet<String> = names.filter(|name| name.ends_with(".txt")).collect();

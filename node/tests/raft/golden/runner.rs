@@ -1,7 +1,7 @@
 //! Runs a golden script and prints each command's effects.
 //!
 //! ```text
-//! group 3 [append_bytes=B] [chunk_bytes=B] [trailing=N]     n1 to n3, of whom nobody knows anything yet
+//! group 3 [append_bytes=B] [chunk_bytes=B] [trailing=N]     n1 to n3, with empty logs
 //! n2 remembers 1@1 x2@2 term=3 [vote=n1]    as it starts: its log, 2@2 without its content, term and vote
 //! join n4                                   a node that knows no group yet
 //!
@@ -18,7 +18,7 @@
 //! copy ...                                  the same, and it stays under way, too
 //! lose ...                                  never arrives
 //! cut n3, cut n1 n2, heal                   n3 is cut off; nothing from n1 reaches n2; all links are whole
-//! settle [hold=append]                      delivers, and what follows, until all is quiet; tells no messages
+//! settle [hold=append]                      delivers, and what follows, until all is quiet; prints no messages
 //! run 20 [hold=append]                      so many ticks of everybody, with settle after each
 //! elect n1 [hold=append]                    the others hear no leader for long enough to vote, n1 campaigns, settle
 //!
@@ -32,8 +32,8 @@ use goldenscript::{Command, Context, Runner};
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Change, HardState, Role};
 
+use super::format;
 use super::request::{Outcome, Request, parse_node};
-use super::words;
 use crate::disk::Disk;
 use crate::member::{Member, command, entry};
 use crate::net::{Net, Packet};
@@ -44,7 +44,7 @@ const SETTLE_MAX: usize = 10_000;
 const CAMPAIGNS_MAX: usize = 3;
 
 #[derive(Debug)]
-pub struct Teller {
+pub struct ScriptRunner {
     net: Net,
     slow: BTreeSet<NodeId>,
     down: BTreeSet<NodeId>,
@@ -76,9 +76,9 @@ enum Fate {
     Lost,
 }
 
-impl Default for Teller {
+impl Default for ScriptRunner {
     fn default() -> Self {
-        Teller {
+        ScriptRunner {
             net: Net::new(1),
             slow: BTreeSet::new(),
             down: BTreeSet::new(),
@@ -89,7 +89,7 @@ impl Default for Teller {
     }
 }
 
-impl Runner for Teller {
+impl Runner for ScriptRunner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
@@ -98,7 +98,7 @@ impl Runner for Teller {
     }
 }
 
-impl Teller {
+impl ScriptRunner {
     fn play(&mut self, mut request: Request) -> Outcome<()> {
         let word = request.word("a command")?;
         if let Some(who) = parse_node(&word) {
@@ -235,7 +235,7 @@ impl Teller {
         }
         for _ in 0..count {
             let member = self.member(who)?;
-            let write = member.held.front().map(|held| words::persist(&held.persist)).unwrap_or_default();
+            let write = member.held.front().map(|held| format::persist(&held.persist)).unwrap_or_default();
             member.persist();
             self.lines.push(format!("{who} has written {write}"));
             self.tell(who, Detail::All, "  ");
@@ -250,7 +250,7 @@ impl Teller {
         let slow = self.slow.contains(&who);
         let verb = if slow { "begins to write" } else { "writes" };
         loop {
-            for line in words::events(&member.events[told.events..]) {
+            for line in format::events(&member.events[told.events..]) {
                 self.lines.push(format!("{indent}{who} {line}"));
             }
             told.events = member.events.len();
@@ -258,7 +258,7 @@ impl Teller {
                 if held.persist.ticket.0 > told.ticket {
                     told.ticket = held.persist.ticket.0;
                     if detail == Detail::All {
-                        self.lines.push(format!("{indent}{who} {verb} {}", words::persist(&held.persist)));
+                        self.lines.push(format!("{indent}{who} {verb} {}", format::persist(&held.persist)));
                     }
                 }
             }
@@ -271,7 +271,7 @@ impl Teller {
         self.net.collect_from(who);
         if detail == Detail::All {
             let sent = self.net.wires.iter().skip(before);
-            self.lines.extend(sent.map(|packet| format!("{indent}{}", words::packet(packet))));
+            self.lines.extend(sent.map(|packet| format!("{indent}{}", format::packet(packet))));
         }
     }
 
@@ -282,7 +282,7 @@ impl Teller {
         let is_meant = |packet: &Packet| {
             from.is_none_or(|from| from == packet.from)
                 && to.is_none_or(|to| to == packet.to)
-                && kind.as_deref().is_none_or(|kind| kind == words::kind(&packet.message))
+                && kind.as_deref().is_none_or(|kind| kind == format::kind(&packet.message))
         };
         let meant = self.net.wires.iter().enumerate().filter(|(_, packet)| is_meant(packet));
         let mut places: Vec<usize> = meant.map(|(place, _)| place).collect();
@@ -306,7 +306,7 @@ impl Teller {
         };
         for packet in packets {
             match fate {
-                Fate::Lost => self.lines.push(format!("lost: {}", words::packet(&packet))),
+                Fate::Lost => self.lines.push(format!("lost: {}", format::packet(&packet))),
                 Fate::Delivered | Fate::Copied => self.deliver(packet, Detail::All),
             }
         }
@@ -317,7 +317,7 @@ impl Teller {
         let (to, down) = (packet.to, self.down.contains(&packet.to));
         if detail == Detail::All {
             let fate = if down { " (nobody hears it)" } else { "" };
-            self.lines.push(format!("{}{fate}", words::packet(&packet)));
+            self.lines.push(format!("{}{fate}", format::packet(&packet)));
         }
         if !down {
             self.net.deliver(packet);
@@ -336,7 +336,7 @@ impl Teller {
 
     fn settle(&mut self, hold: Option<&str>) -> Outcome<()> {
         for _ in 0..SETTLE_MAX {
-            let is_held = |packet: &Packet| hold.is_some_and(|kind| kind == words::kind(&packet.message));
+            let is_held = |packet: &Packet| hold.is_some_and(|kind| kind == format::kind(&packet.message));
             let Some(next) = self.net.wires.iter().position(|packet| !is_held(packet)) else {
                 return Ok(());
             };
@@ -376,15 +376,15 @@ impl Teller {
             .members
             .values()
             .map(|member| {
-                let mut row = words::state(member, self.down.contains(&member.config.id)).to_vec();
+                let mut row = format::state(member, self.down.contains(&member.config.id)).to_vec();
                 row.truncate(if changed { row.len() } else { row.len() - 1 });
                 row
             })
             .collect();
-        self.lines.extend(words::table(&rows));
+        self.lines.extend(format::table(&rows));
         if !self.net.wires.is_empty() {
             self.lines.push("under way:".to_owned());
-            self.lines.extend(self.net.wires.iter().map(|packet| format!("  {}", words::packet(packet))));
+            self.lines.extend(self.net.wires.iter().map(|packet| format!("  {}", format::packet(packet))));
         }
     }
 }
@@ -395,7 +395,7 @@ fn remembering(member: &Member, request: &mut Request) -> Outcome<Member> {
     let mut disk = Disk { hard_state: HardState { term, vote }, ..Disk::default() };
     while let Some(word) = request.next() {
         let (word, is_lost) = word.strip_prefix('x').map_or((&*word, false), |word| (word, true));
-        let (index, term) = words::parse_id(word).ok_or_else(|| format!("{word} is no entry"))?;
+        let (index, term) = format::parse_id(word).ok_or_else(|| format!("{word} is no entry"))?;
         if is_lost {
             disk.lost.insert(index);
         }

@@ -11,18 +11,18 @@ use ordeal_client::wire::{DirectoryId, NodeId};
 use tracing::warn;
 
 use super::StorageError;
-use super::roll::Roll;
+use super::node_list::NodeList;
 
-const PEERS: Roll = Roll { file: "peers", title: "ordeal data directories of peers" };
+const PEERS: NodeList = NodeList { file: "peers", title: "ordeal data directories of peers" };
 
 /// The directory ids of known peers.
 #[derive(Debug)]
-pub struct Acquaintances {
+pub struct KnownPeers {
     dir: PathBuf,
     met: BTreeMap<NodeId, DirectoryId>,
 }
 
-impl Acquaintances {
+impl KnownPeers {
     /// Loads the list from a data directory. A corrupt list is replaced by an empty one.
     ///
     /// # Errors
@@ -35,7 +35,7 @@ impl Acquaintances {
             }
             read => read?,
         };
-        Ok(Acquaintances { dir: dir.to_owned(), met: met.unwrap_or_default() })
+        Ok(KnownPeers { dir: dir.to_owned(), met: met.unwrap_or_default() })
     }
 
     /// The highest id among them.
@@ -69,7 +69,7 @@ mod tests {
     fn a_node_is_known_by_the_directory_in_which_it_was_first_met() {
         let dir = tempfile::tempdir().unwrap();
         for _start in 0..2 {
-            let mut all = Acquaintances::of(dir.path()).unwrap();
+            let mut all = KnownPeers::of(dir.path()).unwrap();
             for (node, directory, is_known) in [(2, 20, true), (3, 30, true), (2, 21, false), (2, 20, true)] {
                 let recognized = all.recognize(NodeId(node), DirectoryId(directory)).unwrap();
                 assert_eq!(recognized, is_known, "n{node} in {directory}");
@@ -81,15 +81,15 @@ mod tests {
     fn a_damaged_list_is_begun_anew() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(PEERS.file), "n2 who knows where\n").unwrap();
-        let mut all = Acquaintances::of(dir.path()).unwrap();
+        let mut all = KnownPeers::of(dir.path()).unwrap();
         assert!(all.newest().is_none() && all.recognize(NodeId(2), DirectoryId(20)).unwrap());
-        assert_eq!(Acquaintances::of(dir.path()).unwrap().newest(), Some(NodeId(2)));
+        assert_eq!(KnownPeers::of(dir.path()).unwrap().newest(), Some(NodeId(2)));
     }
 
     #[test]
     fn who_cannot_be_remembered_is_not_let_in() {
         let dir = tempfile::tempdir().unwrap();
-        let mut all = Acquaintances::of(&dir.path().join("gone")).unwrap();
+        let mut all = KnownPeers::of(&dir.path().join("gone")).unwrap();
         assert!(all.recognize(NodeId(2), DirectoryId(20)).is_err());
         assert!(all.recognize(NodeId(2), DirectoryId(20)).is_err(), "nor the next time");
     }

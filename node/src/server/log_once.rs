@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::limits::REFUSALS_TOLD_MAX;
+use super::limits::REFUSALS_LOGGED_MAX;
 
 /// The reasons already logged.
 #[derive(Debug, Default)]
-pub(super) struct Told(BTreeSet<String>);
+pub(super) struct LogOnce(BTreeSet<String>);
 
-impl Told {
+impl LogOnce {
     /// Records `reason` and returns whether to log it. Always false once the set is full.
     pub(super) fn is_news(&mut self, reason: String) -> bool {
-        self.0.len() < REFUSALS_TOLD_MAX && self.0.insert(reason)
+        self.0.len() < REFUSALS_LOGGED_MAX && self.0.insert(reason)
     }
 }
 
@@ -21,8 +21,8 @@ mod tests {
 
     #[test]
     fn each_is_told_once_and_not_without_end() {
-        let mut told = Told::default();
-        let tries = (0..2 * REFUSALS_TOLD_MAX).flat_map(|number| [number.to_string(), number.to_string()]);
-        assert_eq!(tries.filter(|reason| told.is_news(reason.clone())).count(), REFUSALS_TOLD_MAX);
+        let mut told = LogOnce::default();
+        let tries = (0..2 * REFUSALS_LOGGED_MAX).flat_map(|number| [number.to_string(), number.to_string()]);
+        assert_eq!(tries.filter(|reason| told.is_news(reason.clone())).count(), REFUSALS_LOGGED_MAX);
     }
 }

@@ -14,7 +14,7 @@ use crate::world::World;
 
 /// What a world leaves behind.
 #[derive(Debug)]
-pub struct Course {
+pub struct SimResult {
     pub hash: u64,
     pub events: u64,
     pub operations: u64,
@@ -60,7 +60,7 @@ thread_local! {
 }
 
 /// Makes this thread the only one that the judge uses when it is asked from here: another world has the other core.
-pub fn judge_alone() {
+pub fn check_on_this_thread() {
     thread_local! {
         static POOL: Option<rayon::ThreadPool> =
             rayon::ThreadPoolBuilder::new().num_threads(1).use_current_thread().build().ok();
@@ -86,7 +86,7 @@ pub fn last_panic() -> String {
 }
 
 /// Plays a world.
-pub fn play(plan: &Plan, script: &Script, print: bool) -> Course {
+pub fn play(plan: &Plan, script: &Script, print: bool) -> SimResult {
     let begun = processor_time();
     let mut world = World::new(plan, script, print);
     PLAYING.set(true);
@@ -101,7 +101,7 @@ pub fn play(plan: &Plan, script: &Script, print: bool) -> Course {
         Some(failure) => (Some(failure), Counts::default()),
         None => judge(&mut world),
     };
-    Course {
+    SimResult {
         hash: world.trace.hash(),
         events: world.trace.events(),
         operations: world.operations,

@@ -17,7 +17,7 @@ use super::{Message, Raft, State};
 
 /// A replica's quiescence state.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Rest {
+pub(super) struct Quiescence {
     /// Ticks for which the leader has been idle.
     idle_ticks: u32,
     /// The round in which the leader first proposed to quiesce.
@@ -72,7 +72,7 @@ impl Raft {
     /// read request without waking itself.
     pub(super) fn wake(&mut self) {
         let gave_up = self.rest.gave_up && self.leader.is_none();
-        self.rest = Rest { gave_up, ..Rest::default() };
+        self.rest = Quiescence { gave_up, ..Quiescence::default() };
     }
 
     /// Wakes for any message except those of the quiescence protocol and the endless requests of a removed

@@ -22,12 +22,12 @@ use super::error::io_error;
 
 /// A file's name and title line.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Roll {
+pub(super) struct NodeList {
     pub(super) file: &'static str,
     pub(super) title: &'static str,
 }
 
-impl Roll {
+impl NodeList {
     /// Reads the file, if it exists.
     pub(super) fn read<T: FromStr + Display>(
         self,
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_file_with_any_changed_byte_is_refused() {
-        let roll = Roll { file: "list", title: "some nodes" };
+        let roll = NodeList { file: "list", title: "some nodes" };
         let nodes = [(NodeId(1), "127.0.0.1:7101".to_owned()), (NodeId(2), "[::1]:7102".to_owned())].into();
         let text = roll.render(&nodes);
         assert_eq!(roll.parse(&text), Some(nodes));

@@ -16,9 +16,9 @@ use crate::engine::ClientKey;
 use crate::raft;
 
 #[derive(Debug)]
-pub(super) struct Guest {
+pub(super) struct Inbound {
     pub(super) connection: Connection,
-    pub(super) role: GuestRole,
+    pub(super) role: InboundRole,
     /// Whether it is in the `ready` and `unsent` lists.
     pub(super) ready: bool,
     pub(super) unsent: bool,
@@ -28,25 +28,25 @@ pub(super) struct Guest {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum GuestRole {
-    Stranger,
+pub(super) enum InboundRole {
+    Unidentified,
     Client,
     Peer(NodeId),
     Leaving,
 }
 
-impl Guest {
+impl Inbound {
     /// Wraps a connection that has not yet sent its handshake.
-    pub(super) fn new(connection: Connection, now: Instant) -> Guest {
-        Guest { connection, role: GuestRole::Stranger, ready: false, unsent: false, since: now }
+    pub(super) fn new(connection: Connection, now: Instant) -> Inbound {
+        Inbound { connection, role: InboundRole::Unidentified, ready: false, unsent: false, since: now }
     }
 
     /// Whether the connection has timed out. Call it periodically.
     pub(super) fn is_overdue(&mut self, now: Instant) -> bool {
         let limit = match self.role {
-            GuestRole::Stranger | GuestRole::Leaving => HANDSHAKE_TIMEOUT,
-            GuestRole::Peer(_) => PEER_SILENCE_MAX,
-            GuestRole::Client => {
+            InboundRole::Unidentified | InboundRole::Leaving => HANDSHAKE_TIMEOUT,
+            InboundRole::Peer(_) => PEER_SILENCE_MAX,
+            InboundRole::Client => {
                 // A listed connection is waiting for us, not stuck.
                 if !self.connection.is_stuck() || self.ready || self.unsent {
                     self.since = now;
@@ -59,7 +59,7 @@ impl Guest {
 
     /// Backpressure: we stop reading from a client that does not read its replies.
     pub(super) fn is_paused(&self) -> bool {
-        self.role == GuestRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
+        self.role == InboundRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
     }
 
     /// Adds the connection to the work lists that apply.
@@ -177,7 +177,7 @@ mod tests {
 
     /// Whether a client is overdue a long time after this has happened between us and its end, once or again
     /// and again.
-    fn is_let_go(times: u32, happen: impl Fn(&mut Guest, &mut TcpStream, &mut Poll)) -> bool {
+    fn is_let_go(times: u32, happen: impl Fn(&mut Inbound, &mut TcpStream, &mut Poll)) -> bool {
         let (listener, mut poll) = (TcpListener::bind("127.0.0.1:0").unwrap(), Poll::new().unwrap());
         let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (ours, remote) = listener.accept().unwrap();
@@ -185,30 +185,30 @@ mod tests {
         let connection =
             Connection::new(mio::net::TcpStream::from_std(ours), remote, poll.registry(), Token(0));
         let begun = Instant::now();
-        let mut guest = Guest { role: GuestRole::Client, ..Guest::new(connection.unwrap(), begun) };
+        let mut inbound = Inbound { role: InboundRole::Client, ..Inbound::new(connection.unwrap(), begun) };
         (0..3).any(|look| {
             if look < times {
-                happen(&mut guest, &mut theirs, &mut poll);
+                happen(&mut inbound, &mut theirs, &mut poll);
             }
-            guest.is_overdue(begun + look * CLIENT_STUCK_MAX)
+            inbound.is_overdue(begun + look * CLIENT_STUCK_MAX)
         })
     }
 
-    fn a_byte_comes(guest: &mut Guest, theirs: &mut TcpStream, poll: &mut Poll) {
+    fn a_byte_comes(inbound: &mut Inbound, theirs: &mut TcpStream, poll: &mut Poll) {
         theirs.write_all(&[1]).unwrap();
         let mut events = Events::with_capacity(1);
-        while !guest.connection.has_work() {
+        while !inbound.connection.has_work() {
             poll.poll(&mut events, None).unwrap();
-            events.iter().for_each(|event| guest.connection.note(event));
+            events.iter().for_each(|event| inbound.connection.note(event));
         }
-        guest.connection.read_turn(&mut [0; READ_BYTES]).unwrap();
+        inbound.connection.read_turn(&mut [0; READ_BYTES]).unwrap();
     }
 
-    fn answers_pile_up(guest: &mut Guest, _: &mut TcpStream, _: &mut Poll) {
+    fn answers_pile_up(inbound: &mut Inbound, _: &mut TcpStream, _: &mut Poll) {
         let answer = ByteBuf::from(vec![0; 1 << 20]);
-        while guest.connection.waiting_bytes() == 0 {
-            assert!(guest.connection.send(Kind::Reply, GroupId(0), &answer, CLIENT_OUT_BYTES_MAX));
-            guest.connection.flush().unwrap();
+        while inbound.connection.waiting_bytes() == 0 {
+            assert!(inbound.connection.send(Kind::Reply, GroupId(0), &answer, CLIENT_OUT_BYTES_MAX));
+            inbound.connection.flush().unwrap();
         }
     }
 
@@ -218,9 +218,9 @@ mod tests {
         assert!(is_let_go(1, answers_pile_up), "it reads nothing");
         assert!(!is_let_go(0, a_byte_comes), "idle");
         assert!(!is_let_go(3, a_byte_comes), "slow");
-        let is_held = is_let_go(1, |guest, theirs, poll| {
-            a_byte_comes(guest, theirs, poll);
-            guest.ready = true;
+        let is_held = is_let_go(1, |inbound, theirs, poll| {
+            a_byte_comes(inbound, theirs, poll);
+            inbound.ready = true;
         });
         assert!(!is_held, "it is we who do not read");
     }

@@ -61,7 +61,7 @@ pub(crate) enum Next {
 
 /// The retry state of one operation.
 #[derive(Debug)]
-pub(crate) struct Course {
+pub(crate) struct RetryState {
     started: Instant,
     pub(crate) deadline: Instant,
     attempts: u32,
@@ -77,9 +77,9 @@ pub(crate) struct Course {
     pub(crate) may_be_received: bool,
 }
 
-impl Course {
-    pub(crate) fn new(now: Instant, time: Duration) -> Course {
-        Course {
+impl RetryState {
+    pub(crate) fn new(now: Instant, time: Duration) -> RetryState {
+        RetryState {
             started: now,
             deadline: now + time,
             attempts: 0,
@@ -179,7 +179,7 @@ impl Course {
     }
 
     /// Adds the attempts that another operation made on this one's behalf.
-    pub(crate) fn inherit(&mut self, other: &Course) {
+    pub(crate) fn inherit(&mut self, other: &RetryState) {
         self.attempts += other.attempts;
         if self.last.is_none() {
             self.last.clone_from(&other.last);
