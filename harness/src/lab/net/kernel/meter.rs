@@ -19,6 +19,9 @@ const PACE: Duration = Duration::from_millis(1);
 const PACE_PER_LINK: Duration = Duration::from_micros(200);
 /// A probe that is so late, beyond what was asked for, will not come: for a machine under load.
 const GRACE: Duration = Duration::from_millis(50);
+/// Probes of a restored link may still pass through the shaper, which lags on a busy machine. Each failed round
+/// doubles their grace and their spacing, up to this factor.
+const BACKOFF_MAX: u32 = 8;
 /// Round, from, to, number, time, and a sum over them.
 const PROBE_BYTES: usize = 40;
 /// Of IPv4 and UDP.
@@ -61,13 +64,17 @@ impl Meter {
     /// # Errors
     /// When they have not in the time that it takes, and what was seen instead.
     pub(crate) fn prove(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
-        let deadline = Instant::now() + PATIENCE + treatment.wait_max() + time_until_seen(links, treatment);
+        let (mut backoff, backoff_max) = (1, if treatment.is_none() { BACKOFF_MAX } else { 1 });
+        let deadline = Instant::now()
+            + PATIENCE * backoff_max
+            + treatment.wait_max()
+            + time_until_seen(links, treatment);
         loop {
-            let readings = self.measure(links, treatment, deadline)?;
+            let readings = self.measure(links, treatment, backoff, deadline)?;
             match all_show(&readings, treatment) {
                 Ok(()) => return Ok(readings.into_values().sum::<Reading>().proof(treatment)),
                 // What an earlier treatment left behind is no proof of this one: another round.
-                Err(_) if Instant::now() < deadline => {}
+                Err(_) if Instant::now() < deadline => backoff = backoff_max.min(2 * backoff),
                 Err(missing) => bail!("{missing}"),
             }
         }
@@ -107,25 +114,34 @@ impl Meter {
         &self,
         links: &BTreeSet<Link>,
         treatment: &Treatment,
+        backoff: u32,
         deadline: Instant,
     ) -> anyhow::Result<BTreeMap<Link, Reading>> {
         let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
         *round += 1;
         let mut courses: BTreeMap<Link, Course> =
             links.iter().map(|&link| (link, Course::default())).collect();
-        let pace = pace(links);
+        let pace = pace(links) * backoff;
         // Twice what a slow line carries.
         let bits = u128::from(treatment.rate_kbit) * 2 * pace.as_millis();
         let per_pace = usize::try_from(bits / 8).expect("a line is not that fast").max(PROBE_BYTES);
         let (count, bytes) = (per_pace.div_ceil(PROBE_BYTES_MAX), per_pace.min(PROBE_BYTES_MAX));
-        let ripens = treatment.wait_max() + GRACE;
+        let ripens = treatment.wait_max() + GRACE * backoff;
         let silence = if treatment.hold { SILENCE } else { Duration::ZERO };
         let (start, mut sent) = (Instant::now(), 0u32);
         loop {
             if start.elapsed() >= pace * sent {
-                for (&link, course) in &mut courses {
+                let mut read_at = Instant::now();
+                for link in links {
+                    let course = courses.get_mut(link).expect("every link has a course");
                     for _ in 0..count {
-                        self.send(link, *round, course, bytes)?;
+                        self.send(*link, *round, course, bytes)?;
+                    }
+                    // A probe is timed until it is read. On a busy machine, sending on all links first would
+                    // look like a delay.
+                    if read_at.elapsed() >= PACE {
+                        self.receive(*round, &mut courses)?;
+                        read_at = Instant::now();
                     }
                 }
                 sent += 1;
