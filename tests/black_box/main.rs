@@ -10,6 +10,7 @@ mod histories;
 mod inspect;
 mod members;
 mod mutants;
+mod nightly;
 mod picture;
 mod power;
 mod released_api;

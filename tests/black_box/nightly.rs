@@ -1,0 +1,303 @@
+//! `ordeal nightly` and rolling upgrades. Nights get a long budget and are stopped when the awaited event has
+//! happened, so the tests do not depend on the machine's speed.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use super::picture::Browser;
+use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
+
+const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";
+const PROFILE: &str = "[[profile]]\nname = 'quick'\nargs = ['--net=proxy', '--schedule=faults']\n";
+const FAULTS: &str = "set nodes 1\nset clients 2\nset rate 100\nset time 1s\n\
+                      0.1 pause n1 for 0.1\n0.4 kill n1 for 0.1\n";
+const NIGHT: &str = "nightly --budget 1h --jobs 1 --run-time 1s --config config.toml";
+
+/// A working directory with a configuration whose runs take a second.
+struct Fixture(tempfile::TempDir);
+
+impl Fixture {
+    fn new(config: &str) -> Fixture {
+        let fixture = Fixture(tempfile::tempdir().unwrap());
+        fixture.write("faults", FAULTS);
+        fixture.write("config.toml", &format!("{config}\n{PROFILE}"));
+        fixture
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Writes a node executable that runs `script` first, with the data directory in `$dir`.
+    fn node(&self, name: &str, script: &str) {
+        let find_dir = r#"for arg; do [ "$last" = --dir ] && dir=$arg; last=$arg; done"#;
+        self.write(name, &format!("#!/bin/sh\n{find_dir}\n{script}\nexec '{ORDEAL}' \"$@\"\n"));
+        fs::set_permissions(self.path(name), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    }
+
+    /// Writes the node `buggy`, which panics at every second start.
+    fn buggy_node(&self) {
+        self.write(
+            "panic",
+            &format!("thread 'main' panicked at src/wal.rs:7:1:\n{MARKUP} \x1b[31m\0\u{ffff}\n"),
+        );
+        let panic = self.path("panic");
+        self.node("buggy", &format!("rm \"$dir.up\" && cat {panic:?} >&2 && exit 101\ntouch \"$dir.up\""));
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = ordeal(line.split_whitespace());
+        command.current_dir(self.0.path());
+        command
+    }
+
+    fn run(&self, line: &str) -> Done {
+        done(&mut self.command(line))
+    }
+
+    /// Starts a command, and waits until `is_ready` accepts its log.
+    fn start(&self, line: &str, is_ready: impl Fn(&str) -> bool) -> Guarded {
+        let log = File::create(self.path("log")).unwrap();
+        let mut child = Guarded(self.command(line).stdout(Stdio::null()).stderr(log).spawn().unwrap());
+        let deadline = Instant::now() + Duration::from_secs(300);
+        while !is_ready(&self.read("log")) {
+            assert!(
+                child.0.try_wait().unwrap().is_none() && Instant::now() < deadline,
+                "{}",
+                self.read("log")
+            );
+            std::thread::park_timeout(Duration::from_millis(20));
+        }
+        child
+    }
+
+    /// Runs a night until its log contains `text`, completes it, and returns its report.
+    fn night(&self, store: &str, args: &str, text: &str) -> Value {
+        terminate(self.start(&format!("{NIGHT} --store {store} {args}"), |log| log.contains(text)));
+        self.report(&format!("nightly --store {store} --resume --budget 1s"))
+    }
+
+    /// Runs a command, and checks that its exit code, JSON and JUnit file agree.
+    fn report(&self, line: &str) -> Value {
+        let result = self.run(&format!("{line} --json --junit junit.xml"));
+        assert!(!result.stdout.is_empty(), "{}", result.stderr);
+        let (report, xml) = (json(&result.stdout), self.read("junit.xml"));
+        assert_eq!(report["exit"], json!(result.code));
+        let xml = roxmltree::Document::parse(&xml).unwrap();
+        let is_red = xml.descendants().any(|node| node.has_tag_name("failure") || node.has_tag_name("error"));
+        assert_eq!(is_red, report["exit"] != 0);
+        report
+    }
+
+    fn list(&self, dir: &str) -> Vec<PathBuf> {
+        fs::read_dir(self.path(dir)).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    }
+}
+
+fn terminate(mut child: Guarded) -> Option<i32> {
+    kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGTERM).unwrap();
+    child.0.wait().unwrap().code()
+}
+
+#[track_caller]
+fn assert_fields(value: &Value, expected: &Value) {
+    for (name, field) in expected.as_object().unwrap() {
+        assert_eq!(&value[name], field, "{name} of {value:#}");
+    }
+}
+
+#[test]
+fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
+    let fixture = Fixture::new("canary = []");
+    fixture.buggy_node();
+    let is_shrunk =
+        |dir: &PathBuf| fs::read_to_string(dir.join("shrunk")).is_ok_and(|text| !text.contains("pause n1"));
+    let line = format!("{NIGHT} --store s --node-bin buggy");
+    assert_eq!(terminate(fixture.start(&line, |_| fixture.list("s/work").iter().any(is_shrunk))), Some(12));
+    let group = &json(&fixture.read("s/report.json"))["groups"][0];
+    assert_fields(group, &json!({"status": "new", "shrunk_from": 2, "faults": 1}));
+    fixture.run(group["command"].as_str().unwrap().strip_prefix("ordeal").unwrap()).exits(12);
+
+    let second = fixture.report(&format!("{line} --fail-fast"));
+    assert_eq!(second["profiles"]["quick"]["runs"], 0, "the stored schedule runs first");
+    assert_fields(&second["groups"][0], &json!({"id": group["id"], "status": "known", "fails_night": true}));
+
+    let third = fixture.night("s", "", "passed");
+    assert_eq!((&third["exit"], &third["groups"][0]["status"]), (&json!(0), &json!("no_longer_seen")));
+
+    let known =
+        format!("canary = []\nknown = [{{signature = {}, reason = 'filed'}}]\n{PROFILE}", group["id"]);
+    fixture.write("config.toml", &known);
+    let fourth = fixture.night("s", "--node-bin buggy", "quick: cluster failure");
+    assert_fields(&fourth["groups"][0], &json!({"accepted": "filed", "fails_night": false}));
+    assert!(fourth["groups"][0]["runs"].as_u64() >= Some(2), "{fourth:#}");
+}
+
+#[test]
+fn shards_merge_to_their_sum_and_node_output_stays_text() {
+    let fixture = Fixture::new("canary = []");
+    fixture.buggy_node();
+    let a = fixture.night("a", "--shard 1/2", "passed");
+    let b = fixture.report(&format!("{NIGHT} --store b --shard 2/2 --node-bin buggy --fail-fast"));
+    assert_eq!((&a["exit"], &fixture.report("nightly merge a --store all")["exit"]), (&json!(0), &json!(13)));
+    let merged = fixture.report("nightly merge a b b --store all");
+    assert_fields(&merged, &json!({"exit": 12, "shards": 2}));
+    for field in ["runs", "passed", "failed", "operations"] {
+        assert_eq!(merged[field], a[field].as_u64().unwrap() + b[field].as_u64().unwrap(), "{field}");
+    }
+
+    let xml = fixture.read("junit.xml");
+    let xml = roxmltree::Document::parse(&xml).unwrap();
+    assert!(
+        xml.descendants().find(|node| node.has_tag_name("failure")).unwrap().text().unwrap().contains(MARKUP)
+    );
+    assert!(fixture.read("all/summary.md").contains(r"\</pre\>\<img"));
+    assert!(!fixture.run("nightly merge b --store all").stdout.contains('\x1b'));
+
+    let Some(browser) = Browser::new() else { return };
+    let script = "const all = (selector) => [...document.querySelectorAll(selector)];
+        document.body.textContent = '@' + JSON.stringify({
+          headings: all('h2').map((heading) => heading.innerText),
+          images: document.images.length,
+          markupIsText: all('.group b')[0].innerText.includes('<img src=x>'),
+          commandIsVisible: all('.command')[0].checkVisibility(),
+          trendLinksToGroup: all(all('#trend a')[0].hash).length,
+          report: all('.group a')[0].getAttribute('href'),
+        }) + '@';";
+    fixture.write("probe.html", &format!("{}<script>{script}</script>", fixture.read("all/index.html")));
+    let page = json(browser.dom(&fixture.path("probe.html"), "").rsplit('@').nth(1).unwrap());
+    assert_fields(&page, &json!({"headings": ["Findings", "Coverage", "Trend"], "images": 0}));
+    assert_fields(&page, &json!({"markupIsText": true, "commandIsVisible": true, "trendLinksToGroup": 1}));
+    assert!(fixture.read(&format!("all/{}", page["report"].as_str().unwrap())).contains("<h1"));
+}
+
+#[test]
+fn a_night_survives_a_second_nightly_and_kill_9() {
+    let fixture = Fixture::new("canary = []");
+    let line = format!("{NIGHT} --store s");
+    let night = fixture.start(&line, |log| log.matches("passed").count() >= 2);
+    fixture.run(&line).exits(13).explains("in use");
+    drop(night);
+    soon("the runs die with nightly", || processes_of(&fixture.path("s")).is_empty());
+    let before = fixture.report("nightly merge s --store s")["passed"].as_u64();
+    assert!(before >= Some(1));
+
+    fs::create_dir(fixture.path("s/work/mine")).unwrap();
+    fixture.run("nightly --store s --resume --shard 1/2").exits(2).explains("shard");
+    assert_eq!(
+        terminate(fixture.start("nightly --store s --resume", |log| log.contains("passed"))),
+        Some(130)
+    );
+    let report = json(&fixture.read("s/report.json"));
+    assert!(report["passed"].as_u64() > before && report["nights"][1].is_null(), "{report:#}");
+    assert_eq!(fixture.list("s/work"), [fixture.path("s/work/mine")]);
+}
+
+#[test]
+fn a_night_fails_if_its_canary_passes_or_it_tests_nothing() {
+    let fixture = Fixture::new("canary = ['--net=proxy', '--schedule=faults']");
+    let report = fixture.night("s", "", "quick: passed");
+    assert_fields(&report, &json!({"exit": 14, "canary": "missed", "failed": 0}));
+    let report = Fixture::new("canary = []").report("nightly --budget 1s --config config.toml");
+    assert_fields(&report, &json!({"exit": 14, "canary": "none", "runs": 0}));
+}
+
+#[test]
+fn a_hung_run_is_killed_and_is_not_a_violation() {
+    let fixture = Fixture::new("canary = []\ntimeout = '2s'");
+    fixture.node("stuck", "kill -STOP $$");
+    let report = fixture.report(&format!("{NIGHT} --node-bin stuck --fail-fast"));
+    assert_fields(&report, &json!({"exit": 13, "inconclusive": 1, "failed": 0}));
+    assert!(report["groups"][0]["signature"].as_str().unwrap().contains("hung"));
+    soon("its node is gone", || processes_of(&fixture.path("stuck")).is_empty());
+}
+
+#[test]
+fn a_set_up_error_that_passes_on_retry_is_only_reported() {
+    let fixture = Fixture::new("canary = []");
+    fixture.node("flaky", "mkdir \"$0.once\" && exit 1");
+    let report = fixture.night("s", "--node-bin flaky", "passed");
+    assert_eq!(report["exit"], 0, "{report:#}");
+    assert_fields(&report["groups"][0], &json!({"inconclusive": true, "transient": 1}));
+}
+
+#[test]
+fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
+    let fixture = Fixture::new("canary = []");
+    fixture.run("nightly --store s --budget 1s --config config.toml").exits(14);
+    let before = fixture.read("s/report.json");
+    for (text, cause) in [("\nweight = ", "line 2"), ("profile = [{name='a', args=['--nods=3']}]", "--nods")]
+    {
+        fixture.write("bad.toml", text);
+        fixture.run("nightly --store s --config bad.toml").exits(3).explains(cause);
+    }
+    fixture.run("nightly --store s --resume").exits(2).explains("no unfinished night");
+    fixture.run("nightly --store s --system etcd").exits(2).explains("etcd");
+    fixture.run("nightly merge . --store s").exits(3).explains("not a nightly store");
+    fixture.write("index.html", "mine");
+    fixture.run("nightly --store .").exits(13).explains("index.html");
+    assert_eq!((fixture.read("s/report.json"), fixture.list("s/nights").len()), (before, 1));
+
+    let in_namespace = |script: &str| {
+        let mut command = Command::new("unshare");
+        let script = format!("mkdir -p disk && mount -t tmpfs -o size=80m none disk && {script}");
+        command.args(["-rm", "sh", "-c", &script, ORDEAL]).current_dir(fixture.0.path());
+        command
+    };
+    if !in_namespace("true").output().is_ok_and(|output| output.status.success()) {
+        return eprintln!("skipped: a full disk needs a mount namespace");
+    }
+    fixture.node("filler", &format!("head -c 80m /dev/zero > {:?}", fixture.path("disk/filler")));
+    let night = format!("\"$0\" {NIGHT} --store disk/s --node-bin filler");
+    let script = format!("cp -r s disk && {night}; code=$?; cp -r disk/s after; exit $code");
+    done(&mut in_namespace(&script)).exits(13).says("hint: free some");
+    let after = fixture.report("nightly merge after --store after");
+    assert_eq!(after["nights"][1], json(&fixture.read("s/report.json"))["nights"][0]);
+    assert_eq!(after["groups"], json!([]), "a full disk is not the system's failure");
+}
+
+#[test]
+fn the_example_and_the_printed_defaults_are_valid_configurations() {
+    let fixture = Fixture::new("");
+    fixture.write("example.toml", include_str!("../../examples/nightly/nightly.toml"));
+    fixture.run("nightly --dry-run --config example.toml").exits(0);
+    let defaults = fixture.run("nightly --dry-run").exits(0).stdout;
+    fixture.write("defaults.toml", &defaults);
+    assert_eq!(fixture.run("nightly --dry-run --config defaults.toml").exits(0).stdout, defaults);
+}
+
+#[test]
+fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
+    let fixture = Fixture::new("");
+    for name in ["old", "new"] {
+        fixture.node(name, &format!("echo {name} >> \"$dir.versions\""));
+    }
+    let line = "run --upgrade-from old --node-bin new --net proxy --nodes 3 --rate 300 --time 2s";
+    fixture.run(&format!("{line} --strategy uniform")).exits(2).explains("--upgrade-from");
+    fixture.run(&format!("{line} --faults kill")).exits(0);
+    fixture.run("replay --times 1 --net proxy").exits(0);
+    let runs = Vec::from_iter(fixture.list("ordeal-runs").into_iter().filter(|run| !run.is_symlink()));
+    assert_eq!(runs.len(), 2);
+    for path in runs.iter().flat_map(|run| [1, 2, 3].map(|n| run.join(format!("nodes/n{n}/data.versions")))) {
+        let text = fs::read_to_string(&path).unwrap();
+        let mut versions = Vec::from_iter(text.lines());
+        versions.dedup();
+        assert_eq!(versions, ["old", "new"], "{}", path.display());
+    }
+    fixture.node("new", "exit 1");
+    fixture.run(&format!("{line} --faults none")).exits(12).says("the upgrade did not finish");
+}
