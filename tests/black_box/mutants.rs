@@ -51,7 +51,7 @@ mod enabled {
             echo "$ORDEAL_MUTANT $*" >> calls
             end() { echo "{\"verdict\":\"$1\"}"; exit $2; }
             case "$ORDEAL_MUTANT $*" in
-                vote-twice*) end unsafe 10;;
+                vote-twice*) end 'unsafe' 10;;
                 vote-by-index-only*) end valid 12;;
                 vote-by-term-only*) end valid 13;;
                 *--seed=3???) end not_linearizable 10;;
