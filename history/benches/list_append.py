@@ -27,7 +27,9 @@ def transactions(rng: random.Random, writes_per_key: int) -> Iterator[list[Op]]:
             generation, count = divmod(writes[slot], writes_per_key)
             is_append = rng.random() < 0.5
             writes[slot] += is_append
-            ops.append((generation * LIVE_KEYS + slot, count + 1 if is_append else None))
+            ops.append(
+                (generation * LIVE_KEYS + slot, count + 1 if is_append else None)
+            )
         yield ops
 
 
@@ -72,7 +74,9 @@ def main() -> None:
     args = parser.parse_args()
     if min(args.transactions, args.writes_per_key) < 1:
         parser.error("counts must be positive")
-    for index, (kind, process, value) in enumerate(events(args.transactions, args.writes_per_key)):
+    for index, (kind, process, value) in enumerate(
+        events(args.transactions, args.writes_per_key)
+    ):
         sys.stdout.write(
             f"{{:index {index}, :time {index * 10_000}, :type :{kind}, "
             f":process {process}, :f :txn, :value [{value}]}}\n"

@@ -8,6 +8,7 @@ mod damage;
 mod help;
 mod histories;
 mod inspect;
+mod isolation;
 mod members;
 mod mutants;
 mod nightly;
