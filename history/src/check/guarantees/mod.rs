@@ -16,8 +16,7 @@ use serde::Serialize;
 use crate::check::guarantees::write_order::{Line, Stale, line_of};
 use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::history::History;
-use crate::linear::fast_hash::FastMap;
-use crate::operation::{Call, ClientId, Operation};
+use crate::operation::{Call, Operation};
 
 /// A consistency guarantee weaker than linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -212,13 +211,7 @@ impl Tally {
                 self.break_it(Promise::SequentialConsistency, key, what);
             }
         }
-        let mut by_client: FastMap<ClientId, Vec<usize>> = FastMap::default();
-        for (at, operation) in operations.iter().enumerate() {
-            by_client.entry(operation.client).or_default().push(at);
-        }
-        let mut clients: Vec<(ClientId, Vec<usize>)> = by_client.into_iter().collect();
-        clients.sort();
-        for (promise, what) in line.sessions(&clients) {
+        for (_, promise, what) in line.sessions() {
             self.break_it(promise, key, what);
         }
     }

@@ -81,6 +81,7 @@ const AT_FIRST: Write = Write { called_ns: 0, answered_ns: Some(0), at: None };
 fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
     let mut writes = vec![AT_FIRST];
     let mut numbers: FastMap<&str, usize> = FastMap::default();
+    numbers.reserve(operations.len() / 2);
     for (at, operation) in operations.iter().enumerate() {
         let is_refused = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
         match &operation.call {
@@ -97,7 +98,8 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
     }
     let mut is_broken = false;
     let mut is_loose = false;
-    let met = operations.iter().map(|operation| {
+    let mut next_write = 1;
+    let met = operations.iter().enumerate().map(|(at, operation)| {
         let mut met = Met::default();
         if let Some(seen) = observed(operation) {
             match seen.map(|value| numbers.get(value.as_str())) {
@@ -106,10 +108,11 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
                 Some(None) => is_broken = true,
             }
         }
-        if let (Call::Write(value) | Call::Cas { new: value, .. }, Some(Answer::Done | Answer::CasDone)) =
-            (&operation.call, operation.answer())
-        {
-            met.push(numbers[value.as_str()]);
+        if writes.get(next_write).is_some_and(|write| write.at == Some(at)) {
+            if operation.answer().is_some() {
+                met.push(next_write);
+            }
+            next_write += 1;
         }
         is_loose |= matches!(operation.call, Call::Cas { .. });
         met
@@ -222,51 +225,49 @@ impl Line<'_> {
         }
     }
 
-    /// What each client could not rely on: which promise, and a sentence.
-    pub(crate) fn sessions(&self, clients: &[(ClientId, Vec<usize>)]) -> Vec<(Promise, String)> {
+    /// Returns the violated session guarantees with their descriptions, ordered by client.
+    pub(crate) fn sessions(&self) -> Vec<(ClientId, Promise, String)> {
         let mut broken = Vec::new();
-        let own: Vec<Option<ClientId>> =
-            self.writes.iter().map(|write| write.at.map(|at| self.operations[at].client)).collect();
-        for (client, places) in clients {
-            // The newest value of each, and the place of the operation.
-            let mut read: Option<(usize, usize)> = None;
-            let mut written: Option<(usize, usize)> = None;
-            for &at in places {
-                let Some(&value) = self.met[at].first() else { continue };
-                let operation = self.operations[at];
-                if matches!(operation.call, Call::Read) {
-                    for (newer, promise) in
-                        [(read, Promise::MonotonicReads), (written, Promise::ReadYourWrites)]
-                    {
-                        let Some((newer, earlier)) = newer.filter(|&(newer, _)| self.is_older(value, newer))
-                        else {
-                            continue;
-                        };
-                        broken.push((promise, self.after(operation, self.operations[earlier])));
-                        let writer = own[newer].filter(|_| promise == Promise::MonotonicReads);
-                        // The older one is of the same client, who had written it first.
-                        if writer.is_some() && writer == own[value] {
-                            broken.push((
-                                Promise::MonotonicWrites,
-                                self.after(operation, self.operations[earlier]),
-                            ));
-                        }
+        let writer_of = |value: usize| self.writes[value].at.map(|at| self.operations[at].client);
+        // The newest value that each client has read and written, with the position of the operation.
+        let mut newest: FastMap<ClientId, [Option<(usize, usize)>; 2]> = FastMap::default();
+        for (at, &operation) in self.operations.iter().enumerate() {
+            let Some(&value) = self.met[at].first() else { continue };
+            let client = operation.client;
+            let [read, written] = newest.entry(client).or_default();
+            if matches!(operation.call, Call::Read) {
+                for (newer, promise) in
+                    [(*read, Promise::MonotonicReads), (*written, Promise::ReadYourWrites)]
+                {
+                    let Some((newer, earlier)) = newer.filter(|&(newer, _)| self.is_older(value, newer))
+                    else {
+                        continue;
+                    };
+                    broken.push((client, promise, self.after(operation, self.operations[earlier])));
+                    let writer = writer_of(newer).filter(|_| promise == Promise::MonotonicReads);
+                    // The older one is of the same client, who had written it first.
+                    if writer.is_some() && writer == writer_of(value) {
+                        broken.push((
+                            client,
+                            Promise::MonotonicWrites,
+                            self.after(operation, self.operations[earlier]),
+                        ));
                     }
-                    if read.is_none_or(|(newest, _)| self.is_older(newest, value)) {
-                        read = Some((value, at));
-                    }
-                } else if let Some(&value) = self.met[at].last() {
-                    let is_newer = written.is_none_or(|(newest, _)| self.is_older(newest, value));
-                    if self.is_ordered && !is_newer {
-                        let what =
-                            format!("{} took effect before an earlier write of {client}", deed(operation));
-                        broken.push((Promise::MonotonicWrites, what));
-                    } else {
-                        written = Some((value, at));
-                    }
+                }
+                if read.is_none_or(|(newest, _)| self.is_older(newest, value)) {
+                    *read = Some((value, at));
+                }
+            } else if let Some(&value) = self.met[at].last() {
+                let is_newer = written.is_none_or(|(newest, _)| self.is_older(newest, value));
+                if self.is_ordered && !is_newer {
+                    let what = format!("{} took effect before an earlier write of {client}", deed(operation));
+                    broken.push((client, Promise::MonotonicWrites, what));
+                } else {
+                    *written = Some((value, at));
                 }
             }
         }
+        broken.sort_by_key(|(client, ..)| *client);
         broken
     }
 
@@ -292,13 +293,14 @@ impl Line<'_> {
         for (place, &write) in by_call.iter().enumerate().rev() {
             first_from[place] = first_from[place + 1].min(self.writes[write].answered_ns.unwrap_or(u64::MAX));
         }
+        let calls_ns: Vec<u64> = by_call.iter().map(|&write| self.writes[write].called_ns).collect();
         let mut stale = Vec::new();
         for (read, met) in self.operations.iter().zip(&self.met) {
             let (Call::Read, Some(&value)) = (&read.call, met.first()) else { continue };
             let behind = match (self.is_ordered, self.writes[value].answered_ns) {
                 (true, _) => value,
                 (false, _) if value == 0 => 0,
-                (false, Some(ns)) => by_call.partition_point(|&write| self.writes[write].called_ns <= ns),
+                (false, Some(ns)) => calls_ns.partition_point(|&called_ns| called_ns <= ns),
                 (false, None) => continue,
             };
             if first_from[behind.min(by_call.len())] >= read.invoked_ns {

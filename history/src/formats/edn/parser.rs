@@ -76,8 +76,18 @@ impl<'a> Parser<'a> {
     }
 
     /// Skips whitespace, commas, comments and discarded forms, and returns the next byte.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn peek(&mut self) -> Parsed<Option<u8>> {
+        loop {
+            match self.byte() {
+                Some(b' ' | b',') => self.position.at += 1,
+                Some(..b' ' | b';' | b'#') => return self.peek_past_lines(),
+                byte => return Ok(byte),
+            }
+        }
+    }
+
+    fn peek_past_lines(&mut self) -> Parsed<Option<u8>> {
         loop {
             match self.byte() {
                 Some(b' ' | b',' | b'\t' | b'\r' | b'\x0c') => self.position.at += 1,
