@@ -134,6 +134,13 @@ impl Etcd {
             }
             Request::Txn { guards, .. } => {
                 response.failed = !guards.iter().all(|guard| self.holds(guard));
+                let lacks_lease = |action: &Action| match action {
+                    Action::Put { lease, .. } => *lease != 0 && !self.leases.contains(lease),
+                    _ => false,
+                };
+                if request.branch(response.failed).iter().any(lacks_lease) {
+                    return refused(Refusal::Other);
+                }
                 for action in request.branch(response.failed) {
                     response.results.push(self.act(action, &mut is_changed));
                 }
@@ -147,7 +154,7 @@ impl Etcd {
         let mut result = RangeResult::default();
         match action {
             Action::Get(range) => result = self.range(range),
-            Action::Put { key, value, lease } if *lease == 0 || self.leases.contains(lease) => {
+            Action::Put { key, value, lease } => {
                 let (revision, version) =
                     (self.revision.saturating_add(1), self.get(key).map_or(1, |kv| kv.version + 1));
                 let kv = KeyValue { key: key.clone(), value: value.clone(), revision, version };
@@ -158,7 +165,7 @@ impl Etcd {
                 Arc::make_mut(&mut self.keys).remove(key);
                 (result.deleted, *is_changed) = (1, true);
             }
-            Action::Put { .. } | Action::Delete(_) => {}
+            Action::Delete(_) => {}
         }
         result
     }

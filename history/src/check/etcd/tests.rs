@@ -113,7 +113,7 @@ fn agrees_with_brute_force() {
     for seed in 0..10_000 {
         let trace = simulate(seed, 7, 3, 0.3, 0.25);
         let expected = all_orders(&Multiversion(vec![Etcd::at(1)]), &trace);
-        assert_eq!(is_valid(&trace), expected, "seed {seed}: {trace:#?}");
+        assert_eq!(is_valid(&trace), expected, "seed {seed}: {trace:?}");
         invalid += usize::from(!expected);
     }
     assert!((1_000..9_000).contains(&invalid), "{invalid} invalid");
