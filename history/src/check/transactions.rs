@@ -103,6 +103,9 @@ impl Feeder<'_> {
             (_, _, ModelKind::Txn) if !micro.version.is_nil() => {
                 return Err("isolation checking ignores versions".to_owned());
             }
+            (Function::Write, Form::Vector(_), ModelKind::ListAppend | ModelKind::Txn) => {
+                return Err("a write of a vector needs `--model rw-register`".to_owned());
+            }
             (Function::Read, Form::Nil, _) => txns.read(key, None),
             (Function::Read, Form::Vector(elements), ModelKind::ListAppend | ModelKind::Txn) => {
                 self.elements.clear();

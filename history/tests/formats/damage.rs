@@ -67,8 +67,6 @@ fn operations_are_checked_where_they_begin() {
     check(&format!("{call}\n{{:process 1, :type :invoke, :f :enqueue}}"), (2, 1), "--model queue");
     check(&format!("{call}\n{{:process 1, :type :invoke, :f :cas, :value 7}}"), (2, 1), "expected [old new]");
     check(&format!("{call}\n{{:process 1, :time \"x\", :type :invoke, :f :read}}"), (2, 1), ":time is \"x\"");
-    let keyed = "{:process 0, :type :invoke, :f :read, :value [3 nil]}";
-    check(&format!("{keyed}\n{{:process 0, :type :ok, :f :read, :value 1}}"), (2, 1), "expected [3 …]");
     check(&samples::LOG.replacen("[1 2]", "[1 2", 1), (3, 45), "ends inside a form");
     check(&samples::LOG.replacen("\tnil", "", 1), (6, 36), "the line ends before its value");
     check(&samples::LOG.replacen(":fail", ":fell", 1), (4, 21), ":type is :fell");

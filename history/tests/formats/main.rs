@@ -9,3 +9,4 @@ mod samples;
 mod stories;
 mod trips;
 mod txns;
+mod verdicts;

@@ -23,6 +23,8 @@ pub(crate) struct Layout {
     string_appends: bool,
     list_reads: bool,
     pair_reads: bool,
+    /// A read returned a value that cannot be `[key value]`.
+    bare_reads: bool,
     cas_to_nil: bool,
     keyed_cas_to_nil: bool,
     /// An operation is not one on a single key.
@@ -75,6 +77,7 @@ impl Layout {
             Read if line.kind == Kind::Ok => {
                 self.list_reads |= if self.has_keys() { inner } else { value }.parts().is_some();
                 self.pair_reads |= tuple.is_some();
+                self.bare_reads |= tuple.is_none() && key.is_none() && !value.is_nil();
             }
             Read => self.versioned |= matches!(inner.pair(), Some((Form::Nil, Form::Nil))),
             Append => {
@@ -103,13 +106,16 @@ impl Layout {
 
     /// Whether pairs are `[key value]`.
     pub(super) fn has_keys(self) -> bool {
-        self.keyed || self.exact || !self.unkeyed
+        self.exact || if self.unkeyed { self.keyed } else { !self.bare_reads }
     }
 
     /// Returns the warning for a history with pairs whose meaning is not certain.
     pub(super) fn doubt(self) -> Option<&'static str> {
         match (self.keyed, self.unkeyed) {
             _ if self.exact || self.versioned => None,
+            (_, false) if self.bare_reads => Some(
+                "pairs are read as values, since a read returns no key; `--independent yes` reads them as [key value]",
+            ),
             (false, true) => Some(
                 "pairs are read as values, since some operations name no key; `--independent yes` reads them as [key value]",
             ),

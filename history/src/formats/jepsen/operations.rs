@@ -334,7 +334,11 @@ impl Matcher {
         let key = match self.line.other("key") {
             Some(key) if !op.has_tuple => Some(key.clone()),
             _ if (op.has_tuple || may_name_key) && tuple(function, &value).is_some() => value.split_pair(),
-            _ if op.has_tuple && function.has_result() => {
+            _ if op.has_tuple
+                && function.has_result()
+                && !value.is_nil()
+                && self.rules.independent.is_none() =>
+            {
                 let key = op.key.take().unwrap_or_default();
                 return Err(format!("the value is {value}, expected [{key} …] as in the invocation"));
             }
