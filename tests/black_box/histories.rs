@@ -164,7 +164,7 @@ fn operations_are_shown_as_a_table() {
     assert!(files.ordeal("show good.jsonl --key k2 --limit 1").exits(0).stdout.contains("… and 2 more"));
     files.ordeal("show damaged.jsonl --failing").exits(3).explains("line ");
     files.ordeal("show missing.jsonl --failing").exits(3).explains("missing.jsonl");
-    assert!(files.ordeal("show good.jsonl --around soon").exits(2).stderr.contains("12.55s"));
+    assert!(files.ordeal("show good.jsonl --around soon").exits(2).stderr.contains("--around"));
     files.ordeal("show good.jsonl --failing --key k1").exits(2);
 }
 

@@ -7,6 +7,7 @@ mod by_hand;
 mod damage;
 mod help;
 mod histories;
+mod imports;
 mod inspect;
 mod isolation;
 mod members;
