@@ -6,8 +6,8 @@
 
 mod catalog;
 mod check;
-mod input;
 mod convert;
+mod input;
 mod list;
 mod nightly;
 mod output;

@@ -191,8 +191,9 @@ impl<'a> Session<'a> {
             };
             // Rust prints a panic's message on the line after its location, and then a backtrace.
             let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
-            let line = panic.or_else(|| last_words.iter().rfind(|line| !line.starts_with("hint: ")));
-            let tail = line.map(|line| format!(" (stderr: {line})")).unwrap_or_default();
+            let line = panic.or_else(|| last_words.iter().rfind(|line| line.starts_with("error: ")));
+            let tail =
+                line.or(last_words.last()).map(|line| format!(" (stderr: {line})")).unwrap_or_default();
             self.report(Cause::Cluster, format!("{node} exited unexpectedly: {how}{tail}"));
             let event = Event::Crashed { at_ns, node, how, last_words };
             self.report_error(self.events.write(&event).map_err(Into::into));

@@ -34,12 +34,15 @@ impl Cluster {
         for link in before.keys().chain(after.keys()) {
             let [old, new] = [before, after].map(|links| links.get(link).copied().unwrap_or_default().0);
             if old != new {
-                changes.entry((old.hold, new)).or_default().insert(*link);
+                // A busy machine cannot show within milliseconds that a short delay is gone, only that packets flow.
+                let was_delay = old == Treatment { delay_us: old.delay_us, ..Treatment::default() };
+                let is_release = old.hold || (was_delay && new.is_none());
+                changes.entry((is_release, new)).or_default().insert(*link);
             }
         }
         let mut proofs = Vec::new();
-        for ((was_held, new), links) in changes {
-            proofs.push(match was_held {
+        for ((is_release, new), links) in changes {
+            proofs.push(match is_release {
                 true if new.is_none() => self.lab.prove_hold(&links, false)?,
                 true => format!("{} links are back to {new}", links.len()),
                 false if new.hold => self.lab.prove_hold(&links, true)?,

@@ -414,10 +414,13 @@ fn total(records: &[Record]) -> ProfileStats {
 fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String {
     let path = store.dir.join(SCHEDULES).join(id);
     let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
-    let mut words =
-        Vec::from_iter(record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))));
+    let mut words = Vec::from_iter(
+        record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),
+    );
     words.push("ordeal run".to_owned());
-    words.extend(record.settings.target.iter().chain(&recipe.args).chain(&schedule).map(|arg| shell_word(arg)));
+    words.extend(
+        record.settings.target.iter().chain(&recipe.args).chain(&schedule).map(|arg| shell_word(arg)),
+    );
     words.join(" ")
 }
 
