@@ -97,7 +97,9 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
         let removed = cluster.kv(&["member", "remove", &format!("n{gone}")]).exits(0).stdout;
         assert_eq!(
             removed,
-            format!("g1: n{gone} is no member\ng2: n{gone} is no member\ng0: n{gone} is no member\n")
+            format!(
+                "g1: n{gone} is not a member\ng2: n{gone} is not a member\ng0: n{gone} is not a member\n"
+            )
         );
         cluster.put_many(20 * gone, 20 * gone + 20);
         drop(cluster.nodes.remove(&gone));
@@ -121,7 +123,7 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     let refused = cluster.kv(&["member", "add", "n5=127.0.0.1:9", "--learner"]).exits(0).stdout;
     assert_eq!(refused, "g0: n5 is a learner\ng1: n5 is a learner\ng2: n5 is a learner\n");
     cluster.kv(&["member", "add", "n3=127.0.0.1:9", "--learner"]).exits(5).explains("n3 is a voter");
-    cluster.kv(&["transfer", "--to", "n5"]).exits(5).explains("no voter");
+    cluster.kv(&["transfer", "--to", "n5"]).exits(5).explains("no reachable voter");
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn every_change_is_told_once_and_in_order_whoever_dies_and_wherever_the_shard_go
 fn what_cannot_be_watched_is_told_why() {
     let six = Six::with_groups(1);
     let kv = |words: &[&str]| six.cluster.kv(&[&["watch"], words].concat());
-    kv(&["--prefix", "a", "--from", "1.42"]).exits(2).explains("1.42 is of one shard, and the keys are of 8");
+    kv(&["--prefix", "a", "--from", "1.42"]).exits(2).explains("the keys span 8");
     kv(&["--prefix", "a", "--from", "s0=1.42"]).exits(2).explains("no position is given for s1");
     kv(&["a", "--from", "yesterday"]).exits(2);
     kv(&["a", "--prefix", "a"]).exits(2);

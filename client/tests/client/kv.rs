@@ -310,7 +310,7 @@ fn helps_say_what_would_surprise() {
     for (path, words) in [
         ("kv get", "Keys cannot be listed"),
         ("kv status", "at least one node answers, not that a majority does"),
-        ("kv member remove", "keep its data if it may come back"),
+        ("kv member remove", "Keep its data if it may return"),
     ] {
         let command =
             path.split(' ').fold(&ordeal, |command, name| command.find_subcommand(name).expect("there"));

@@ -53,7 +53,7 @@ fn once_a_move_is_asked_for_no_trouble_makes_it_not_done() {
         assert_eq!(exit, Exit::Unknown, "{out}{err}");
         assert!(out.contains("\"outcome\":\"unknown\""), "{out}");
         assert!(
-            err.contains("configuration 2 has it")
+            err.contains("configuration 2 is committed")
                 && err.contains("the migrations continue in the background"),
             "{err}"
         );
