@@ -1,5 +1,6 @@
 //! A counterexample as a table, and as a static drawing for readers without JavaScript.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 
 use ordeal_history::History;
@@ -13,7 +14,9 @@ use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
 use crate::verdict::{Failing, full_stop};
 
-const ROWS_MAX: usize = 60;
+/// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.
+const ROWS_MAX: usize = 12;
+const REASONS_MAX: usize = 60;
 const ROW_HEIGHT: f64 = 40.0;
 const TABLE_CHARS: usize = 160;
 const LABEL_CHARS: usize = 72;
@@ -56,10 +59,13 @@ impl Counterexample {
     }
 
     pub fn section(&self, page: &mut String, entries: &[&dyn Entry], bands: &[Band]) {
-        let shown = &self.operations[..self.operations.len().min(ROWS_MAX)];
+        let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
-            entries.iter().copied().filter(|op| shown.contains(&op.facts().id)).collect();
+            entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
         rows.sort_by_key(|op| op.facts().invoked_ns);
+        let last = rows.split_off(rows.len().saturating_sub(ROWS_MAX));
+        rows.retain(|op| self.operations.first() == Some(&op.facts().id));
+        rows.extend(last);
         let _ = writeln!(
             page,
             "<section id=\"proof\"><h2>Counterexample: {}</h2>\n<noscript>{}</noscript><table><thead><tr><th>operation</th>\
@@ -69,14 +75,14 @@ impl Counterexample {
         );
         rows.iter().for_each(|&op| self.row(page, op));
         page.push_str("</tbody></table>\n");
-        markup::omitted(page, self.operations.len(), ROWS_MAX);
+        markup::omitted(page, ids.len(), rows.len());
         markup::items(page, &self.reasons, self.reasons.len());
         page.push_str("</section>\n");
     }
 
     fn new(title: &str, sentence: &str, operations: Vec<u64>, reasons: &[String]) -> Self {
         let bounded = |text: &str| full_stop(&head(text, SENTENCE_CHARS));
-        let reasons = reasons.iter().take(ROWS_MAX).map(|reason| bounded(reason)).collect();
+        let reasons = reasons.iter().take(REASONS_MAX).map(|reason| bounded(reason)).collect();
         Self {
             title: head(title, TABLE_CHARS),
             sentence: bounded(sentence),
