@@ -156,7 +156,8 @@ impl Meter {
             if shown || spoilt || now >= deadline {
                 return Ok(readings);
             }
-            std::thread::sleep((start + pace * sent).saturating_duration_since(Instant::now()));
+            // With many links, sleeping until the next probe would also look like a delay.
+            std::thread::sleep((start + pace * sent).saturating_duration_since(Instant::now()).min(PACE));
         }
     }
 
