@@ -240,14 +240,17 @@ impl NightlyArgs {
         let verb = if let Some(Record { settings: stored, .. }) = unfinished {
             ensure!(
                 (settings.target.is_empty() || settings.target == stored.target)
-                    && (self.config.is_none() || settings.config == stored.config)
+                    && ((self.config.is_none() && self.profile.is_empty())
+                        || settings.config == stored.config)
                     && (settings.upgrade_from.is_none() || settings.upgrade_from == stored.upgrade_from)
                     && self.shard.is_none_or(|shard| shard == stored.shard)
+                    && self.seed.is_none_or(|seed| seed == stored.seed)
                     && settings.mutant == stored.mutant,
-                "the unfinished night has another system, build, configuration or shard\n\
+                "the unfinished night has another system, build, configuration, seed or shard\n\
                  hint: use --resume without those flags, or leave it out to start a new night"
             );
             stored.budget_ms = self.budget.map_or(stored.budget_ms, |time| time.0);
+            stored.run_ms = self.run_time.map_or(stored.run_ms, |time| time.0);
             stored.jobs = self.jobs.unwrap_or(stored.jobs);
             stored.max_disk_bytes = self.output.max_disk.unwrap_or(stored.max_disk_bytes);
             stored.fail_fast |= self.fail_fast;

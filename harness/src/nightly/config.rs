@@ -137,7 +137,10 @@ impl Profile {
     }
 
     fn check(&self) -> anyhow::Result<()> {
-        ensure!(is_plain_name(&self.name), "a name has 1 to 64 ASCII letters, digits, `-` and `_`");
+        ensure!(
+            (1..=64).contains(&self.name.chars().count()) && !self.name.contains(char::is_control),
+            "a name has 1 to 64 printable characters"
+        );
         ensure!((0.0..=1e6).contains(&self.weight), "the weight must be 0 to 1000000");
         for name in &self.scenarios {
             ensure!(
@@ -280,7 +283,7 @@ mod tests {
             ("timeout = 'soon'", "line 1"),
             ("triage-percent = 100", "0 to 90"),
             ("profile = [{name='a'}, {name='a'}]", "two profiles"),
-            ("profile = [{name='../a'}]", "letters"),
+            ("profile = [{name=''}]", "1 to 64"),
             ("profile = [{name='a', weight=nan}]", "weight"),
             ("profile = [{name='a', args=['--store=/']}]", "--store"),
             ("profile = [{name='a', scenarios=['figure9']}]", "figure9"),
@@ -293,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_file_saved_on_windows_reads_the_same() {
-        let text = "[[profile]]\nname = 'a'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
+        let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
     }

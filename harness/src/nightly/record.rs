@@ -187,6 +187,12 @@ impl ProfileStats {
     }
 }
 
+impl Canary {
+    pub(super) fn has_passed(&self) -> bool {
+        self.attempts > 0 && !self.caught && self.error.is_none()
+    }
+}
+
 impl Rate {
     pub(super) fn note(&mut self, failed: bool) {
         self.runs += 1;

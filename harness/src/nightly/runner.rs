@@ -417,16 +417,22 @@ impl Runner<'_> {
             // Nodes that crash because our disk is full are not a finding.
             self.store.check_space()?;
         }
+        let is_refused =
+            [Cause::Usage, Cause::BadInput].iter().any(|of| status.code() == Some(of.code().into()));
         match &job.task.purpose {
             Purpose::Canary => self.finish_canary(job, &outcome),
             Purpose::Explore { profile, retry_of } => {
                 let is_optional =
                     self.settings.config.profiles.iter().any(|of| of.name == *profile && of.optional);
-                if is_optional && status.code() == Some(Cause::Usage.code().into()) {
+                if is_optional && is_refused {
                     self.skip(job, profile, outcome.message);
                 } else {
                     self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
                 }
+            }
+            // A schedule that this machine or version cannot run would otherwise fail every later night.
+            Purpose::Stored { .. } if is_refused => {
+                self.say(&job.task, &format!("not replayed: {}", outcome.message));
             }
             Purpose::Stored { signature, code } => {
                 if !is_inconclusive(outcome.code) {

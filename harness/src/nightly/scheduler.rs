@@ -11,10 +11,10 @@ use rand::seq::SliceRandom;
 use super::config::{Profile, Time};
 use super::outcome::scenario_situation;
 use super::record::{ProfileStats, Recipe, Record};
-use crate::plan::TIME_MS_MIN;
 use crate::rng::{Stream, generator};
 use crate::scenario::{Scenario, catalog};
 
+const SHORTENED_MS_MIN: u64 = 8_000;
 const BOOST_MAX: f64 = 3.0;
 
 pub(super) struct Scheduler {
@@ -118,7 +118,9 @@ impl Entry {
         let full_ms = scenario_ms.or(self.profile.time.map(|time| time.0)).unwrap_or(default_ms);
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
-        (left_ms >= if is_fixed { full_ms } else { TIME_MS_MIN }).then_some(full_ms.min(left_ms))
+        // A very short run may end before its first fault, and then has no verdict.
+        let shortest_ms = if is_fixed { full_ms } else { full_ms.min(SHORTENED_MS_MIN) };
+        (left_ms >= shortest_ms).then_some(full_ms.min(left_ms))
     }
 
     fn boost(&self, tonight: &ProfileStats, covered: &BTreeMap<String, u64>) -> f64 {
@@ -182,6 +184,15 @@ mod tests {
         assert!(share(&[with("a", 900)], with("b", 0)) > 60);
         assert!(share(&[with("a", 900)], with("b", 50)) <= 51, "already covered");
         assert!(share(&[with("a", 0)], with("b", 0)) <= 51, "out of reach");
+    }
+
+    #[test]
+    fn the_last_run_is_shortened_but_not_to_nothing() {
+        let mut record = night([1.0, 1.0]);
+        let mut scheduler = Scheduler::new(&[], &mut record);
+        let times =
+            [60_000, 9_000, 2_000].map(|left_ms| Some(scheduler.draw(&record, left_ms, |_| 0)?.time_ms));
+        assert_eq!(times, [Some(10_000), Some(9_000), None]);
     }
 
     #[test]

@@ -43,7 +43,7 @@ struct Night {
     exit: u8,
     /// Reasons to fail other than failing runs.
     problems: Vec<Problem>,
-    /// `caught`, `missed` or `none`.
+    /// `caught`, `missed`, `unchecked` or `none`.
     canary: &'static str,
     #[serde(flatten)]
     counts: Counts,
@@ -237,10 +237,11 @@ impl Night {
                 Cause::BY_RANK.into_iter().filter(|of| codes.contains(&of.code())),
             )),
             problems,
-            canary: match canaries.map(|record| record.canary.caught).min() {
+            canary: match canaries.clone().map(|record| record.canary.caught).min() {
                 None => "none",
                 Some(true) => "caught",
-                Some(false) => "missed",
+                Some(false) if canaries.clone().any(|record| record.canary.has_passed()) => "missed",
+                Some(false) => "unchecked",
             },
             counts,
             shards: records.len(),
