@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_client::wire::NodeId;
-use ordeal_history::{Call, Outcome};
+use ordeal_history::Outcome;
 use serde::Serialize;
 
 use self::client::process::{ProcessClient, Shared};
@@ -304,7 +304,7 @@ impl ExternalSystem {
         let mut client = self.round_robin(hosts, NodeId(1), PROBE_TIMEOUT)?;
         let mut reasons = Vec::new();
         for _ in hosts {
-            match client.call("probe-0", &Call::Write("probe".into())).0 {
+            match client.probe() {
                 Outcome::Ok(..) => return Ok(()),
                 Outcome::Failed(reason) | Outcome::Unknown(reason) => reasons.push(reason),
             }
@@ -408,7 +408,12 @@ impl System for ExternalSystem {
     }
 
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        Ok(Box::new(self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?))
+        let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
+        if self.file.client.command.is_some() {
+            // Starts the process now. Otherwise a slow runtime would miss the first faults.
+            client.probe();
+        }
+        Ok(Box::new(client))
     }
 
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {

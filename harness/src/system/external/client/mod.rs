@@ -105,6 +105,13 @@ impl Builtin {
     }
 }
 
+impl RoundRobin {
+    /// Writes a key that no workload uses.
+    pub(super) fn probe(&mut self) -> Outcome {
+        self.call("probe-0", &Call::Write("probe".into())).0
+    }
+}
+
 impl SystemClient for RoundRobin {
     fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>) {
         let (node, client) = &mut self.clients[self.current];
@@ -179,3 +186,6 @@ fn take<'a>(message: &mut &'a [u8], count: usize) -> anyhow::Result<&'a [u8]> {
 fn take_i32(message: &mut &[u8]) -> anyhow::Result<i32> {
     Ok(i32::from_be_bytes(take(message, 4)?.try_into()?))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! How clients classify replies, lost replies and broken client processes.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::Arc;
+
+use ordeal_history::models::{Told, Txn, TxnOp, TxnRet};
+
+use super::process::{ProcessClient, Shared};
+use super::*;
+
+fn single(client: impl NodeClient + 'static, timeout: Duration) -> RoundRobin {
+    RoundRobin { clients: vec![(NodeId(1), Box::new(client))], current: 0, hosts: Hosts::new(), timeout }
+}
+
+fn shell(script: &str) -> (RoundRobin, Arc<Shared>) {
+    let (mut command, shared) = (Command::new("sh"), Arc::default());
+    command.args(["-c", script]);
+    (single(ProcessClient::new(command, Arc::clone(&shared)), Duration::ZERO), shared)
+}
+
+fn write(client: &mut RoundRobin, key: &str) -> &'static str {
+    match client.call(key, &Call::Write("v".into())).0 {
+        Outcome::Ok(..) => "ok",
+        Outcome::Failed(_) => "fail",
+        Outcome::Unknown(_) => "unknown",
+    }
+}
+
+#[test]
+fn a_write_fails_only_if_it_was_definitely_rejected_and_is_never_resent() {
+    for (response, expected) in [
+        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nd\r\n{\"header\":{}}\r\n0\r\n\r\n", "ok"),
+        ("HTTP/1.1 400 Bad Request\r\n\r\n{\"code\":3}", "fail"),
+        ("HTTP/1.1 503 Unavailable\r\n\r\n{\"code\":14}", "unknown"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{", "unknown"),
+        ("", "unknown"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connection = Connection::to(listener.local_addr().unwrap());
+        let mut client = single(etcd::Etcd { connection, serializable: false }, Duration::from_secs(30));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+                stream.write_all(response.as_bytes()).unwrap();
+            });
+            assert_eq!(write(&mut client, "k"), expected, "{response}");
+        });
+        listener.set_nonblocking(true).unwrap();
+        assert!(listener.accept().is_err(), "resent after {response}");
+    }
+}
+
+#[test]
+fn a_process_that_exits_or_hangs_is_restarted() {
+    let (mut client, shared) = shell(
+        r#"while read -r line; do case $line in
+           *crash*) exit 1;; *hang*) read -r line;; *) echo "{\"type\":\"ok\",${line#?}";; esac; done"#,
+    );
+    let outcomes = ["k", "crash", "k", "hang", "k"].map(|key| write(&mut client, key));
+    assert_eq!(outcomes, ["ok", "unknown", "ok", "unknown", "ok"]);
+    assert_eq!(shared.error.get(), None);
+}
+
+#[test]
+fn a_malformed_reply_is_an_error_and_never_an_observation() {
+    for reply in [
+        "[]",
+        r#"{"id":2,"type":"ok","value":null}"#,
+        r#"{"id":1,"type":"okay","value":null}"#,
+        r#"{"id":1,"type":"ok"}"#,
+        r#"{"id":1,"type":"ok","value":5}"#,
+    ] {
+        let (mut client, shared) = shell(&format!("read line; echo '{reply}'"));
+        assert!(matches!(client.call("k", &Call::Read).0, Outcome::Unknown(_)), "{reply}");
+        assert!(shared.error.get().is_some_and(|error| error.contains(reply)), "{reply}");
+    }
+}
+
+#[test]
+fn transactions_use_lists_of_integers() {
+    let (mut client, _) =
+        shell(r#"read line; echo '{"id":1,"type":"ok","value":[["append","{t}x",3],["r","{t}x",[1,3]]]}'"#);
+    let then = vec![TxnOp::Append("x".into(), "3 ".into()), TxnOp::Get("x".into())];
+    let call = Call::Txn(Box::new(Txn { compares: Vec::new(), then, or_else: Vec::new() }));
+    let told = vec![Told::Made(None), Told::Value(Some(("1 3 ".into(), None)))];
+    let answer = Answer::Txn(Box::new(TxnRet { succeeded: true, told }));
+    assert_eq!(client.call("{t}", &call).0, Outcome::Ok(answer, Claim::default()));
+}
