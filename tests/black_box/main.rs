@@ -22,6 +22,7 @@ mod runs;
 mod scenarios;
 mod schedules;
 mod shards;
+mod systems;
 mod watch;
 
 use std::collections::BTreeMap;

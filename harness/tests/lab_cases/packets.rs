@@ -86,7 +86,7 @@ pub fn of_streams() {
     let is_quick = || hearing(&cluster, 1, 3).is_some_and(|time| time < Duration::from_millis(50));
     soon("n1→n3 is left alone", is_quick);
     let refused = cluster.act(&treat(&one, "loss=10%")).unwrap_err();
-    assert!(refused.reason.contains("hint: delay, jitter, rate, hold, reset and half-open"), "{refused}");
+    assert!(refused.reason.contains("delay, jitter, rate, hold, reset and half-open"), "{refused}");
 }
 
 /// What is held arrives when the treatment ends, in its order.

@@ -1,0 +1,204 @@
+//! Other systems: the presets, the tutorial, process trees, external clients and mistakes in a system file.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
+
+/// A directory that holds the example system.
+struct Example(TempDir);
+
+impl Example {
+    fn new() -> Example {
+        let example = Example(tempfile::tempdir().expect("a directory"));
+        example.run("system init .").exits(0);
+        example
+    }
+
+    /// Returns `None`, and says why, if `system` cannot run on this machine.
+    fn needing(system: &str) -> Option<Example> {
+        let example = Example::new();
+        example.run(&format!("system list {system}")).exits(0);
+        let doctor = example.run(&format!("doctor --system {system}"));
+        if doctor.code != Some(0) {
+            println!("skipped: {}", doctor.stdout);
+        }
+        (doctor.code == Some(0)).then_some(example)
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = ordeal(line.split(' '));
+        command.current_dir(self.0.path()).env("TMPDIR", self.0.path());
+        command
+    }
+
+    fn run(&self, line: &str) -> Done {
+        done(&mut self.command(line))
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.0.path().join(file)).expect(file)
+    }
+
+    fn edit(&self, file: &str, from: &str, to: &str) {
+        let text = self.read(file);
+        assert!(text.contains(from), "{file} lacks {from}");
+        fs::write(self.0.path().join(file), text.replacen(from, to, 1)).expect(file);
+    }
+}
+
+#[test]
+fn the_tutorial_works_as_written() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    let bin = Path::new(ORDEAL).parent().expect("a directory").display();
+    let path = format!("{bin}:{}", std::env::var("PATH").expect("PATH"));
+    let blocks = include_str!("../../docs/tutorial.md").split("```sh\n").skip(1);
+    let mut violations = 0;
+    for line in blocks.flat_map(|block| block.lines().take_while(|line| *line != "```")) {
+        let code = line.split_once("# exits with ").map_or(0, |(_, code)| code.parse().expect("a code"));
+        let mut shell = Command::new("sh");
+        shell.args(["-c", line]).env("PATH", &path).env_remove("ORDEAL_STORE");
+        done(shell.current_dir(example.0.path())).exits(code);
+        violations += usize::from(code == 10);
+    }
+    assert!(violations > 0);
+}
+
+#[test]
+fn every_preset_starts_and_answers_its_workloads() {
+    for preset in ["etcd", "redis", "zookeeper", "postgres"] {
+        if let Some(example) = Example::needing(preset) {
+            example.run(&format!("system check {preset}")).exits(0);
+        }
+    }
+}
+
+#[test]
+fn etcd_survives_a_power_loss_only_with_fsync() {
+    let Some(example) = Example::needing("etcd") else { return };
+    fs::write(example.0.path().join("faults"), "0.5 on answer 20: power n1 for 0\n").expect("a schedule");
+    let run = "run --system etcd --nodes 1 --workload append --rate 100 --time 3s --schedule faults";
+    let planned = example.run("run --faults power --dry-run");
+    if planned.code != Some(0) {
+        return println!("skipped: {}", planned.stderr);
+    }
+    example.run(run).exits(0);
+    example.run(&format!("{run} --set fsync=off")).exits(10);
+    assert!(example.read("ordeal-runs/latest/system.toml").contains("etcd Version: "));
+    let stored = json(&example.run("system list ordeal-runs/latest --json").exits(0).stdout);
+    assert_eq!(stored["systems"][0]["parameters"]["fsync"][0], "off");
+}
+
+#[test]
+fn the_schedules_of_known_bugs_are_accepted() {
+    let Some(example) = Example::needing("etcd") else { return };
+    for (bug, faults) in [(20418, "packets"), (14370, "power")] {
+        if example.run(&format!("run --faults {faults} --dry-run")).code == Some(0) {
+            let path = format!("{}/examples/etcd-{bug}.schedule", env!("CARGO_MANIFEST_DIR"));
+            done(example.command("run --dry-run --schedule").arg(path)).exits(0);
+        }
+    }
+}
+
+#[test]
+fn mistakes_in_the_file_and_the_flags_are_named() {
+    for (from, to, named) in [
+        ("workloads", "worklaods", "line 5: unknown field `worklaods`"),
+        ("{{ ip }}", "{{ adress }}", "adress"),
+        ("\"mixed\"", "\"mixt\"", "mixt"),
+        ("rate =", "rat =", "rat"),
+        ("^listening", "(", "regular expression"),
+        ("client = 4000", "http = 4000", "`client`"),
+        ("[\"python3\", \"--version\"]", "\"python3 --version\"", "list"),
+        ("[ready]", "[files]\n\"../x\" = \"\"\n[ready]", "../x"),
+    ] {
+        let example = Example::new();
+        example.edit("system.toml", from, to);
+        example.run("run --system system.toml").exits(3).explains(named);
+    }
+    let example = Example::new();
+    for (line, code, named) in [
+        ("run --system ectd", 3, "ectd"),
+        ("run --system etcd --set raeds=serializable", 2, "raeds"),
+        ("run --system etcd --set reads=fast", 2, "fast"),
+        ("run --set reads=serializable", 2, "--system"),
+        ("run --system etcd --read-level stale", 2, "--read-level"),
+        ("run --system redis --workload bank", 2, "bank"),
+        ("run --system postgres --nodes 3", 2, "--nodes"),
+        ("run --system etcd --set bin=./absent", 13, "./absent"),
+        ("system init .", 13, "exists"),
+    ] {
+        example.run(line).exits(code).explains(named);
+    }
+}
+
+#[test]
+fn a_failed_start_shows_its_cause_and_log_and_leaves_no_process() {
+    if Example::needing("system.toml").is_none() {
+        return;
+    }
+    let garbage = "print('oops', file=sys.stderr); print('hello', flush=True)\nfor line";
+    for (file, from, to, cause, log) in [
+        ("system.toml", "^listening", "^never", "was not ready", "| listening as primary"),
+        ("system.toml", "--fsync=", "--sync=", "exit code 2", "unrecognized arguments"),
+        ("client.py", "for line", garbage, "`hello`: it is not JSON", "| oops"),
+    ] {
+        let example = Example::new();
+        example.edit(file, from, to);
+        if to == "^never" {
+            example.edit("system.toml", "workloads", "start_timeout = \"5s\"\nworkloads");
+        }
+        example.run("run --system . --nodes 1 --faults none").exits(13).says(cause).says(log).says("hint: ");
+        assert_eq!(processes_of(example.0.path()), []);
+    }
+}
+
+#[test]
+fn a_crash_pattern_fails_the_run() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    example.edit("system.toml", "workloads", "crash_patterns = [\"as prim\"]\nworkloads");
+    example.run("run --system . --nodes 1 --clients 1 --faults none --time 1s").exits(12).says("as primary");
+}
+
+#[test]
+fn packets_are_corrupted_only_if_the_file_allows_it() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    fs::write(example.0.path().join("faults"), "0.1 packets along n1 n2 corrupt=50% for 0.8\n")
+        .expect("a schedule");
+    let run = "run --system . --nodes 2 --clients 2 --time 1s --schedule faults";
+    let planned = example.run("run --faults packets --dry-run");
+    if planned.code != Some(0) {
+        return println!("skipped: {}", planned.stderr);
+    }
+    example.run(run);
+    let events = example.read("ordeal-runs/latest/events.jsonl");
+    assert!(events.contains("tolerates_corrupt_packets") && !events.contains("fault_began"), "{events}");
+}
+
+#[test]
+fn faults_reach_a_daemonized_child() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    let daemonize = "if os.fork() == 0:\n    os.setsid()\n    if os.fork() == 0:\n        \
+                     threading.Event().wait()\n    os._exit(0)\nos.wait()\nparser =";
+    example.edit("server.py", "parser =", daemonize);
+    let up = example
+        .command("cluster up --system . --nodes 1")
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
+    let _up = Guarded(up.expect("the cluster starts"));
+    soon("the cluster is up", || example.run("cluster status").code == Some(0));
+    let stopped = || -> Vec<bool> {
+        let status = |(pid, _)| fs::read_to_string(format!("/proc/{pid}/status")).ok();
+        let servers = processes_of(&example.0.path().join("server.py")).into_iter();
+        servers.filter_map(status).map(|status| status.contains("State:\tT")).collect()
+    };
+    for (action, expected) in [("pause", &[true; 2][..]), ("resume", &[false; 2]), ("kill", &[])] {
+        example.run(&format!("cluster {action} n1")).exits(0);
+        assert_eq!(stopped(), expected, "{action}");
+    }
+    example.run("cluster down").exits(0);
+}
