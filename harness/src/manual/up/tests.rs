@@ -88,6 +88,8 @@ fn who_may_not_write_there_is_told_how_to_name_another_directory() {
         net: NetChoice::Proxy,
         node_bin: None,
         node_arg: vec![],
+        system: None,
+        set: Vec::new(),
     };
     let error = format!("{:#}", up(args).expect_err("no directory can be there"));
     assert!(error.contains("create /dev/null/cluster") && error.contains("--dir"), "{error}");
