@@ -16,7 +16,7 @@ use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
 const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";
 const PROFILE: &str = "[[profile]]\nname = 'quick'\nargs = ['--net=proxy', '--schedule=faults']\n";
 const FAULTS: &str = "set nodes 1\nset clients 2\nset rate 100\nset time 1s\n\
-                      0.1 pause n1 for 0.1\n0.4 kill n1 for 0.1\n";
+                      set node-arg --sync=never\n0.1 pause n1 for 0.1\n0.4 kill n1 for 0.1\n";
 const NIGHT: &str = "nightly --budget 1h --jobs 1 --run-time 1s --config config.toml";
 
 /// A working directory with a configuration whose runs take a second.
@@ -286,7 +286,9 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
     for name in ["old", "new"] {
         fixture.node(name, &format!("echo {name} >> \"$dir.versions\""));
     }
-    let line = "run --upgrade-from old --node-bin new --net proxy --nodes 3 --rate 300 --time 2s";
+    // On a busy disk, a sync can take longer than the election timeout.
+    let line = "run --upgrade-from old --node-bin new --net proxy --nodes 3 --rate 300 --time 2s \
+                --node-arg=--sync=never";
     fixture.run(&format!("{line} --strategy uniform")).exits(2).explains("--upgrade-from");
     fixture.run(&format!("{line} --faults kill")).exits(0);
     fixture.run("replay --times 1 --net proxy").exits(0);
@@ -298,6 +300,6 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
         versions.dedup();
         assert_eq!(versions, ["old", "new"], "{}", path.display());
     }
-    fixture.node("new", "exit 1");
+    fixture.node("new", "mkdir \"$0.once\" && exit 1");
     fixture.run(&format!("{line} --faults none")).exits(12).says("the upgrade did not finish");
 }

@@ -111,7 +111,8 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
     store.clear_work(records);
     let (tonight, past) = records.split_last_mut().expect("tonight has a record");
     tonight.state = State::Running;
-    if !tonight.canary.caught {
+    // A resumed night retries a canary that could not run, but not one that passed.
+    if tonight.canary.error.is_some() {
         tonight.canary.attempts = 0;
     }
     let mut runner = Runner {
