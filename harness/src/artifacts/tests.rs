@@ -13,7 +13,7 @@ fn when() -> jiff::civil::DateTime {
 }
 
 fn plan() -> crate::plan::Plan {
-    crate::plan::generate(&crate::plan::Settings {
+    crate::plan::draw(&crate::plan::Settings {
         seed: 42,
         nodes: 3,
         clients: 2,

@@ -315,11 +315,11 @@ fn members_stay_where_each_group_has_nodes_of_its_own() {
 
 fn plan() -> Plan {
     let Ok(Top { command: HarnessCommand::Run(args) }) =
-        Top::try_parse_from(["ordeal", "run", "--seed", "42"])
+        Top::try_parse_from(["ordeal", "run", "--seed", "42", "--strategy", "uniform"])
     else {
         panic!("the default run parses")
     };
-    draw(&args.order().expect("the defaults make sense").settings)
+    draw(&args.order().expect("the defaults make sense").0.settings)
 }
 
 /// A run whose harness was killed: a prefix of its files.
@@ -425,7 +425,7 @@ fn the_defaults_are_those_of_the_main_job() {
     let plan = plan();
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
     // A test cannot enter namespaces as the binary does, nor start a program in place of itself, so that packets and clocks may be left alone here.
-    let means = crate::run::capabilities(5, 1, crate::lab::NetChoice::Auto);
+    let means = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
     let can_be_had = |kind: &FaultKind| !kind.is_of_groups() && means.lack(*kind).is_none();
     let of_one_group = FaultKind::ALL.into_iter().filter(can_be_had);
     assert!(plan.settings.faults.iter().copied().eq(of_one_group) && plan.faults.len() >= 25);

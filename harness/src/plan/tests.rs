@@ -134,7 +134,9 @@ fn members_come_and_go_and_three_voters_stay() {
                     | Fault::Power { .. }
                     | Fault::Disk { .. }
                     | Fault::Damage { .. } => {}
-                    Fault::Cut { .. } => panic!("{planned} is written by hand only"),
+                    Fault::Cut { .. } | Fault::Episode { .. } => {
+                        panic!("{planned} is not part of uniform plans")
+                    }
                 }
             }
             assert_eq!(came + went, plan.count(FaultKind::Members));
