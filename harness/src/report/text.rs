@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use crate::artifacts::{
-    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary,
+    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary, Word,
 };
 use crate::exit::Cause;
-use crate::plan::seconds;
+use crate::plan::{WorkloadKind, seconds};
 use crate::verdict::full_stop;
 
 /// The size of the default summary.
@@ -180,7 +180,10 @@ pub fn availability(availability: &Availability) -> Vec<String> {
 /// The verdict's word and its sentence, the word once.
 #[must_use]
 pub fn verdict_line(summary: &Summary) -> String {
-    let word = summary.verdict.to_string();
+    // An isolation level other than the default is not linearizability.
+    let is_isolation =
+        summary.verdict == Word::NotLinearizable && summary.settings.workload == WorkloadKind::ListAppend;
+    let word = if is_isolation { "invalid".to_owned() } else { summary.verdict.to_string() };
     let sentence = &summary.sentence;
     if sentence.to_lowercase().starts_with(&format!("{word}:")) {
         let rest = sentence[word.len() + 1..].trim_start();

@@ -62,16 +62,17 @@ impl Run<'_> {
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
-    fn require_progress(&self, completed: u64) -> anyhow::Result<()> {
+    fn require_progress(&self, (completed, failed, unknown): (u64, u64, u64)) -> anyhow::Result<()> {
         let session = &self.session;
         if session.has_findings() || session.interrupt.asked() {
             return Ok(());
         }
         let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
-        if completed == 0 {
+        let sent = completed + failed + unknown;
+        if is_starved(completed, sent, self.options.is_aimed()) {
             session.report(
                 Cause::Undecided,
-                "no operation completed before the final reads; try a longer --op-timeout",
+                format!("only {completed} of {sent} operations completed; try a longer --op-timeout"),
             );
         } else if crate::plan::has_episodes(&session.plan.faults)
             && !session.dir.read_events()?.iter().any(is_effect)
@@ -117,7 +118,7 @@ impl Run<'_> {
         // Whatever was met: clients end, and the cluster is made whole.
         let tally = Arc::clone(lanes.tally());
         let lanes = lanes.stop();
-        self.session.report_error(self.require_progress(tally.counts().0));
+        self.session.report_error(self.require_progress(tally.counts()));
         self.session.phase("heal")?;
         cluster.mend_disks();
         for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
@@ -250,4 +251,21 @@ fn progress_line(elapsed: Duration, time: Duration, lanes: &Lanes) -> String {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (elapsed, time) = (seconds(ms(elapsed) / 100 * 100), seconds(ms(time)));
     format!("{elapsed} of {time}: {ok} operations completed, {failed} failed, {unknown} unknown")
+}
+
+/// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.
+/// A timed schedule may keep it down on purpose.
+fn is_starved(completed: u64, sent: u64, is_aimed: bool) -> bool {
+    completed == 0 || (is_aimed && completed * 50 < sent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_needs_some_completions() {
+        assert!(is_starved(0, 1_284, false) && is_starved(18, 1_940, true));
+        assert!(!is_starved(18, 1_940, false) && !is_starved(200, 1_940, true));
+    }
 }
