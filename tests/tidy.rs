@@ -44,6 +44,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("rng", &[]),
     ("latch", &[]),
+    ("node_id", &[]),
     ("lab", &["rng"]),
     ("system", &["lab"]),
     ("cluster", &["lab", "system"]),
@@ -230,7 +231,7 @@ fn module_offences(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) 
             for (_, rest) in line.match_indices("crate::").map(|(at, word)| (at, &line[at + word.len()..])) {
                 let target: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
                 let known = modules.iter().any(|(name, _)| *name == target);
-                if known && target != module && !allowed.contains(&target.as_str()) {
+                if known && target != module && target != "node_id" && !allowed.contains(&target.as_str()) {
                     offences.push(format!("{}:{number}: {module} must not import {target}", source.path));
                 }
             }

@@ -23,6 +23,7 @@ pub mod lab;
 pub mod latch;
 pub mod manual;
 mod nightly;
+mod node_id;
 pub mod plan;
 pub mod report;
 pub mod rng;

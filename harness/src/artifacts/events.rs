@@ -6,12 +6,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Stop, StoreError};
 use crate::cluster::Evidence;
 use crate::lab::Link;
+use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PlannedFault};
 
 /// One thing that happened. Times are nanoseconds of the run, the same as in its history.

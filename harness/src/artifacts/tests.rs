@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_client::wire::NodeId;
-
 use super::*;
 use crate::cluster::Evidence;
+use crate::node_id::NodeId;
 use crate::plan::FaultKind;
 
 fn when() -> jiff::civil::DateTime {

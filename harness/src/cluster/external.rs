@@ -12,11 +12,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_client::wire::NodeId;
 
 use super::Cluster;
 use super::process::{Process, describe};
 use crate::lab::disk::Disk;
+use crate::node_id::NodeId;
 use crate::system::ExternalSystem;
 
 /// A restarted node counts as started after this long even with no port open: it may be waiting for peers.

@@ -5,10 +5,10 @@ use std::sync::{MutexGuard, TryLockError};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use ordeal_client::wire::NodeId;
 
 use super::running::Seat;
 use super::{Cluster, NodeState};
+use crate::node_id::NodeId;
 
 /// How long to wait for an action in progress before leaving its node out. All nodes should stop within 100
 /// ms.

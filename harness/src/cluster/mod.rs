@@ -19,7 +19,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lab::clocks::Wrong;
@@ -27,6 +26,7 @@ use crate::lab::corruption::Harm;
 use crate::lab::disk::{Disks, Loss, Trouble};
 use crate::lab::limits::Strain;
 use crate::lab::{Link, Treatment};
+use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
 pub use freeze::Frozen;

@@ -16,12 +16,12 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
-use ordeal_client::wire::NodeId;
 
 use super::NodeState;
 use super::log::NodeLog;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
+use crate::node_id::NodeId;
 use crate::system::{System, printable, quote_tail};
 
 /// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
-use ordeal_client::wire::NodeId;
 
 use super::faults::limits::ActiveLimit;
 use super::process::{Crash, Process};
@@ -18,6 +17,7 @@ use super::{ClusterConfig, NodeState};
 use crate::lab::Lab;
 use crate::lab::clocks::Page;
 use crate::lab::disk::{Disk, DiskModel, Disks, reference};
+use crate::node_id::NodeId;
 use crate::system::{ExternalSystem, NodeView, Place, System, leaders};
 
 /// Nanoseconds since the run began.

@@ -13,11 +13,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::pids;
 use crate::lab::Treatment;
+use crate::node_id::NodeId;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for a node to start or a partition to be verified.

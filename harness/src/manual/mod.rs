@@ -12,9 +12,9 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use ordeal_client::wire::NodeId;
 
 use crate::lab::Treatment;
+use crate::node_id::NodeId;
 use control::{NodeLine, Request, Response};
 pub use up::UpArgs;
 

@@ -9,7 +9,6 @@
 //! Faults of one kind never overlap; different kinds do. The order of random draws is fixed, because a seed
 //! must give the same plan in every release.
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
@@ -17,6 +16,7 @@ use rand_pcg::Pcg64Mcg;
 use super::faults::{Generator, kill_mover};
 use super::{Fault, FaultKind, Moment, PLAN_VERSION, Part, Plan, PlannedFault, Settings, Victims};
 use crate::lab::Shape;
+use crate::node_id::NodeId;
 use crate::rng::{Stream, generator};
 
 /// One fault of each kind in this time: six in the default 30 s, one more than is asked for.

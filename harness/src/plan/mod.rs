@@ -14,7 +14,6 @@ mod text;
 mod trigger;
 mod victims;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lab::clocks::Wrong;
@@ -22,6 +21,7 @@ use crate::lab::corruption::Harm;
 use crate::lab::disk::{Disks, Loss, Trouble};
 use crate::lab::limits::Strain;
 use crate::lab::{Shape, Treatment};
+use crate::node_id::NodeId;
 
 pub use faults::FaultKind;
 pub(crate) use faults::Injection;

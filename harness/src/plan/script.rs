@@ -3,13 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use ordeal_client::wire::NodeId;
-
 use super::lexer::unquoted;
 use super::settings::wrong;
 use super::{
     Anchor, Asked, Fault, FaultKind, MembersChange, Options, PlannedFault, Settings, SettingsError, Words,
 };
+use crate::node_id::NodeId;
 
 /// A schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::lexer::{Unread, Words};
+use crate::node_id::NodeId;
 
 /// Whom a fault concerns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use ordeal_client::wire::NodeId;
-
 use super::escape::{Escaped, head};
 use super::svg::{WIDTH, open};
 use crate::lab::net::impairment::{Befell, Sighting, Window};
+use crate::node_id::NodeId;
 
 /// The arrows lie between the times on the left and the labels on the right.
 const LEFT: f64 = 90.0;

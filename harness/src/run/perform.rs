@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 use ordeal_history::{Call, Outcome, Value};
 
 use super::Run;
@@ -17,6 +16,7 @@ use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::{self, Keep};
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, NodeView, SystemClient};

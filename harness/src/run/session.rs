@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ordeal_client::wire::NodeId;
 use ordeal_history::{Budget, Header, Recorder};
 
 use super::interrupt::Interrupt;
@@ -19,6 +18,7 @@ use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
 use crate::system::System;

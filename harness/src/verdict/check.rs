@@ -1,9 +1,9 @@
 //! Ranks the checker's anomalies, and relates each to the faults that were active.
 
-use ordeal_client::wire::NodeId;
 use ordeal_history::{Anomaly, AnomalyKind, Call, History, OpId, Operation, Report, Verdict};
 
 use crate::artifacts::{AnomalyRecord, FaultSpan, Summary, Word};
+use crate::node_id::NodeId;
 use crate::plan::{FaultKind, seconds};
 
 /// The number of concurrent faults that a sentence names.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ordeal_client::wire::NodeId;
-
 use super::LanesConfig;
 use super::pacer::Pacer;
 use super::relay::{Relay, ReplyLoss};
+use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, SystemClient};
 

@@ -4,11 +4,11 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ordeal_client::wire::NodeId;
 
 use super::{Proven, in_words};
 use crate::cluster::{Action, Cluster, NodeState, Unmet};
 use crate::lab::clocks::{Page, Wrong};
+use crate::node_id::NodeId;
 
 /// How long to wait for a node to read its clock. Any node with timers does so far more often.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);

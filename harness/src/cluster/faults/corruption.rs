@@ -5,12 +5,12 @@
 //! of an external system stays down, so only one is ever corrupted.
 
 use anyhow::Context;
-use ordeal_client::wire::NodeId;
 
 use super::Proven;
 use crate::cluster::{Cluster, Unmet};
 use crate::lab::corruption;
 use crate::lab::corruption::Harm;
+use crate::node_id::NodeId;
 
 impl Cluster {
     pub(crate) fn damage(&self, node: NodeId, harm: Harm, seed: u64) -> Proven {

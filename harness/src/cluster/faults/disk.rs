@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ordeal_client::wire::NodeId;
 
 use super::{Proven, in_words};
 use crate::cluster::process::{Excuse, describe};
 use crate::cluster::{Cluster, NodeState, Unmet, proof};
 use crate::lab::disk::reference::{Answer, probe};
 use crate::lab::disk::{Disk, Trouble};
+use crate::node_id::NodeId;
 
 /// How long to wait for a sync to fail. A busy node syncs every millisecond, and an isolated one never does.
 const SYNC_TIME_MAX: Duration = Duration::from_millis(500);

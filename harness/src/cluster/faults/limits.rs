@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
-use ordeal_client::wire::NodeId;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use super::{Proven, in_words};
@@ -19,6 +18,7 @@ use crate::cluster::process::{Excuse, Process};
 use crate::cluster::running::Seat;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::limits::Strain;
+use crate::node_id::NodeId;
 
 /// The period of CPU throttling.
 const ROUND: Duration = Duration::from_millis(50);

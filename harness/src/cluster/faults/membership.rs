@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_client::wire::NodeId;
 
 use super::Proven;
 use crate::cluster::Cluster;
+use crate::node_id::NodeId;
 use crate::system::{Contact, GroupView, Moving, NodeView, Steward, leaders};
 
 /// The timeout for one change of one group: 20 times what a healthy cluster needs.

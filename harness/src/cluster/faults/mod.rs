@@ -14,12 +14,12 @@ use std::sync::PoisonError;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
-use ordeal_client::wire::NodeId;
 
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
 use crate::lab::{Link, PATIENCE, Treatment, all_links};
+use crate::node_id::NodeId;
 
 /// The time at which an action was applied, and the evidence.
 pub(super) type Proven = anyhow::Result<(u64, String)>;

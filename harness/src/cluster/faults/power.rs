@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 
 use super::Proven;
 use crate::cluster::running::Seat;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::disk::{Disk, Loss};
+use crate::node_id::NodeId;
 
 impl Cluster {
     /// A node that is already down loses its page cache too.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lab::{Link, all_links};
+use crate::node_id::NodeId;
 
 /// How a cluster is cut apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

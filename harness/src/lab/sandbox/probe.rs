@@ -6,12 +6,12 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::enter::{self, Choice};
 use crate::lab::net::kernel::{KernelLab, tool};
 use crate::lab::{Lab, LabKind, Link, PATIENCE, Treatment};
+use crate::node_id::NodeId;
 
 /// The timeout of the probe: 20 times its usual duration.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(10);

@@ -1,12 +1,12 @@
 //! Clock faults: `clocks n1 jump=-3600000ms`, `strobe=250ms`, `leap=900ms` or `pace=150%`.
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::clocks::Wrong;
+use crate::node_id::NodeId;
 use crate::plan::generate::deal;
 use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
 use crate::rng::{Stream, generator};

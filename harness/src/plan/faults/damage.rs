@@ -1,12 +1,12 @@
 //! `damage n2 rot draw 17`: kills a node, corrupts one of its files and restarts it.
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::corruption::Harm;
+use crate::node_id::NodeId;
 use crate::plan::generate::{Extent, times};
 use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
 use crate::rng::{Stream, generator};

@@ -1,9 +1,8 @@
 //! `kill leader`: SIGKILL, undone by a restart.
 
-use ordeal_client::wire::NodeId;
-
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
+use crate::node_id::NodeId;
 use crate::plan::generate::choose;
 use crate::plan::{Fault, Victims};
 

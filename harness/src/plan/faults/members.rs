@@ -1,8 +1,7 @@
 //! Membership changes: `add n6` or `remove leader`, undone by the opposite change.
 
-use ordeal_client::wire::NodeId;
-
 use super::{Descriptor, Generator, Needs};
+use crate::node_id::NodeId;
 use crate::plan::generate::Choice;
 use crate::plan::{Fault, MembersChange, Settings, Unread, VOTERS_MIN, Victims, Words};
 

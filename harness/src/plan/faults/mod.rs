@@ -18,12 +18,12 @@ mod transfer;
 
 use std::fmt;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::generate::Slot;
 use super::{Fault, MembersChange, PlannedFault, Settings, Unread, Words};
 use crate::cluster::Action;
+use crate::node_id::NodeId;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

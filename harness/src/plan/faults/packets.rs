@@ -10,7 +10,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
@@ -19,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Link, Treatment, all_links};
+use crate::node_id::NodeId;
 use crate::plan::generate::times;
 use crate::plan::{Fault, PlannedFault, Role, Settings, Unread, Victims, Words};
 use crate::rng::{Stream, generator};

@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Link, Shape, all_links};
+use crate::node_id::NodeId;
 use crate::plan::generate::Slot;
 use crate::plan::{Fault, Role, Unread, Victims, Words};
 

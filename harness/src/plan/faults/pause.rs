@@ -1,9 +1,8 @@
 //! `pause leader`: SIGSTOP, undone by SIGCONT.
 
-use ordeal_client::wire::NodeId;
-
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
+use crate::node_id::NodeId;
 use crate::plan::generate::choose;
 use crate::plan::{Fault, Victims};
 

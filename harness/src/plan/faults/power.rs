@@ -7,13 +7,13 @@
 
 use std::fmt;
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
+use crate::node_id::NodeId;
 use crate::plan::generate::{Extent, times};
 use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
 use crate::rng::{Stream, generator};

@@ -1,12 +1,12 @@
 //! Resource limits: `strain n2 cpu=20%`, `files=6` or `memory=64mb` (the last two on top of current use).
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::limits::Strain;
+use crate::node_id::NodeId;
 use crate::plan::generate::deal;
 use crate::plan::{Fault, PlannedFault, Settings, Unread, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};

@@ -1,8 +1,7 @@
 //! `transfer n3 n1`: transfers leadership to the first of these nodes that can take it.
 
-use ordeal_client::wire::NodeId;
-
 use super::{Descriptor, Generator, Needs};
+use crate::node_id::NodeId;
 use crate::plan::{Fault, Unread, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

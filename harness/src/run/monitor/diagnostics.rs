@@ -9,10 +9,9 @@ use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
-
 use crate::artifacts::{RunDir, tail};
 use crate::cluster::Cluster;
+use crate::node_id::NodeId;
 use crate::system::NodeView;
 
 /// Of what a node said: some 500 lines.

@@ -5,8 +5,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ordeal_client::wire::NodeId;
-
+use crate::node_id::NodeId;
 use crate::system::{GroupView, NodeView};
 
 /// States of a group that are remembered, the newest of them: 7 nodes looked at 20 times a second for ten minutes.

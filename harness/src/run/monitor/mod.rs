@@ -7,11 +7,10 @@ pub(super) mod online;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ordeal_client::wire::NodeId;
-
 use super::session::Session;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
+use crate::node_id::NodeId;
 use crate::system::NodeView;
 use invariants::Ledger;
 

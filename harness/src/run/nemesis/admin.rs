@@ -7,8 +7,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
-
 use super::active::Trouble;
 use super::injector::{ScheduleError, note_not_verified};
 use super::migration::Hunt;
@@ -19,6 +17,7 @@ use crate::artifacts::{Event, EventLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 use crate::system::leaders;

@@ -4,8 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_client::wire::NodeId;
-
 use super::roles::{self, Found};
 use super::target::{Stage, running};
 use crate::artifacts::{Event, EventLog, StoreError};
@@ -13,6 +11,7 @@ use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::limits::Strain;
 use crate::lab::{Impairments, Link};
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Settings, Victims};
 use crate::run::session::cause_of;
 

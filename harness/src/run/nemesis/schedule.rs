@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
-
 use super::active::Trouble;
 pub use super::injector::ScheduleError;
 use super::injector::{Injector, note_not_verified};
@@ -16,6 +14,7 @@ use crate::cluster::{Action, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::{Treatment, all_links};
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::plan::{Anchor, Fault, FaultKind, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 

@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ordeal_client::wire::NodeId;
-
 use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
 use crate::lab::{Impairments, Link};
+use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
 use crate::workload::Tally;
 

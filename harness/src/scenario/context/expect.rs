@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Outcome, Value};
 
 use super::client::Hand;
 use super::{Stage, ms};
 use crate::cluster::NodeState;
+use crate::node_id::NodeId;
 use crate::scenario::{Halt, Step};
 use crate::system::NodeView;
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_client::wire::NodeId;
-
 use super::Stage;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::{Lab, Link, Manner, Weather, all_links};
+use crate::node_id::NodeId;
 use crate::plan::FaultKind;
 use crate::run::session::cause_of;
 use crate::scenario::{Halt, Step};

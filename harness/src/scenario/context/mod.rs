@@ -13,7 +13,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -23,6 +22,7 @@ use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::{Link, ProxyLab, Weather};
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::run::progress::Screen;
 use crate::system::SystemClient;
 use admin::Desk;

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
-
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::ProxyLab;
 use crate::latch::Latch;
+use crate::node_id::NodeId;
 use crate::run::monitor::invariants::Ledger;
 use crate::system::NodeView;
 

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
-
+use crate::node_id::NodeId;
 use crate::scenario::context::Stage;
 use crate::scenario::context::client::Hand;
 use crate::scenario::{Halt, Layout, Scenario, Step};

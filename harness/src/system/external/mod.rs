@@ -21,7 +21,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ordeal_client::wire::NodeId;
 use ordeal_history::Outcome;
 use serde::Serialize;
 
@@ -34,6 +33,7 @@ use super::{ClientSetup, GroupView, NodeView, Place, System, SystemClient, print
 use crate::lab::disk::DiskModel;
 use crate::lab::sandbox::exec::Launch;
 use crate::lab::{self, LabKind, NetChoice};
+use crate::node_id::NodeId;
 
 /// The embedded system files, by name.
 pub(crate) const PRESETS: [(&str, &str); 4] = [

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, anyhow};
-use ordeal_client::wire::NodeId;
 use upon::{Engine, Value};
 
 use super::file::{Argv, Scalar, SystemFile};
+use crate::node_id::NodeId;
 
 /// The variables that the harness defines. Parameters cannot have these names.
 pub(super) const VARIABLES: [&str; 9] =

@@ -7,11 +7,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 
 use crate::lab::net::impairment::Treatment;
 use crate::lab::net::impairment::reading::{Reading, all_show};
 use crate::lab::{Link, PATIENCE, SILENCE};
+use crate::node_id::NodeId;
 
 /// Between two probes over a link, where there are few links …
 const PACE: Duration = Duration::from_millis(1);

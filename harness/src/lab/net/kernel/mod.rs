@@ -22,7 +22,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 
 use self::firewall::{Firewall, Gate, PROGRAMS, Rules};
 use self::meter::Meter;
@@ -34,6 +33,7 @@ use super::impairment::Treatment;
 use super::impairment::journal::Journal;
 use crate::lab::sandbox::enter;
 use crate::lab::{Impairments, Keep, Lab, LabKind, Link, PATIENCE, all_links, check_links, same_impairment};
+use crate::node_id::NodeId;
 
 /// The port of every node: each has a network of its own, so none can clash.
 const PORT: u16 = 7000;

@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_client::wire::NodeId;
 
 use crate::lab::{Link, SILENCE};
+use crate::node_id::NodeId;
 
 /// A lost probe is sent again after this: often enough for several within [`SILENCE`].
 const AGAIN: Duration = Duration::from_millis(20);

@@ -21,7 +21,6 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
 use nix::sys::time::TimeSpec;
-use ordeal_client::wire::NodeId;
 
 use super::METER_PORT;
 use super::queue::{Queue, Stopped};
@@ -29,6 +28,7 @@ use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::{Befell, Journal, Sighting, carries};
 use crate::lab::net::impairment::road::{Arrival, Fate, Road};
 use crate::lab::{Impairments, Link};
+use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
 
 /// Packets of one queue before the others get their turn.

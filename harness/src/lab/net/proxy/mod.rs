@@ -29,7 +29,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
-use ordeal_client::wire::NodeId;
 
 use self::net::Net;
 use self::switch::{Command, Remote, Route, Switch};
@@ -39,6 +38,7 @@ use super::impairment::reading::Reading;
 use crate::lab::{
     Impairments, Lab, LabKind, Link, SILENCE, Treatment, all_links, check_links, same_impairment,
 };
+use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
 
 /// How long the proxy's thread may take to obey: it never blocks, so this is only reached when it has ended.

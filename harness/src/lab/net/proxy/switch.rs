@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
-use ordeal_client::wire::NodeId;
 
 use super::net::Net;
 use super::pair::{Far, Fate, Pair, Treatments};
 use super::traffic::Traffic;
 use super::weather::{Manner, Weather};
 use crate::lab::Link;
+use crate::node_id::NodeId;
 
 /// Connections at one time. 9 nodes with 8 links and 100 clients each are 1,000; two descriptors and up to 64 KiB each.
 const PAIRS_MAX: usize = 2048;

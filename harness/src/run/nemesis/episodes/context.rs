@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
@@ -12,6 +11,7 @@ use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Link, Treatment, all_links};
+use crate::node_id::NodeId;
 use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
 use crate::rng::{Stream, generator};
 use crate::run::Run;

@@ -2,10 +2,9 @@
 
 use std::time::Instant;
 
-use ordeal_client::wire::NodeId;
-
 use super::context::{Context, HOP, Sides, Step};
 use crate::lab::clocks::Wrong;
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// Isolates a leader that keeps accepting writes, then its successor.

@@ -3,10 +3,9 @@
 //! Replication hides one node's lost data. So these episodes write on a bare quorum, damage one of its members,
 //! and then form the next quorum from that member and the nodes that never had the data.
 
-use ordeal_client::wire::NodeId;
-
 use super::context::{Context, Step};
 use crate::lab::disk::Trouble;
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.

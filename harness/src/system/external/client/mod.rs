@@ -14,12 +14,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Claim, Outcome, Value};
 use serde::Deserialize;
 
 use super::socket::Socket;
 use super::template::{Hosts, Scope};
+use crate::node_id::NodeId;
 use crate::system::SystemClient;
 
 /// The workloads whose operations the JSON protocol can express.
