@@ -82,9 +82,9 @@ fn add_conflict(run: &Path, id: u64, [one, other]: [&str; 2]) {
 
 #[test]
 fn the_samples_of_elle_get_their_verdicts() {
-    let corpus = std::env::var_os("ORDEAL_CORPUS").map(PathBuf::from);
+    let corpus = std::env::var_os("ORDEAL_PEER_CORPUS").map(PathBuf::from);
     let Some(corpus) = corpus.filter(|corpus| corpus.join("elle").is_dir()) else {
-        return println!("skipped: ORDEAL_CORPUS has no copy of Elle's histories");
+        return println!("skipped: ORDEAL_PEER_CORPUS has no copy of Elle's histories");
     };
     let cases = [
         ("elle/histories/huge-scc.edn", "strict-serializable", Some("G2-item-realtime")),
