@@ -328,6 +328,7 @@ mod tests {
         }
         fs::write(data.join("identity"), "n1").unwrap();
         for harm in Harm::ALL {
+            main(&["backup".into(), data.clone().into()]).unwrap();
             harm_here(&data, ".wal", harm, 7).unwrap();
             let mut now = Vec::new();
             read(&data.join("wal"), "", &mut now).unwrap();

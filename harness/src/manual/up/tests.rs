@@ -40,7 +40,7 @@ fn what_is_refused_ends_nothing_that_is_in_force() {
     let mut in_force = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
     let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("a treatment"));
     let (told, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
-    assert!(matches!(&told, Response::Refused(why) if why.contains("no node")), "{told:?}");
+    assert!(matches!(&told, Response::Refused(why) if why.contains("is not in")), "{told:?}");
     let (Response::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Request::Status) else {
         panic!("a status was asked for")
     };
