@@ -12,7 +12,7 @@ struct Source {
 
 /// Which of our crates each crate may depend on.
 const CRATE_EDGES: [(&str, &[&str]); 6] = [
-    (".", &["client", "harness", "node"]),
+    (".", &["client", "harness", "mapreduce", "node"]),
     ("harness", &["client", "history"]),
     ("node", &["client", "wal"]),
     ("client", &[]),

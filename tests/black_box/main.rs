@@ -10,6 +10,8 @@ mod histories;
 mod imports;
 mod inspect;
 mod isolation;
+mod maelstrom;
+mod mapreduce;
 mod members;
 mod mutants;
 mod nightly;
@@ -22,6 +24,7 @@ mod runs;
 mod scenarios;
 mod schedules;
 mod shards;
+mod store;
 mod systems;
 mod watch;
 

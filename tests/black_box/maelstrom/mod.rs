@@ -1,0 +1,1 @@
+//! `ordeal maelstrom` with correct, broken and misbehaving nodes.

@@ -1,0 +1,1 @@
+//! `ordeal mr` with real mappers and reducers.

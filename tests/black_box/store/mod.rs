@@ -1,0 +1,1 @@
+//! Keeping data in a cluster: copies, quotas, full disks, listing and backups.
