@@ -279,7 +279,7 @@ impl View<'_> {
                         text += &prose(format!(
                             "… and {} more: see `ordeal check --verbose`",
                             count - FAILING_MAX
-                        ))
+                        ));
                     }
                 }
                 report.verdict
