@@ -34,8 +34,8 @@ pub enum ClientError {
     /// The transaction is invalid. Nothing was sent.
     #[error(transparent)]
     Txn(#[from] TxnError),
-    /// Every endpoint belongs to another cluster or protocol. The operation had no effect.
-    #[error("no endpoint belongs to this cluster; the last one, {0}")]
+    /// Every endpoint belongs to another cluster or protocol, or a certificate is rejected. The operation had no effect.
+    #[error("no endpoint is usable; the last one, {0}")]
     Strangers(String),
     /// No node accepted the operation before the deadline. It had no effect.
     #[error("not done: {0}")]
@@ -148,8 +148,8 @@ impl LinkError {
                 | HandshakeRefusal::Directory { .. } => true,
                 HandshakeRefusal::Node { .. } | HandshakeRefusal::Full => false,
             },
+            LinkError::Io(error) => crate::tls::is_rejection(error),
             LinkError::Connect(_)
-            | LinkError::Io(_)
             | LinkError::Closed
             | LinkError::Timeout(_)
             | LinkError::Frame(_)

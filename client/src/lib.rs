@@ -1,7 +1,8 @@
 //! The client side of an Ordeal cluster: the protocol ([`wire`]), a blocking [`Client`], a [`Pipeline`] for
 //! concurrent operations, and the `ordeal kv` commands ([`cli`]).
 //!
-//! The node uses only [`wire`] and [`duration`]. The harness uses this crate's public API, so it sees no more
+//! The node uses only [`wire`], [`tls`] and [`duration`], and can host the [`http`] gateway.
+//! The harness uses this crate's public API, so it sees no more
 //! of a node than any other client.
 //!
 //! ```text
@@ -21,12 +22,15 @@ mod client;
 mod config;
 pub mod duration;
 mod error;
+pub mod http;
 mod link;
+pub mod local;
 mod mutant;
 mod pipe;
 mod retry;
 mod router;
 mod shards;
+pub mod tls;
 mod watch;
 pub mod wire;
 

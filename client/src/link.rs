@@ -7,6 +7,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use crate::error::LinkError;
+use crate::tls::{self, ClientTls, Stream};
 use crate::wire::{
     Answer, ClusterId, FrameBuilder, FrameReader, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId,
     Request, Role, Welcome, decode,
@@ -25,7 +26,7 @@ pub(crate) struct Link {
     pub(crate) address: String,
     /// The connected node.
     pub(crate) node: NodeId,
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     reader: FrameReader,
     /// Unprocessed messages from the last read, in order.
     inbox: VecDeque<Message>,
@@ -57,6 +58,7 @@ impl Link {
         let deadline = Instant::now() + timeout;
         let stream = connect(address, deadline, timeout)?;
         stream.set_nodelay(true).map_err(LinkError::Connect)?;
+        let stream = Stream::client(stream, ClientTls::installed().as_ref()).map_err(LinkError::Io)?;
         let mut link = Link {
             address: address.to_owned(),
             node: NodeId(0),
@@ -68,7 +70,7 @@ impl Link {
         link.write(&FrameBuilder::single(Kind::Hello, GroupId(0), &hello), deadline, timeout)?;
         let message = link.next_message(deadline, timeout, deadline)?;
         let welcome = welcome_of(message.kind, &message.body)?;
-        check(&welcome, expect)?;
+        check(&welcome, expect, &link.stream)?;
         link.node = welcome.node;
         Ok((link, welcome))
     }
@@ -76,15 +78,15 @@ impl Link {
     /// Whether the connection still appears open. Sending a write on a closed one would needlessly make its
     /// outcome unknown.
     pub(crate) fn is_open(&self) -> bool {
-        let mut byte = [0];
-        if self.stream.set_nonblocking(true).is_err() {
+        let (socket, mut byte) = (self.stream.socket(), [0]);
+        if socket.set_nonblocking(true).is_err() {
             return false;
         }
-        let open = match self.stream.peek(&mut byte) {
+        let open = match socket.peek(&mut byte) {
             Ok(count) => count > 0,
             Err(error) => error.kind() == ErrorKind::WouldBlock,
         };
-        open && self.stream.set_nonblocking(false).is_ok()
+        open && socket.set_nonblocking(false).is_ok()
     }
 
     /// Sends a request and waits for its reply, skipping late replies to earlier ones. A reply that starts
@@ -146,9 +148,10 @@ impl Link {
             }
             // Read once even after the deadline, in case this process was paused.
             let left = left_until(deadline);
-            self.stream.set_read_timeout(Some(left.unwrap_or(SHORTEST))).map_err(LinkError::Io)?;
+            self.stream.socket().set_read_timeout(Some(left.unwrap_or(SHORTEST))).map_err(LinkError::Io)?;
             match self.stream.read(&mut bytes) {
                 Ok(0) => return Err(LinkError::Closed),
+                Ok(count) if self.node == NodeId(0) => self.reader.feed(not_an_alert(&bytes[..count])?),
                 Ok(count) => self.reader.feed(&bytes[..count]),
                 Err(error) if is_passing(&error) && left.is_none() => {
                     return Err(LinkError::Timeout(timeout));
@@ -169,7 +172,7 @@ impl Link {
     fn write(&mut self, mut bytes: &[u8], deadline: Instant, timeout: Duration) -> Result<(), LinkError> {
         while !bytes.is_empty() {
             let left = left_until(deadline).ok_or(LinkError::Timeout(timeout))?;
-            self.stream.set_write_timeout(Some(left)).map_err(LinkError::Io)?;
+            self.stream.socket().set_write_timeout(Some(left)).map_err(LinkError::Io)?;
             match self.stream.write(bytes) {
                 Ok(0) => return Err(LinkError::Closed),
                 Ok(count) => bytes = &bytes[count..],
@@ -205,7 +208,16 @@ pub(crate) fn welcome_of(kind: Kind, body: &[u8]) -> Result<Welcome, LinkError> 
     }
 }
 
-pub(crate) fn check(welcome: &Welcome, expect: Expect) -> Result<(), LinkError> {
+/// Recognizes a TLS node's answer to a plain handshake.
+pub(crate) fn not_an_alert(bytes: &[u8]) -> Result<&[u8], LinkError> {
+    match bytes {
+        [0x15, 3, 3, 0, 2, _, _] => Err(LinkError::Io(io::Error::other(tls::Required))),
+        _ => Ok(bytes),
+    }
+}
+
+pub(crate) fn check<S>(welcome: &Welcome, expect: Expect, stream: &Stream<S>) -> Result<(), LinkError> {
+    stream.expect_node(welcome.node).map_err(LinkError::Io)?;
     if let Some(expected) = expect.cluster.filter(|&expected| expected != welcome.cluster) {
         return Err(LinkError::WrongCluster { found: welcome.cluster, expected });
     }
@@ -255,7 +267,7 @@ mod tests {
         let mut link = Link {
             address: String::new(),
             node: NodeId(1),
-            stream,
+            stream: Stream::client(stream, None).unwrap(),
             reader: FrameReader::new(),
             inbox: VecDeque::new(),
         };

@@ -4,9 +4,10 @@
 mod bar;
 mod bench;
 mod configuration;
+mod connect;
 mod joining;
 mod member;
-mod outcome;
+pub(crate) mod outcome;
 mod shards;
 mod status;
 mod txn;
@@ -22,6 +23,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use crate::client::Client;
 use crate::config::{ATTEMPT_TIMEOUT_DEFAULT, ClientConfig, DEADLINE_DEFAULT, Prefer};
 use crate::wire::{ReadLevel, VALUE_BYTES_MAX};
+use connect::ConnectArgs;
 use outcome::Printer;
 
 /// Cap on the attempt timeout, so that a paused node is abandoned quickly even with a long deadline.
@@ -44,9 +46,6 @@ Exit codes:
 pub struct KvArgs {
     #[command(subcommand)]
     command: KvCommand,
-    /// Comma-separated node addresses; one is enough to discover the others
-    #[arg(long, global = true, env = "ORDEAL_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,…")]
-    endpoints: Vec<String>,
     /// Timeout for the whole operation, like 500ms or 5s [default: 5s; status: 1s per node; member and
     /// transfer: 60s per group; shards and groups: 60s]
     #[arg(long, global = true, value_parser = parse_timeout)]
@@ -54,6 +53,8 @@ pub struct KvArgs {
     /// One line of JSON on stdout for each result
     #[arg(long, global = true)]
     json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
 }
 
 const EXAMPLES: &str = "\
@@ -228,19 +229,10 @@ fn execute_with(
 }
 
 fn perform(args: KvArgs, terminals: Terminals, input: &mut dyn Read, printer: &mut Printer<'_>) -> Exit {
-    let endpoints: Vec<String> = args
-        .endpoints
-        .iter()
-        .map(|endpoint| endpoint.trim().to_owned())
-        .filter(|endpoint| !endpoint.is_empty())
-        .collect();
-    if endpoints.is_empty() {
-        return printer.usage(
-            "no endpoints: where are the nodes?",
-            "start a cluster with `ordeal cluster up`, then give --endpoints or set ORDEAL_ENDPOINTS, \
-             like --endpoints 127.0.0.1:7101",
-        );
-    }
+    let endpoints = match args.connect.resolve() {
+        Ok(endpoints) => endpoints,
+        Err((error, hint)) => return printer.usage(&error, &hint),
+    };
     let deadline = args.timeout.unwrap_or(DEADLINE_DEFAULT);
     match args.command {
         KvCommand::Status(status) => {
@@ -357,7 +349,7 @@ impl From<Level> for ReadLevel {
 }
 
 /// Parses a positive duration of at most an hour.
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match milliseconds(text)? {
         Some(ms) if (1..=3_600_000).contains(&ms) => Ok(Duration::from_millis(ms)),
         _ => Err("expected more than 0 and at most 60m".to_owned()),

@@ -14,7 +14,7 @@ use crate::wire::{RefusalReason, Version};
 pub(super) const JSON_VERSION: u32 = 1;
 
 /// The output streams.
-pub(super) struct Printer<'a> {
+pub(crate) struct Printer<'a> {
     pub(super) json: bool,
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
@@ -25,12 +25,12 @@ pub(super) struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) fn new(json: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
+    pub(crate) fn new(json: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
         Printer { json, out, err, is_closed: false, is_lost: false }
     }
 
     /// A value, with a newline behind it unless it is wanted `raw`.
-    pub(super) fn got(&mut self, key: &[u8], outcome: Result<Got, ClientError>, raw: bool) -> Exit {
+    pub(crate) fn got(&mut self, key: &[u8], outcome: Result<Got, ClientError>, raw: bool) -> Exit {
         let got = match outcome {
             Ok(got) => got,
             Err(error) => return self.failed("get", key, &error),
@@ -53,7 +53,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    pub(super) fn written(
+    pub(crate) fn written(
         &mut self,
         command: &str,
         key: &[u8],
@@ -77,7 +77,7 @@ impl<'a> Printer<'a> {
         self.result(format!("version {}, {replaced}\n", written.made).as_bytes(), Exit::Done)
     }
 
-    pub(super) fn cas(&mut self, key: &[u8], outcome: Result<CasAnswer, ClientError>) -> Exit {
+    pub(crate) fn cas(&mut self, key: &[u8], outcome: Result<CasAnswer, ClientError>) -> Exit {
         let (found, node) = match outcome {
             Ok(CasAnswer::Done(written)) => return self.written("cas", key, Ok(written)),
             Ok(CasAnswer::Failed { found, node }) => (found, node),
@@ -199,7 +199,7 @@ pub(super) fn line(command: &str, outcome: &str, key: &[u8]) -> Map<String, Valu
 }
 
 /// The beginning of any line of JSON.
-pub(super) fn line_without_key(command: &str, outcome: &str) -> Map<String, Value> {
+pub(crate) fn line_without_key(command: &str, outcome: &str) -> Map<String, Value> {
     let mut line = Map::new();
     line.insert("v".into(), json!(JSON_VERSION));
     line.insert("command".into(), json!(command));

@@ -13,7 +13,8 @@ use super::links::LinkId;
 use super::ops::{Done, Operation};
 use crate::config::ClientConfig;
 use crate::error::{ClientError, LinkError};
-use crate::link::{Expect, check, ended, welcome_of};
+use crate::link::{Expect, check, ended, not_an_alert, welcome_of};
+use crate::tls::{ClientTls, Stream};
 use crate::wire::{FrameReader, FrameWriter, GroupId, HandshakeRefusal, Hello, Kind, Role, Welcome, decode};
 
 /// Timer resolution, equal to the initial backoff.
@@ -53,7 +54,7 @@ pub struct Pipeline {
 
 #[derive(Debug)]
 struct Socket {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     /// Other addresses of the same name.
     untried: VecDeque<SocketAddr>,
     expect: Expect,
@@ -164,8 +165,8 @@ impl Pipeline {
                     Effect::Hangup { link } => {
                         if let Some(mut socket) = self.sockets.remove(&link) {
                             // The socket is being closed anyway.
-                            drop(self.poll.registry().deregister(&mut socket.stream));
-                            drop(socket.stream.shutdown(Shutdown::Both));
+                            drop(self.poll.registry().deregister(socket.stream.socket_mut()));
+                            drop(socket.stream.socket().shutdown(Shutdown::Both));
                         }
                     }
                 }
@@ -191,6 +192,7 @@ impl Pipeline {
         let first = link.0 % untried.len().max(1) as u64;
         untried.rotate_left(usize::try_from(first).expect("less than a list's length"));
         let stream = connect(&mut untried)?;
+        let stream = Stream::client(stream, ClientTls::installed().as_ref()).map_err(LinkError::Io)?;
         let mut socket = Socket {
             stream,
             untried,
@@ -199,7 +201,7 @@ impl Pipeline {
             reader: FrameReader::new(),
             hello: FrameWriter::new(),
         };
-        self.register(link, &mut socket.stream)?;
+        self.register(link, socket.stream.socket_mut())?;
         self.sockets.insert(link, socket);
         Ok(())
     }
@@ -221,7 +223,7 @@ impl Pipeline {
                     Ok(mut stream) => {
                         let registered = self.register(link, &mut stream);
                         let socket = self.sockets.get_mut(&link).expect("checked above");
-                        socket.stream = stream;
+                        *socket.stream.socket_mut() = stream;
                         if let Err(error) = registered {
                             self.core.broken(now, link, &error);
                         }
@@ -250,15 +252,15 @@ impl Pipeline {
 impl Socket {
     /// Whether the connection is established. If so, queues the handshake.
     fn connected(&mut self) -> Result<bool, LinkError> {
-        if let Some(error) = self.stream.take_error().map_err(LinkError::Connect)? {
+        if let Some(error) = self.stream.socket().take_error().map_err(LinkError::Connect)? {
             return Err(LinkError::Connect(error));
         }
-        match self.stream.peer_addr() {
+        match self.stream.socket().peer_addr() {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotConnected => return Ok(false),
             Err(error) => return Err(LinkError::Connect(error)),
         }
-        self.stream.set_nodelay(true).map_err(LinkError::Connect)?;
+        self.stream.socket().set_nodelay(true).map_err(LinkError::Connect)?;
         let hello = Hello::new(self.expect.cluster, Role::Client);
         let queued = self.hello.push(Kind::Hello, GroupId(0), &hello, usize::MAX);
         assert!(queued, "there is no limit");
@@ -278,9 +280,10 @@ impl Socket {
             match self.stream.read(scratch) {
                 Ok(0) => return Err(LinkError::Closed),
                 Ok(count) => {
-                    self.reader.feed(&scratch[..count]);
+                    let bytes = &scratch[..count];
+                    self.reader.feed(if self.state == State::Open { bytes } else { not_an_alert(bytes)? });
                     self.take_in(take)?;
-                    if count < scratch.len() && !is_closing {
+                    if count < scratch.len() && self.stream.is_drained() && !is_closing {
                         // The socket is drained. Further data or a later close raises a new event (epoll(7)).
                         return Ok(());
                     }
@@ -298,7 +301,7 @@ impl Socket {
                 match (self.state, message.kind) {
                     (State::Connecting | State::Greeting, kind) => {
                         let welcome = welcome_of(kind, message.body)?;
-                        check(&welcome, self.expect)?;
+                        check(&welcome, self.expect, &self.stream)?;
                         self.state = State::Open;
                         take(News::Welcome(welcome));
                     }
@@ -326,7 +329,7 @@ impl Socket {
     }
 }
 
-fn write(stream: &mut TcpStream, writer: &mut FrameWriter) -> Result<(), LinkError> {
+fn write(stream: &mut Stream<TcpStream>, writer: &mut FrameWriter) -> Result<(), LinkError> {
     while writer.waiting_bytes() > 0 {
         match stream.write(writer.sealed()) {
             Ok(0) => return Err(LinkError::Closed),

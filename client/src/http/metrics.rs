@@ -1,0 +1,56 @@
+//! Node status in the Prometheus text format.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use crate::wire::{GroupStatus, NodeStatus, RoleName};
+
+type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+const NODE_GAUGES: &[Gauge<NodeStatus>] = &[
+    ("uptime_seconds", "Time since the node started.", |node| node.uptime_ms / 1000),
+    ("wal_size_bytes", "Size of the write-ahead log on disk.", |node| node.log_disk_bytes),
+    ("configuration", "Number of the newest shard configuration.", |node| node.configuration),
+];
+
+const GROUP_GAUGES: &[Gauge<GroupStatus>] = &[
+    ("is_leader", "Whether this replica leads.", |group| (group.role == RoleName::Leader).into()),
+    ("has_leader", "Whether this replica knows a leader.", |group| group.leader.is_some().into()),
+    ("term", "Current Raft term.", |group| group.term),
+    ("last_index", "Last index in the log.", |group| group.last),
+    ("commit_index", "Highest committed index.", |group| group.commit),
+    ("applied_index", "Highest applied index.", |group| group.applied),
+    ("snapshot_index", "Index of the newest snapshot.", |group| group.snapshot),
+    ("snapshot_size_bytes", "Size of the newest snapshot.", |group| group.snapshot_bytes),
+    ("corrupt_entries", "Corrupt entries that await repair.", |group| group.lost),
+    ("voters", "Voting members.", |group| group.voters.len() as u64),
+    ("shards", "Shards owned.", |group| group.shards),
+    ("migrations", "Shard migrations in progress.", |group| group.moves.len() as u64),
+    ("keys", "Keys stored.", |group| group.keys),
+    ("sessions", "Open client sessions.", |group| group.sessions),
+];
+
+/// Renders each endpoint's status, if it answered, and the number of HTTP responses by status code.
+pub(super) fn render(endpoints: &[(&String, Option<NodeStatus>)], responses: &BTreeMap<u16, u64>) -> String {
+    let mut text = String::new();
+    let mut family = |name: &str, kind: &str, help: &str, samples: Vec<(String, u64)>| {
+        let _infallible = writeln!(text, "# HELP ordeal_{name} {help}\n# TYPE ordeal_{name} {kind}");
+        text.extend(samples.iter().map(|(labels, value)| format!("ordeal_{name}{{{labels}}} {value}\n")));
+    };
+    let up = endpoints.iter().map(|(address, node)| (format!("endpoint={address:?}"), node.is_some().into()));
+    family("up", "gauge", "Whether the node answers.", up.collect());
+    let nodes = || endpoints.iter().filter_map(|(_, node)| node.as_ref());
+    for (name, help, value) in NODE_GAUGES {
+        let samples = nodes().map(|node| (format!("node=\"{}\"", node.node), value(node)));
+        family(name, "gauge", help, samples.collect());
+    }
+    for (name, help, value) in GROUP_GAUGES {
+        let replicas = nodes().flat_map(|node| node.groups.iter().map(|group| (node.node, group)));
+        let samples =
+            replicas.map(|(node, of)| (format!("node=\"{node}\",group=\"{}\"", of.group), value(of)));
+        family(name, "gauge", help, samples.collect());
+    }
+    let samples = responses.iter().map(|(code, count)| (format!("code=\"{code}\""), *count));
+    family("http_responses_total", "counter", "HTTP responses by status code.", samples.collect());
+    text
+}
