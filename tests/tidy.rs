@@ -89,7 +89,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("nightly", &["run", "scenario", "plan", "system", "lab", "artifacts", "report", "exit", "rng"]),
     ("shrink", &["plan", "rng"]),
     ("doctor", &["lab", "system", "exit"]),
-    ("manual", &["cluster", "system", "lab", "rng"]),
+    ("manual", &["cluster", "system", "lab", "run", "exit", "rng"]),
     (
         "cli",
         &[
@@ -246,9 +246,10 @@ fn wire_offences(sources: &[Source]) -> Vec<String> {
         .flat_map(|source| {
             code_lines(source)
                 .filter(|(_, line)| {
-                    line.replace("ordeal_client::wire", "")
-                        .replace("ordeal_client::duration", "")
-                        .contains("ordeal_client")
+                    let is_allowed = |rest: &str| {
+                        ["::wire", "::tls", "::duration", "::http"].iter().any(|it| rest.starts_with(it))
+                    };
+                    !line.split("ordeal_client").skip(1).all(is_allowed)
                 })
                 .map(|(number, _)| format!("{}:{number}: node takes only ordeal_client::wire", source.path))
                 .collect::<Vec<_>>()

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use ordeal_client::duration;
+use ordeal_client::tls::{NodeTls, NodeTlsArgs};
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
@@ -143,8 +144,13 @@ struct StartArgs {
     /// Seed of the random timeouts.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Also serve the HTTP API, /health and /metrics. A port alone means 127.0.0.1.
+    #[arg(long, value_name = "[IP:]PORT", value_parser = http_address)]
+    http: Option<SocketAddr>,
     #[command(flatten)]
     tuning: Tuning,
+    #[command(flatten)]
+    tls: NodeTlsArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -172,7 +178,11 @@ pub fn run(args: NodeArgs) -> ExitCode {
 
 fn start(args: StartArgs) -> ExitCode {
     stderr::log();
-    let (id, tuning) = (args.id, args.tuning);
+    let (id, tuning, http) = (args.id, args.tuning, args.http);
+    let tls = match NodeTls::load(&args.tls, id) {
+        Ok(tls) => tls,
+        Err(error) => return fail(&error.to_string(), error.hint(), EXIT_SET_UP),
+    };
     let config = match args.into_config() {
         Ok(config) => config,
         Err(error) => return fail(&error, "see: ordeal node start --help", EXIT_USAGE),
@@ -194,7 +204,7 @@ fn start(args: StartArgs) -> ExitCode {
         Err(error) => return fail(&error.to_string(), &error.hint(), EXIT_SET_UP),
     };
     take_memory_in_small_pages();
-    match server.address() {
+    match server.set_access(tls, http).and_then(|()| server.address()) {
         Ok(address) => announce(id, address),
         Err(error) => return fail(&error.to_string(), &error.hint(), EXIT_SET_UP),
     }
@@ -264,6 +274,10 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     {layout} --heartbeat {heartbeat}ms --election-timeout {election_timeout}ms &
   ordeal kv member add {new}={address} --endpoints {endpoints}"
     )
+}
+
+fn http_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map(|port: u16| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| address(text))
 }
 
 fn with_signals(mut server: Server) -> Result<Server, ServerError> {

@@ -9,6 +9,7 @@ use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nix::errno::Errno;
+use ordeal_client::tls::Stream;
 use ordeal_client::wire::{
     DecodeError, FrameError, FrameReader, FrameWriter, GroupId, Kind, Message, NodeId,
 };
@@ -76,7 +77,7 @@ pub(super) enum End {
 /// A connection.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     remote: SocketAddr,
     reader: FrameReader,
     /// Messages that were read and not yet taken. Nothing more is read while there are any.
@@ -97,15 +98,15 @@ pub(super) struct Connection {
 impl Connection {
     /// Registers a stream for edge-triggered events. Fails if too few descriptors would remain for the WAL.
     pub(super) fn new(
-        mut stream: TcpStream,
+        mut stream: Stream<TcpStream>,
         remote: SocketAddr,
         registry: &Registry,
         token: Token,
     ) -> io::Result<Self> {
-        if !leaves_descriptors(&stream) {
+        if !leaves_descriptors(stream.socket()) {
             return Err(Errno::EMFILE.into());
         }
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(stream.socket_mut(), token, Interest::READABLE | Interest::WRITABLE)?;
         Ok(Connection {
             stream,
             remote,
@@ -126,6 +127,11 @@ impl Connection {
         self.remote
     }
 
+    /// The stream, for checking the other side's certificate.
+    pub(super) fn stream(&self) -> &Stream<TcpStream> {
+        &self.stream
+    }
+
     /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
         self.closing |= event.is_read_closed() || event.is_error();
@@ -139,13 +145,13 @@ impl Connection {
 
     /// Whether the connection is established; an error if connecting failed.
     pub(super) fn connected(&self) -> io::Result<bool> {
-        if let Some(error) = self.stream.take_error()? {
+        if let Some(error) = self.stream.socket().take_error()? {
             return Err(error);
         }
-        match self.stream.peer_addr() {
+        match self.stream.socket().peer_addr() {
             Ok(_) => {
                 // Only now, as some systems refuse it before.
-                self.stream.set_nodelay(true)?;
+                self.stream.socket().set_nodelay(true)?;
                 Ok(true)
             }
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
@@ -155,15 +161,15 @@ impl Connection {
 
     /// Disables Nagle's algorithm.
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
-        self.stream.set_nodelay(true)
+        self.stream.socket().set_nodelay(true)
     }
 
     /// Enables TCP keepalive, so that a vanished client does not hold its slot forever.
     pub(super) fn set_keepalive(&self) -> io::Result<()> {
         use nix::sys::socket::{setsockopt, sockopt};
-        setsockopt(&self.stream, sockopt::KeepAlive, &true)?;
-        setsockopt(&self.stream, sockopt::TcpKeepIdle, &60)?;
-        Ok(setsockopt(&self.stream, sockopt::TcpKeepInterval, &20)?)
+        setsockopt(self.stream.socket(), sockopt::KeepAlive, &true)?;
+        setsockopt(self.stream.socket(), sockopt::TcpKeepIdle, &60)?;
+        Ok(setsockopt(self.stream.socket(), sockopt::TcpKeepInterval, &20)?)
     }
 
     /// Reads for one turn, unless messages wait already.
@@ -179,7 +185,7 @@ impl Connection {
                 Ok(bytes) => {
                     budget = budget.saturating_sub(bytes);
                     // A short read drained the socket; further data raises a new event.
-                    self.readable = bytes == room || self.closing;
+                    self.readable = bytes == room || self.closing || !self.stream.is_drained();
                     self.take_in(&scratch[..bytes])?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
@@ -263,13 +269,13 @@ impl Connection {
     /// Shuts down the writing side.
     pub(super) fn close_our_side(&self) {
         // The other side may already be gone.
-        let _gone = self.stream.shutdown(Shutdown::Write);
+        let _gone = self.stream.socket().shutdown(Shutdown::Write);
     }
 
     /// Takes the stream out of the loop and closes it.
     pub(super) fn close(mut self, registry: &Registry) {
         // The descriptor is closed in the next line, which takes it out of the poll in any case.
-        let _gone = registry.deregister(&mut self.stream);
+        let _gone = registry.deregister(self.stream.socket_mut());
         drop(self.stream);
     }
 

@@ -59,8 +59,8 @@ impl ServerError {
                 io::ErrorKind::AddrNotAvailable => {
                     "this machine does not have that address: ip -brief address".to_owned()
                 }
-                io::ErrorKind::PermissionDenied => "give --listen a port from 1024 on".to_owned(),
-                _ => "give another address with --listen".to_owned(),
+                io::ErrorKind::PermissionDenied => "use a port from 1024 on".to_owned(),
+                _ => "choose another address".to_owned(),
             },
             ServerError::Storage(error) => error.hint(),
             ServerError::Engine(_) => {

@@ -171,6 +171,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use mio::{Events, Poll, Token};
+    use ordeal_client::tls::Stream;
 
     use super::super::limits::READ_BYTES;
     use super::*;
@@ -182,8 +183,12 @@ mod tests {
         let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (ours, remote) = listener.accept().unwrap();
         ours.set_nonblocking(true).unwrap();
-        let connection =
-            Connection::new(mio::net::TcpStream::from_std(ours), remote, poll.registry(), Token(0));
+        let connection = Connection::new(
+            Stream::server(mio::net::TcpStream::from_std(ours), None).unwrap(),
+            remote,
+            poll.registry(),
+            Token(0),
+        );
         let begun = Instant::now();
         let mut inbound = Inbound { role: InboundRole::Client, ..Inbound::new(connection.unwrap(), begun) };
         (0..3).any(|look| {

@@ -14,6 +14,7 @@ use std::time::Instant;
 use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Registry, Token};
+use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
     Answer, GroupId, Hello, Kind, Message, NodeId, RefusalReason, Reply, Request, Role, Welcome,
 };
@@ -62,6 +63,7 @@ pub(super) enum Event {
 #[derive(Debug)]
 pub(super) struct Incoming {
     admission: Admission,
+    pub(super) tls: Option<NodeTls>,
     /// By token. Tokens are never reused, so they also identify clients to the engine.
     inbounds: BTreeMap<usize, Inbound>,
     next_token: usize,
@@ -82,6 +84,7 @@ impl Incoming {
     pub(super) fn new(admission: Admission, first_token: usize, now: Instant) -> Self {
         Incoming {
             admission,
+            tls: None,
             inbounds: BTreeMap::new(),
             next_token: first_token,
             ready: Vec::new(),
@@ -114,7 +117,8 @@ impl Incoming {
         }
         let token = self.next_token;
         self.next_token += 1;
-        let connection = Connection::new(stream, remote, registry, Token(token))
+        let connection = Stream::server(stream, self.tls.as_ref())
+            .and_then(|stream| Connection::new(stream, remote, registry, Token(token)))
             .and_then(|connection| connection.set_nodelay().map(|()| connection));
         match connection {
             Ok(connection) => {
@@ -281,8 +285,14 @@ impl Incoming {
             return Err(End::Kind(message.kind));
         }
         let hello: Hello = body(message)?;
-        let answer = self.admission.admit(&hello, self.clients);
         let Some(inbound) = self.inbounds.get_mut(&token) else { return Ok(()) };
+        // Before admission, which records a new peer's identity on disk.
+        if let (Some(tls), Role::Peer { from, .. }) = (&self.tls, hello.role) {
+            let refused =
+                |error| End::Handshake(format!("its certificate is not that of peer {from}: {error}"));
+            tls.expect_peer(inbound.connection.stream(), from).map_err(refused)?;
+        }
+        let answer = self.admission.admit(&hello, self.clients);
         let remote = inbound.connection.remote();
         if let Err(refusal) = answer {
             // Rejected peers reconnect many times per second, so log each reason once.

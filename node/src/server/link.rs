@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Registry, Token};
+use ordeal_client::tls::{ClientTls, Stream};
 use ordeal_client::wire::{
     DirectoryId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, Role, Welcome, decode,
 };
@@ -117,8 +118,14 @@ impl Link {
         }
     }
 
-    pub(super) fn dial(&mut self, registry: &Registry, token: Token, now: Instant) -> Result<(), End> {
-        let stream = TcpStream::connect(self.address())?;
+    pub(super) fn dial(
+        &mut self,
+        tls: Option<&ClientTls>,
+        registry: &Registry,
+        token: Token,
+        now: Instant,
+    ) -> Result<(), End> {
+        let stream = Stream::client(TcpStream::connect(self.address())?, tls)?;
         let connection = Connection::new(stream, self.address(), registry, token)?;
         self.phase = Phase::Connecting { connection, since: now };
         Ok(())
@@ -144,6 +151,10 @@ impl Link {
                 let Some(message) = connection.next_message() else {
                     return in_time(*since, DIAL_TIMEOUT, now);
                 };
+                // Also before a refusal is believed, since some make this node stop.
+                let foreign =
+                    |error| End::Handshake(format!("its certificate is not that of {}: {error}", self.to));
+                connection.stream().expect_node(self.to).map_err(foreign)?;
                 check_welcome(&us.identity, self.to, &message)?;
                 self.up(now);
                 Ok(())

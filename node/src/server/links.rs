@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use mio::event::Event as Readiness;
 use mio::{Registry, Token};
+use ordeal_client::tls::ClientTls;
 use ordeal_client::wire::{GroupId, Kind, NodeId};
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -25,6 +26,7 @@ use crate::raft;
 #[derive(Debug)]
 pub(super) struct Links {
     us: LocalNode,
+    pub(super) tls: Option<ClientTls>,
     /// Address overrides from `--dial`.
     dial: BTreeMap<NodeId, SocketAddr>,
     /// Addresses from `--member`, useful if the log's are out of date.
@@ -55,6 +57,7 @@ impl Links {
     ) -> Self {
         Links {
             us,
+            tls: None,
             dial,
             flags,
             members: BTreeMap::new(),
@@ -250,7 +253,7 @@ impl Links {
                 self.disowned_by.remove(&link.to);
             } else if let Phase::Resting { until } = link.phase
                 && until <= now
-                && let Err(end) = link.dial(registry, Token(self.first_token + place), now)
+                && let Err(end) = link.dial(self.tls.as_ref(), registry, Token(self.first_token + place), now)
             {
                 self.end(place, &end, registry, now);
             }
@@ -324,7 +327,9 @@ impl Links {
                 if let End::Disowned { newest } = end {
                     self.disowned_by.insert(link.to, *newest);
                 }
-                if matches!(end, End::Closed | End::Silent | End::Io(_)) {
+                // TLS errors are not the operating system's, and are worth a warning.
+                let is_network_error = matches!(end, End::Io(error) if error.raw_os_error().is_some());
+                if is_network_error || matches!(end, End::Closed | End::Silent) {
                     debug!(peer = %link.to, %address, reason = %end, "dial failed");
                 } else if std::mem::replace(&mut link.refused, end.to_string()) != end.to_string() {
                     // Log once, not at every attempt.

@@ -13,6 +13,7 @@
 //! timers fire. All limits are in `limits.rs`. A connection error closes that connection; a disk error or a
 //! violated invariant ends the process.
 
+mod access;
 mod admission;
 mod clock;
 mod connection;
