@@ -28,6 +28,7 @@ use crate::system::ExternalSystem;
 const NOT_OF_SCENARIOS: &[&str] = &[
     "system",
     "set",
+    "tls",
     "strategy",
     "failover",
     "upgrade_from",

@@ -4,7 +4,7 @@
 //! `/proc/self/fd`, because socket paths are limited to 107 bytes.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -12,10 +12,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
+use ordeal_client::local::LocalCluster;
 use serde::{Deserialize, Serialize};
 
-use super::pids;
+use super::{dir_flag, pids};
 use crate::lab::Treatment;
 use crate::node_id::NodeId;
 
@@ -82,23 +83,32 @@ pub struct NodeLine {
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
 pub fn ask(dir: &Path, ask: &Request) -> anyhow::Result<Response> {
-    let no_cluster = || {
-        format!(
-            "no cluster runs in {}\nhint: start one with `ordeal cluster up --dir {}`",
-            dir.display(),
-            dir.display()
-        )
-    };
-    let place = File::open(dir).with_context(no_cluster)?;
-    let stream = UnixStream::connect(through(&place)).with_context(no_cluster)?;
+    let connected = File::open(dir).and_then(|place| UnixStream::connect(through(&place)));
+    let stream = connected.map_err(|error| unreachable(dir, &error))?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     write_line(&stream, ask)?;
-    let mut told = read_line(&stream).context("the cluster did not answer")?;
-    if let Response::Status(nodes) = &mut told {
+    let mut response = read_line(&stream).context("the cluster did not answer")?;
+    if let Response::Status(nodes) = &mut response {
         let pids = pids::as_seen_from_here(&stream);
         nodes.iter_mut().for_each(|line| line.pid = line.pid.and_then(|pid| pids.get(&pid).copied()));
     }
-    Ok(told)
+    Ok(response)
+}
+
+/// Explains why the cluster in `dir` could not be contacted.
+pub fn unreachable(dir: &Path, error: &io::Error) -> anyhow::Error {
+    match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::ConnectionRefused => not_running(dir),
+        _ => anyhow!(
+            "cannot reach the cluster in {}: {error}\nhint: run the command as the user who owns that directory",
+            dir.display()
+        ),
+    }
+}
+
+/// The error for a directory without a running cluster.
+pub fn not_running(dir: &Path) -> anyhow::Error {
+    anyhow!("no cluster runs in {}\nhint: start one with: ordeal cluster up{}", dir.display(), dir_flag(dir))
 }
 
 /// Stops the cluster in `dir` and waits until it is gone.
@@ -108,8 +118,8 @@ pub fn ask(dir: &Path, ask: &Request) -> anyhow::Result<Response> {
 pub fn down(dir: &Path) -> anyhow::Result<()> {
     ask(dir, &Request::Down)?;
     let until = Instant::now() + ANSWER_TIMEOUT;
-    // The cluster removes its socket last.
-    while dir.join(SOCKET).exists() {
+    // The socket goes when the nodes have stopped, and the endpoints when their ports are free.
+    while dir.join(SOCKET).exists() || LocalCluster::find(dir)?.is_some() {
         if Instant::now() >= until {
             bail!("the cluster in {} did not stop in time", dir.display());
         }
@@ -133,16 +143,21 @@ impl Control {
     pub fn listen(dir: &Path) -> anyhow::Result<Control> {
         let path = dir.join(SOCKET);
         let place = File::open(dir).with_context(|| format!("open {}", dir.display()))?;
-        if UnixStream::connect(through(&place)).is_ok() {
-            bail!(
-                "a cluster runs in {} already\nhint: stop it with `ordeal cluster down --dir {}`, or name another --dir",
+        match UnixStream::connect(through(&place)) {
+            Ok(_) => bail!(
+                "a cluster runs in {} already\nhint: name another --dir, or stop it with: ordeal cluster down{}",
                 dir.display(),
-                dir.display()
-            );
+                dir_flag(dir)
+            ),
+            // Another user's cluster may be running.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(unreachable(dir, &error));
+            }
+            Err(_) => {}
         }
         // Any existing socket was left by a cluster that was killed.
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(error).with_context(|| format!("remove {}", path.display()));
             }
             _ => {}
@@ -179,12 +194,12 @@ fn answer_all(
     for stream in listener.incoming() {
         let stream = stream.context("accept on the control socket")?;
         stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-        let (told, next) = match read_line(&stream) {
+        let (response, next) = match read_line(&stream) {
             Ok(ask) => answer(ask),
             Err(error) => (Response::Refused(format!("{error:#}")), Next::GoOn),
         };
         // The caller may have disconnected.
-        let _gone = write_line(&stream, &told);
+        let _gone = write_line(&stream, &response);
         if next == Next::Stop {
             break;
         }

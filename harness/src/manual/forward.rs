@@ -41,9 +41,8 @@ pub fn listen(
     before: &BTreeMap<NodeId, String>,
 ) -> anyhow::Result<BTreeMap<NodeId, String>> {
     let mut addresses = BTreeMap::new();
-    let until = Instant::now() + LEAVE_TIME_MAX;
     for &node in nodes {
-        let again = before.get(&node).and_then(|address| bind_again(address, until));
+        let again = before.get(&node).and_then(|address| bind_again(address).ok());
         let listener = match again {
             Some(listener) => listener,
             None => TcpListener::bind("127.0.0.1:0").context("bind a loopback port")?,
@@ -59,13 +58,15 @@ pub fn listen(
     Ok(addresses)
 }
 
-fn bind_again(address: &str, until: Instant) -> Option<TcpListener> {
+/// Binds an address that a stopping cluster may still hold.
+pub fn bind_again(address: &str) -> io::Result<TcpListener> {
+    let until = Instant::now() + LEAVE_TIME_MAX;
     loop {
         match TcpListener::bind(address) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
                 thread::sleep(Duration::from_millis(10));
             }
-            bound => return bound.ok(),
+            bound => return bound,
         }
     }
 }

@@ -1,24 +1,29 @@
-//! A manual cluster: `ordeal cluster up` runs it in the foreground, and the other subcommands inject the same
+//! A manual cluster: `ordeal cluster up` runs it, and the other subcommands inject the same
 //! verified faults as a run.
 
+mod access;
 mod control;
+mod detach;
 mod forward;
+mod logs;
 mod pids;
 mod split;
 mod up;
 
+use std::ffi::OsStr;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use ordeal_client::local::LocalCluster;
 
 use crate::lab::Treatment;
 use crate::node_id::NodeId;
 use control::{NodeLine, Request, Response};
 pub use up::UpArgs;
 
-/// Run a cluster in the foreground and inject faults from another shell.
+/// Run a local cluster and inject faults into it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -31,10 +36,10 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Start a cluster and stay in the foreground until Ctrl-C or `ordeal cluster down`; data is kept.
+    /// Start a cluster, which runs until Ctrl-C or `ordeal cluster down`; data is kept.
     #[command(after_help = "\
 Examples:
-  ordeal cluster up
+  ordeal cluster up --detach
   ordeal cluster up --nodes 5 --dir /tmp/five --net proxy")]
     Up(UpArgs),
     /// Stop the cluster; data is kept.
@@ -49,6 +54,18 @@ Examples:
   ordeal cluster status
   ordeal cluster status --json")]
     Status(StatusArgs),
+    /// Print the cluster's endpoints as shell variables, for: eval "$(ordeal cluster env)"
+    #[command(after_help = "\
+Examples:
+  ordeal cluster env
+  ordeal cluster env --dir /tmp/five")]
+    Env(Where),
+    /// Print the nodes' logs.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster logs --tail 20
+  ordeal cluster logs n1 --follow")]
+    Logs(logs::LogsArgs),
     /// Kill a node with SIGKILL.
     #[command(after_help = "\
 Examples:
@@ -152,6 +169,8 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
             print("down; the data is kept\n")?;
             return Ok(0);
         }
+        ClusterCommand::Env(place) => return print(&access::exports(&access::find(&place.dir)?)).map(|()| 0),
+        ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
         ClusterCommand::Status(args) => (args.place, Request::Status, args.json),
         ClusterCommand::Kill(args) => (args.place, Request::Kill(args.node), false),
         ClusterCommand::Start(args) => (args.place, Request::Start(args.node), false),
@@ -197,6 +216,16 @@ fn as_table(nodes: &[NodeLine]) -> String {
         nodes.first().iter().flat_map(|line| &line.in_force).map(|what| format!("in force: {what}\n")),
     );
     text
+}
+
+/// The flag that a suggested command needs to find the cluster in `dir`, with a leading space.
+fn dir_flag(dir: &Path) -> String {
+    if dir == LocalCluster::default_dir() { String::new() } else { format!(" --dir {}", quote(dir)) }
+}
+
+/// Quotes a word for a shell.
+fn quote(word: impl AsRef<OsStr>) -> String {
+    shlex::try_quote(&word.as_ref().to_string_lossy()).unwrap_or_default().into_owned()
 }
 
 /// To stdout; a closed pipe is success.

@@ -1,8 +1,9 @@
-//! `ordeal cluster up`: runs a cluster in the foreground and serves its control socket until Ctrl-C, SIGTERM
+//! `ordeal cluster up`: runs a cluster and serves its control socket until Ctrl-C, SIGTERM
 //! or `ordeal cluster down`. The next `up` in the same directory reuses the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -10,18 +11,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use nix::sys::signal::Signal;
+use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::access::{self, HttpArgs};
 use super::control::{Control, Next, NodeLine, Request, Response};
-use super::{forward, split};
+use super::{detach, dir_flag, forward, print, quote, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
+use crate::lab::exec::is_ignored;
 use crate::lab::{
     Keep, Lab, LabKind, Link, NetChoice, Treatment, all_links, choose, is_inside, reexec_inside,
 };
 use crate::rng::{fresh_cluster_id, fresh_seed};
+use crate::run::progress::say;
 use crate::system::external::FILE_NAME;
+use crate::system::ordeal::certificates::Certificates;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
 /// The largest cluster that is useful on one machine.
@@ -30,6 +37,8 @@ const NODES_MAX: u32 = 15;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Loopback addresses of the forwarded ports by node: the outer process writes them, the inner reads them.
 const FORWARDED: &str = "forwarded.json";
+/// The directory of the certificates. A cluster that has it always uses TLS.
+const TLS: &str = "tls";
 const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 
 /// Arguments of `ordeal cluster up`.
@@ -50,6 +59,14 @@ pub struct UpArgs {
     /// Directory of the cluster: data, logs, control socket.
     #[arg(long, value_name = "DIR", default_value = "ordeal-cluster", env = "ORDEAL_CLUSTER")]
     dir: PathBuf,
+    /// Run in the background, and return when the cluster serves.
+    #[arg(long, short)]
+    detach: bool,
+    /// Require mutual TLS, with certificates generated in DIR/tls; the directory remembers it.
+    #[arg(long, conflicts_with = "system")]
+    tls: bool,
+    #[command(flatten)]
+    http: HttpArgs,
     /// The network between the nodes.
     #[arg(long, value_enum, default_value_t)]
     net: NetChoice,
@@ -140,16 +157,28 @@ impl ClusterManifest {
 /// Runs the cluster until it is stopped.
 pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let external = external_system(&mut args)?;
-    std::fs::create_dir_all(&args.dir)
-        .with_context(|| format!("create {}\n{WRITABLE}", args.dir.display()))?;
+    ensure!(
+        !(args.tls && external.is_some()),
+        "--tls applies only to the built-in store\nhint: name another --dir"
+    );
+    args.http.no_http |= external.is_some();
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&args.dir);
+    created.with_context(|| format!("create {}\n{WRITABLE}", args.dir.display()))?;
+    if args.detach && !detach::enter()? {
+        return detach::start(&args.dir);
+    }
     let choice = choose(args.net)?;
     if let Some(path) = args.node_bin.as_ref().filter(|path| !path.is_file()) {
         bail!("--node-bin {}: no such file\nhint: name an executable file", path.display());
     }
     let manifest = ClusterManifest::open(&args)?;
+    // Fails if a cluster is running here, before its files are changed.
+    let control = Control::listen(&args.dir)?;
+    let tls = args.dir.join(TLS);
+    let certificates = (args.tls || tls.exists()).then(|| Certificates::open(&tls, &manifest.node_ids()));
+    let certificates = certificates.transpose()?;
     if choice.kind == LabKind::Kernel && !is_inside() {
-        // Fails if a cluster is running here, before its files are changed.
-        drop(Control::listen(&args.dir)?);
+        drop(control);
         external.iter().try_for_each(|system| system.save(&args.dir))?;
         let path = args.dir.join(FORWARDED);
         let before: Option<BTreeMap<NodeId, String>> =
@@ -157,18 +186,22 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &before.unwrap_or_default())?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
+        let _published = access::publish(&args.dir, &forwarded, &args.http, certificates.as_ref())?;
         return reexec_inside(&choice);
     }
-    let control = Control::listen(&args.dir)?;
-    eprintln!("network backend: {}: {}", choice.kind, choice.why);
+    say(&format!("network backend: {}: {}", choice.kind, choice.why));
     let inner = crate::lab::open(choice.kind, &manifest.node_ids())?;
     let lab: Arc<dyn Lab> = match choice.kind {
         LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
         LabKind::Proxy => inner,
     };
-    let system: Arc<dyn System> = match external {
-        Some(system) => Arc::new(system),
-        None => Arc::new(OrdealSystem::new(options(args.node_bin, args.node_arg, &manifest)?)),
+    let publish = || access::publish(&args.dir, &lab.members(), &args.http, certificates.as_ref());
+    let _published = (!is_inside()).then(publish).transpose()?;
+    let store = OrdealSystem::new(options(args.node_bin, args.node_arg, &manifest)?);
+    let system: Arc<dyn System> = match (external, certificates) {
+        (Some(system), _) => Arc::new(system),
+        (None, Some(certificates)) => Arc::new(store.with_tls(certificates)?),
+        (None, None) => Arc::new(store),
     };
     let config = ClusterConfig {
         nodes: manifest.node_ids(),
@@ -181,17 +214,20 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let origin = Instant::now();
     let clock = Arc::new(move || u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX));
     let cluster = Arc::new(Cluster::start(config, Arc::clone(&lab), system, clock)?);
-    greet(&args.dir, &lab.members(), cluster.system().as_ref());
     let (over, ended) = mpsc::channel();
     end_on_signals(over.clone())?;
-    watch_crashes(&cluster);
+    announce(&args.dir, &access::find(&args.dir)?)?;
+    if !args.detach {
+        say("hint: Ctrl-C stops the cluster and keeps its data");
+    }
+    watch_crashes(&cluster, dir_flag(&args.dir));
     let answering = Arc::clone(&cluster);
     let mut in_force = ActiveFaults::default();
     control.serve(move |ask| answer(&answering, lab.as_ref(), &mut in_force, ask), over)?;
     let ended = ended.recv().context("the control and signal threads have exited")?;
     cluster.stop();
     ended?;
-    eprintln!("down; the data is kept in {}", args.dir.display());
+    say(&format!("down; the data is kept in {}", args.dir.display()));
     Ok(0)
 }
 
@@ -233,24 +269,31 @@ fn options(
     Ok(OrdealOptions { exe, cluster, node_args, groups, replicas, shards })
 }
 
-fn greet(dir: &Path, members: &BTreeMap<NodeId, String>, system: &dyn System) {
-    let endpoints = members.values().cloned().collect::<Vec<_>>().join(",");
-    println!("up: {} nodes in {}", members.len(), dir.display());
-    println!("export ORDEAL_ENDPOINTS={endpoints}");
-    let elsewhere =
-        if dir == Path::new("ordeal-cluster") { String::new() } else { format!(" --dir {}", dir.display()) };
-    if system.external().is_some() {
-        eprintln!("hint: these are the client ports of {}", system.name());
+/// Prints how to reach the cluster.
+pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()> {
+    print(&format!(
+        "up: {} nodes in {}\n{}",
+        cluster.endpoints.len(),
+        dir.display(),
+        access::exports(cluster)
+    ))?;
+    if dir.join(FILE_NAME).exists() {
+        say("hint: these are the nodes' client ports");
     } else {
-        eprintln!("hint: in another shell, after that line: ordeal kv put greeting hello");
+        let place =
+            if dir_flag(dir).is_empty() { String::new() } else { format!("ORDEAL_CLUSTER={} ", quote(dir)) };
+        say(&format!("hint: try: {place}ordeal kv put greeting hello"));
     }
-    eprintln!("hint: ordeal cluster status{elsewhere}; Ctrl-C stops the cluster and keeps its data");
+    Ok(())
 }
 
 /// Signals work even if the directory and its socket were deleted.
 fn end_on_signals(over: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP])?;
+    // A SIGHUP handler would undo `nohup`.
+    let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
+    let hangup = (!is_ignored(Signal::SIGHUP, &status)).then_some(SIGHUP);
+    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if signals.forever().next().is_some() {
             // The cluster may already be stopping.
@@ -261,14 +304,15 @@ fn end_on_signals(over: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> 
 }
 
 /// Reports unexpected exits as they happen.
-fn watch_crashes(cluster: &Arc<Cluster>) {
+fn watch_crashes(cluster: &Arc<Cluster>, dir_flag: String) {
     let cluster = Arc::downgrade(cluster);
     let watch = move || {
-        let mut told = BTreeMap::new();
+        let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
-            for (node, how) in unreported(cluster.crashed(), &mut told) {
-                eprintln!("{node} stopped by itself: {how}");
-                eprintln!("hint: ordeal cluster start {node}");
+            for (node, how) in unreported(cluster.crashed(), &mut reported) {
+                say(&format!(
+                    "{node} exited unexpectedly: {how}\nhint: ordeal cluster start {node}{dir_flag}"
+                ));
             }
             drop(cluster);
             thread::sleep(Duration::from_millis(200));
@@ -279,15 +323,18 @@ fn watch_crashes(cluster: &Arc<Cluster>) {
 }
 
 /// Returns the crashes that have not been reported yet. A restarted node may crash again.
-fn unreported(crashed: Vec<(NodeId, String)>, told: &mut BTreeMap<NodeId, usize>) -> Vec<(NodeId, String)> {
+fn unreported(
+    crashed: Vec<(NodeId, String)>,
+    reported: &mut BTreeMap<NodeId, usize>,
+) -> Vec<(NodeId, String)> {
     let mut seen = BTreeMap::new();
     let mut is_new = |node: NodeId| {
         let count = seen.entry(node).or_insert(0);
         *count += 1;
-        *count > told.get(&node).copied().unwrap_or(0)
+        *count > reported.get(&node).copied().unwrap_or(0)
     };
     let new = crashed.into_iter().filter(|(node, _)| is_new(*node)).collect();
-    *told = seen;
+    *reported = seen;
     new
 }
 

@@ -32,6 +32,10 @@ pub struct Options {
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster")]
     pub set: Vec<String>,
+    /// Connect nodes and clients with mutual TLS, using generated certificates
+    #[arg(long, value_name = "BOOL", help_heading = "Cluster")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub tls: Option<bool>,
     /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults swarm,
     /// or a schedule without episodes]
     #[arg(long, value_enum)]
@@ -65,6 +69,7 @@ impl Options {
         Options {
             system: self.system.or(other.system),
             set: [other.set, self.set].concat(),
+            tls: self.tls.or(other.tls),
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
             failover: self.failover.or(other.failover),
@@ -107,6 +112,9 @@ impl fmt::Display for Options {
         self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
         if let Some(path) = &self.upgrade_from {
             writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
+        }
+        if self.tls == Some(true) {
+            writeln!(f, "set tls true")?;
         }
         if self.is_aimed() {
             writeln!(f, "set strategy aimed")?;

@@ -13,6 +13,7 @@ use crate::plan::{
 };
 use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
+use crate::system::ordeal::certificates::Certificates;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
 /// The flags for which a system file can give defaults.
@@ -38,7 +39,7 @@ pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn
         return Ok(Arc::new(system));
     }
     let settings = &order.settings;
-    let system = OrdealSystem::new(OrdealOptions {
+    let mut system = OrdealSystem::new(OrdealOptions {
         exe: order.node_bin.clone(),
         cluster: ordeal_client::wire::ClusterId(derive(settings.seed, Stream::Cluster)),
         node_args: order.node_args.clone(),
@@ -46,7 +47,11 @@ pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn
         replicas: settings.replicas,
         shards: settings.shards,
     });
-    Ok(Arc::new(system.upgrading(options.upgrade_from.clone(), settings.node_ids())))
+    if options.tls == Some(true) {
+        let nodes = Vec::from_iter(settings.node_ids().into_iter().chain(settings.spare()));
+        system = system.with_tls(Certificates::temporary(&nodes)?)?;
+    }
+    Ok(Arc::new(system.upgrading(options.upgrade_from.as_deref(), settings.node_ids())))
 }
 
 /// Checks `--upgrade-from`, and makes its path absolute for the stored schedule.
@@ -131,6 +136,7 @@ pub(crate) fn apply_file(
         ("--read-level", settings.read_level != ReadLevel::Linearizable),
         ("--node-bin", asked.node_bin.is_some()),
         ("--node-arg", !asked.node_args.is_empty()),
+        ("--tls", options.tls == Some(true)),
     ];
     if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
         bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");

@@ -372,7 +372,7 @@ impl Escort {
 }
 
 /// Returns whether the `/proc` status of a process shows `signal` as ignored.
-fn is_ignored(signal: Signal, status: &str) -> bool {
+pub(crate) fn is_ignored(signal: Signal, status: &str) -> bool {
     let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
     set.is_some_and(|set| set & 1 << (signal as i32 - 1) != 0)

@@ -1,6 +1,7 @@
 //! The adapter for the built-in store. It uses only the node's flags, its output and the public client.
 
 pub(super) mod admin;
+pub(crate) mod certificates;
 pub(super) mod load;
 pub(crate) mod tuning;
 pub(super) mod txn;
@@ -22,9 +23,10 @@ use super::{
     Administrator, ClientSetup, Contact, Flood, GroupView, Moving, NodeView, Place, Steward, System,
     SystemClient, Unmoved,
 };
+use certificates::Certificates;
 
-/// Frames that are told of the end of a log: the last half a second of a busy one.
-const FRAMES_TOLD: &str = "200";
+/// Frames shown from the end of a log: the last half second of a busy one.
+const FRAMES_SHOWN: &str = "200";
 
 /// How our nodes are started, and how they are asked.
 #[derive(Debug, Clone)]
@@ -49,18 +51,25 @@ pub struct OrdealSystem {
     options: OrdealOptions,
     /// The executables of the nodes that have not been upgraded yet.
     old: Arc<Mutex<BTreeMap<NodeId, PathBuf>>>,
+    certificates: Option<Arc<Certificates>>,
 }
 
 impl OrdealSystem {
     /// A cluster of our nodes.
     #[must_use]
     pub fn new(options: OrdealOptions) -> Self {
-        OrdealSystem { options, old: Arc::default() }
+        OrdealSystem { options, old: Arc::default(), certificates: None }
+    }
+
+    /// Makes the nodes and this process's clients use TLS.
+    pub(crate) fn with_tls(self, certificates: Certificates) -> anyhow::Result<Self> {
+        certificates.of_client().install()?;
+        Ok(OrdealSystem { certificates: Some(Arc::new(certificates)), ..self })
     }
 
     /// Starts `nodes` from an older executable, if there is one, until each is upgraded.
-    pub(crate) fn upgrading(self, from: Option<PathBuf>, nodes: Vec<NodeId>) -> Self {
-        self.old().extend(nodes.into_iter().filter_map(|node| Some((node, from.clone()?))));
+    pub(crate) fn upgrading(self, from: Option<&Path>, nodes: Vec<NodeId>) -> Self {
+        self.old().extend(nodes.into_iter().filter_map(|node| Some((node, from?.to_owned()))));
         self
     }
 
@@ -98,13 +107,17 @@ impl System for OrdealSystem {
         for (node, address) in &place.dial {
             command.args(["--dial", &format!("{node}={address}")]);
         }
+        if let Some(tls) = self.certificates.as_ref().map(|all| all.of_node(place.node)) {
+            command.arg("--cert-file").args(tls.cert_file).arg("--key-file").args(tls.key_file);
+            command.arg("--trusted-ca-file").args(tls.trusted_ca_file);
+        }
         command.args(&options.node_args);
         command
     }
 
     fn inspect(&self, data: &Path) -> Option<Command> {
         let mut command = Command::new(&self.options.exe);
-        command.args(["node", "inspect", "wal"]).arg(data).args(["--last", FRAMES_TOLD]);
+        command.args(["node", "inspect", "wal"]).arg(data).args(["--last", FRAMES_SHOWN]);
         Some(command)
     }
 

@@ -1,0 +1,86 @@
+//! `ordeal cluster up --detach`: runs the same command line in a session of its own, and waits until the
+//! cluster serves.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ordeal_client::local::LocalCluster;
+use ordeal_client::{Client, ClientConfig};
+
+use super::control::{self, Control, Request};
+use super::{dir_flag, up};
+use crate::exit::Cause;
+use crate::lab::is_inside;
+use crate::run::progress::say;
+use crate::system::external::FILE_NAME;
+
+/// The output of the detached process, in the cluster's directory.
+pub(super) const LOG: &str = "cluster.log";
+/// Set in the detached process.
+const VARIABLE: &str = "ORDEAL_CLUSTER_DETACHED";
+/// Longer than any node may take to start, so that its own error is reported.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// In the detached process, leaves the terminal's session and returns true.
+pub(super) fn enter() -> anyhow::Result<bool> {
+    let is_detached = std::env::var_os(VARIABLE).is_some();
+    if is_detached && !is_inside() {
+        nix::unistd::setsid().context("start a new session")?;
+    }
+    Ok(is_detached)
+}
+
+/// Starts the detached process. If it fails, repeats its output and returns its exit code.
+pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
+    // Fails if a cluster is running here, before its log is replaced.
+    drop(Control::listen(dir)?);
+    let path = dir.join(LOG);
+    let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+    let mut command = Command::new(std::env::current_exe().context("find this program's own file")?);
+    command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    let mut child = command.spawn().context("start the cluster")?;
+    let deadline = Instant::now() + SERVE_TIMEOUT;
+    loop {
+        let output = || std::fs::read_to_string(&path).unwrap_or_default();
+        if let Some(status) = child.try_wait()? {
+            say(output().trim_end());
+            let code = status.code().and_then(|code| u8::try_from(code).ok()).filter(|&code| code != 0);
+            return Ok(code.unwrap_or(Cause::SetUp.code()));
+        }
+        if let Some(cluster) = LocalCluster::find(dir)?.filter(|cluster| serves(dir, cluster)) {
+            output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
+            up::announce(dir, &cluster)?;
+            say(&format!("hint: stop it with: ordeal cluster down{}", dir_flag(dir)));
+            return Ok(0);
+        }
+        if Instant::now() >= deadline {
+            kill(Pid::from_raw(child.id().try_into()?), Signal::SIGTERM)?;
+            child.wait()?;
+            bail!(
+                "the cluster did not serve within {} s, and was stopped\nhint: ordeal cluster logs{}",
+                SERVE_TIMEOUT.as_secs(),
+                dir_flag(dir)
+            );
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
+    // The control socket answers once all nodes have passed their readiness check.
+    if control::ask(dir, &Request::Status).is_err() {
+        return false;
+    }
+    let is_healthy = || {
+        Client::new(ClientConfig::new(&cluster.endpoints))
+            .is_ok_and(|mut client| client.get(b"k", ordeal_client::wire::ReadLevel::Linearizable).is_ok())
+    };
+    dir.join(FILE_NAME).exists() || (cluster.tls.install().is_ok() && is_healthy())
+}
