@@ -2,6 +2,7 @@
 //!
 //! What needs namespaces, root or an ordinary user is skipped where that is not to be had, and says so.
 
+mod access;
 mod bad_input;
 mod by_hand;
 mod damage;
@@ -43,8 +44,8 @@ const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 fn ordeal<S: AsRef<OsStr>>(words: impl IntoIterator<Item = S>) -> Command {
     let mut command = Command::new(ORDEAL);
     command.args(words);
-    for name in ["ORDEAL_ENDPOINTS", "ORDEAL_STORE", "ORDEAL_CLUSTER", "ORDEAL_LOG"] {
-        command.env_remove(name);
+    for name in ["ENDPOINTS", "STORE", "CLUSTER", "LOG", "CACERT", "CERT", "KEY"] {
+        command.env_remove(format!("ORDEAL_{name}"));
     }
     command
 }

@@ -1,0 +1,125 @@
+//! The HTTP API, through curl, raw sockets, promtool and the harness.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::process::Command;
+
+use super::{Detached, has};
+use crate::shards::json;
+use crate::{ORDEAL, done, ordeal, soon};
+
+/// Returns the status code, or 0 without a response, and the body.
+pub(super) fn curl(url: &str, flags: &[&str]) -> (u16, String) {
+    let mut command = Command::new("curl");
+    let output =
+        done(command.args(["-sg", "--noproxy", "*", "-w", "\n%{http_code}", url]).args(flags)).stdout;
+    let (body, status) = output.rsplit_once('\n').unwrap();
+    (status.parse().unwrap(), body.to_owned())
+}
+
+#[test]
+fn curl_reads_and_writes_keys() {
+    if !has("curl") {
+        return;
+    }
+    let cluster = Detached::up(&["--nodes", "1"]);
+    let base = cluster.variable("ORDEAL_HTTP");
+    assert!(base.starts_with("http://127.0.0.1:"), "{base}");
+    let call = |path: &str, flags: &[&str]| curl(&format!("{base}{path}"), flags);
+    let put = |path: &str, value: &str| call(path, &["-X", "PUT", "--data-binary", value]);
+
+    assert_eq!(call("/v1/kv/a%20b/c", &[]).0, 404);
+    assert_eq!(json(&put("/v1/kv/a%20b/c", "<one>").1)["outcome"], "done");
+    assert_eq!(call("/v1/kv/a%20b/c", &[]), (200, "<one>".to_owned()));
+    assert_eq!(cluster.kv(&["get", "a b/c"]).exits(0).stdout, "<one>\n");
+
+    assert_eq!(put("/v1/kv/lock?absent", "x y").0, 200);
+    let (status, body) = put("/v1/kv/lock?expect=other", "z");
+    assert_eq!((status, json(&body)["value"].as_str()), (412, Some("x y")));
+    assert_eq!(put("/v1/kv/lock?expect=x+y", "z").0, 200);
+    assert_eq!(put("/v1/kv/lock?append", "!").0, 200);
+    for invalid in ["expcet=z", "expect=z!&absent", "expect=a&expect=z!", "absent=maybe", "timeout=soon"] {
+        assert_eq!(put(&format!("/v1/kv/lock?{invalid}"), "lost").0, 400, "{invalid}");
+    }
+    for header in ["Origin: http://example.test", "Sec-Fetch-Site: cross-site", "Host: example.test:80"] {
+        assert_eq!(call("/v1/kv/lock", &["-X", "DELETE", "-H", header]).0, 403, "{header}");
+    }
+    assert_eq!(call("/v1/kv/lock", &["-d", "posted"]).0, 405);
+    assert_eq!(call("/v1/kv/lock", &[]).1, "z!");
+    assert_eq!(call("/v1/kv/lock", &["-X", "DELETE"]).0, 200);
+    assert_eq!(call("/v1/kv/lock", &[]).0, 404);
+
+    let file = cluster.cwd.path().join("value");
+    for (bytes, expected) in [(1 << 20, 200), ((1 << 20) + 1, 413)] {
+        std::fs::write(&file, "v".repeat(bytes)).unwrap();
+        for framing in ["Accept: */*", "Transfer-Encoding: chunked"] {
+            let upload = ["-T", file.to_str().unwrap(), "-H", framing];
+            assert_eq!(call("/v1/kv/large?timeout=30s", &upload).0, expected, "{bytes} {framing}");
+        }
+    }
+    assert_eq!(call("/v1/kv/large?timeout=30s", &[]).1.len(), 1 << 20);
+
+    let (status, metrics) = call("/metrics", &[]);
+    assert!(status == 200 && metrics.contains("ordeal_keys{node=\"n1\",group=\"g1\"} 2\n"), "{metrics}");
+    if has("promtool") {
+        std::fs::write(&file, metrics).unwrap();
+        let input = std::fs::File::open(&file).unwrap();
+        done(Command::new("promtool").args(["check", "metrics"]).stdin(input)).exits(0);
+    }
+
+    // A paused node may still execute the write. A dead one never got it.
+    assert_eq!(put("/v1/kv/k", "opens a session").0, 200);
+    cluster.run(&["cluster", "pause", "n1"]).exits(0);
+    let (status, body) = put("/v1/kv/k?timeout=1s", "v");
+    assert_eq!((status, json(&body)["outcome"].as_str()), (504, Some("unknown")));
+    cluster.run(&["cluster", "kill", "n1"]).exits(0);
+    let (status, body) = put("/v1/kv/k?timeout=200ms", "v");
+    assert_eq!((status, json(&body)["outcome"].as_str()), (503, Some("not_done")));
+    cluster.run(&["cluster", "start", "n1"]).exits(0);
+    soon("it serves again", || put("/v1/kv/k", "v").0 == 200);
+}
+
+#[test]
+fn malformed_requests_are_rejected_and_write_nothing() {
+    let cluster = Detached::up(&["--nodes", "1", "--net", "proxy"]);
+    let address = cluster.variable("ORDEAL_HTTP").replace("http://", "");
+    let send = |request: &str| {
+        let mut socket = TcpStream::connect(&address).unwrap();
+        socket.write_all(request.as_bytes()).unwrap();
+        socket.shutdown(Shutdown::Write).unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        response
+    };
+    let put = "PUT /v1/kv/k HTTP/1.1\r\n";
+    for (request, status) in [
+        ("nonsense\r\n\r\n".to_owned(), "400"),
+        (format!("{put}Content-Length: -1\r\n\r\n"), "400"),
+        (format!("{put}Content-Length: 18446744073709551615\r\n\r\n"), "413"),
+        (format!("{put}Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\nv"), "400"),
+        (format!("{put}Transfer-Encoding: chunked\r\n\r\n1\r\nvv\r\n0\r\n\r\n"), "400"),
+        (format!("{put}X: {}\r\n\r\n", "x".repeat(70_000)), "431"),
+        (format!("{put}Content-Length: 5\r\n\r\nv"), ""),
+        (format!("{put}Transfer-Encoding: chunked\r\n\r\n1\r\nv\r\n"), "400"),
+    ] {
+        assert_eq!(send(&request).split(' ').nth(1).unwrap_or_default(), status, "{request:.80}");
+    }
+    let two = send(&"GET /v1/kv/k?timeout=30s HTTP/1.1\r\n\r\n".repeat(2));
+    assert_eq!(two.matches("HTTP/1.1 404").count(), 2, "{two}");
+}
+
+#[test]
+fn the_harness_finds_it_linearizable_and_stale_reads_not() {
+    let system = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/http/system.toml");
+    let bin = format!("bin={ORDEAL}");
+    if done(&mut ordeal(["system", "check", system, "--set", &bin])).stderr.contains("kernel backend") {
+        return eprintln!("skipped: system files need the kernel network backend");
+    }
+    let store = tempfile::tempdir().unwrap();
+    let run = |flags: &[&str]| {
+        let mut command = ordeal(["run", "--system", system, "--set", &bin, "--seed", "1", "--clients", "9"]);
+        done(command.args(["--time", "8s", "--store"]).arg(store.path()).args(flags))
+    };
+    run(&[]).exits(0);
+    run(&["--set", "reads=stale", "--faults", "partition"]).exits(10);
+}
