@@ -10,12 +10,12 @@ use rand_pcg::Pcg32;
 
 use crate::classify::{Disposition, classify};
 use crate::config::ClientConfig;
-use crate::error::LinkError;
+use crate::error::{ClientError, LinkError};
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
 use crate::retry::{Aim, Next, RetryState, Stop};
 use crate::router::{Place, Router};
-use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId};
+use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId, Usage};
 
 /// Maximum open connections, one per node.
 const LINKS_MAX: usize = 32;
@@ -56,6 +56,37 @@ impl Caller {
             if self.link(retry, &place)?.is_none() {
                 self.pause(retry)?;
             }
+        }
+    }
+
+    /// Returns the cluster's id and shard count, first connecting if necessary.
+    pub(crate) fn cluster(&mut self, time: Duration) -> Result<(ClusterId, u32), ClientError> {
+        let mut retry = RetryState::new(Instant::now(), time);
+        self.shard(&mut retry, b"").map_err(|stop| retry.error(stop, Instant::now()))?;
+        let shards = self.router.shards().and_then(|count| u32::try_from(count).ok());
+        Ok(self.cluster.zip(shards).expect("a handshake has succeeded"))
+    }
+
+    /// Retries a request that has no effect, and so no unknown outcome, at a shard's leader.
+    pub(crate) fn query(
+        &mut self,
+        shard: ShardId,
+        body: RequestBody,
+        time: Duration,
+    ) -> Result<(NodeId, Reply), ClientError> {
+        let mut retry = RetryState::new(Instant::now(), time);
+        let outcome = self.ask(&mut retry, Aim::Leader(shard), body);
+        retry.may_be_received = false;
+        outcome.map_err(|stop| retry.error(stop, Instant::now()))
+    }
+
+    /// Asks one node for its resource use, once. `None` if it does not answer or predates the request.
+    pub(crate) fn usage(&mut self, node: NodeId, time: Duration) -> Option<Usage> {
+        let mut retry = RetryState::new(Instant::now(), time);
+        let mut request = Request { id: 0, epoch: 0, body: RequestBody::Usage };
+        match self.ask_once(&mut retry, Aim::Anyone, node, &mut request) {
+            Ok((_, Reply::Usage(usage))) => Some(*usage),
+            Ok(_) | Err(_) => None,
         }
     }
 

@@ -115,6 +115,8 @@ fn answers(reply: &Reply, asked: &RequestBody) -> bool {
             matches!(asked, RequestBody::Configuration { .. } | RequestBody::Watch { .. })
         }
         Reply::Changes { .. } => matches!(asked, RequestBody::Changes { .. }),
+        Reply::Page(_) => matches!(asked, RequestBody::Scan(_)),
+        Reply::Usage(_) => matches!(asked, RequestBody::Usage),
         Reply::Decided(_) => matches!(asked, RequestBody::Admin { .. }),
         Reply::Refused(_) | Reply::Unknown => false,
     }

@@ -13,7 +13,8 @@ pub enum ClientError {
     /// The configuration is invalid. Nothing was sent.
     #[error("{0}")]
     Config(String),
-    /// A key, a value or the result of an append is too long. The operation had no effect.
+    /// A key, a value or the result of an append is too long, or the data has reached the quota. The
+    /// operation had no effect.
     #[error("{what} of {bytes} bytes, the limit is {limit}")]
     TooLong {
         /// `key` or `value`.
@@ -55,6 +56,12 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether a write was refused because the data has reached the quota.
+    #[must_use]
+    pub fn is_over_quota(&self) -> bool {
+        matches!(self, ClientError::TooLong { what, .. } if what == crate::wire::usage::QUOTA_EXCEEDED)
+    }
+
     /// Whether the operation may have taken effect or still may. False guarantees that it never will.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {

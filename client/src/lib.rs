@@ -11,10 +11,12 @@
 //! caller    blocking retry loop    link      one blocking connection
 //! pipe      pipelined client       watch     change streams, over a pipeline
 //! router    picks a node           retry     deadlines and backoff
-//! classify  interprets replies
+//! classify  interprets replies     health    probes every shard
+//! list      pages of keys          backup    online backups
 //! ```
 
 mod admin;
+mod backup;
 mod caller;
 mod classify;
 pub mod cli;
@@ -25,6 +27,8 @@ mod error;
 pub mod http;
 mod link;
 pub mod local;
+mod health;
+mod list;
 mod mutant;
 mod pipe;
 mod retry;
@@ -34,9 +38,12 @@ pub mod tls;
 mod watch;
 pub mod wire;
 
+pub use backup::{BackupError, BackupSummary};
 pub use client::{CasAnswer, Client, Got, TxnAnswer, Written, status, welcome};
 pub use config::{ATTEMPT_TIMEOUT_DEFAULT, ClientConfig, DEADLINE_DEFAULT, Prefer};
 pub use error::{ClientError, LinkError, Tries};
+pub use health::Health;
+pub use list::{InvalidCursor, ListCursor, ListOptions, ListPage};
 pub use pipe::{Done, OPERATIONS_MAX, Operation, Pipeline};
 pub use shards::{CONTROLLER, members_of};
 pub use watch::{Watch, WatchEvent, WatchPosition};

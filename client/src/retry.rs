@@ -224,6 +224,8 @@ fn transfer_time(body: &RequestBody) -> Duration {
         | RequestBody::ChangeMembers { .. }
         | RequestBody::Transfer { .. }
         | RequestBody::Configuration { .. }
+        | RequestBody::Scan(_)
+        | RequestBody::Usage
         | RequestBody::Admin { .. } => 0,
         RequestBody::Write { op, .. } => match op {
             WriteOp::Put(value) | WriteOp::Append(value) => value.len(),
@@ -247,6 +249,8 @@ fn is_change(body: &RequestBody) -> bool {
         | RequestBody::Read { .. }
         | RequestBody::Configuration { .. }
         | RequestBody::Watch { .. }
+        | RequestBody::Scan(_)
+        | RequestBody::Usage
         | RequestBody::Changes { .. } => false,
     }
 }

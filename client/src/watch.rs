@@ -15,8 +15,10 @@ use crate::client::check_length;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::pipe::{Done, Operation, Pipeline};
-use crate::retry::{RetryState, WATCH_TIME};
-use crate::wire::{Change, Interest, KEY_BYTES_MAX, Mark, MarkError, RefusalReason, Reply, ShardId};
+use crate::retry::WATCH_TIME;
+use crate::wire::{
+    Change, ClusterId, Interest, KEY_BYTES_MAX, Mark, MarkError, RefusalReason, Reply, ShardId,
+};
 
 /// The position from which a watch resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +45,7 @@ pub enum WatchPosition {
 #[derive(Debug)]
 pub struct Watch {
     pipeline: Pipeline,
+    cluster: ClusterId,
     of: Interest,
     shards: BTreeMap<ShardId, Followed>,
     /// Undelivered events, from at most one reply per shard.
@@ -100,13 +103,16 @@ impl Watch {
     ) -> Result<Watch, ClientError> {
         check_length("key or prefix", of.bytes(), KEY_BYTES_MAX)?;
         config.check()?;
-        let shards = shards_of(&config, &of)?;
+        let (cluster, count) = Caller::new(config.clone()).cluster(config.deadline)?;
+        let shards = of.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]);
         let marks = marks(&shards, behind)?;
         // Allow for the long poll.
-        let config = ClientConfig { deadline: config.deadline + WATCH_TIME, ..config };
+        let config =
+            ClientConfig { deadline: config.deadline + WATCH_TIME, cluster: Some(cluster), ..config };
         let followed = |&shard: &ShardId| (shard, Followed { behind: marks.get(&shard).copied() });
         let mut watch = Watch {
             pipeline: Pipeline::new(config, 1)?,
+            cluster,
             of,
             shards: shards.iter().map(followed).collect(),
             inbox: VecDeque::new(),
@@ -119,11 +125,37 @@ impl Watch {
         Ok(watch)
     }
 
+    /// Like [`Watch::open`], for a position that was saved together with [`Watch::cluster`].
+    ///
+    /// # Errors
+    /// [`ClientError::Strangers`] if the endpoints belong to another cluster, such as a restored or copied
+    /// one, in which the position has no meaning.
+    pub fn resume(
+        config: ClientConfig,
+        of: Interest,
+        cluster: ClusterId,
+        position: &WatchPosition,
+    ) -> Result<Watch, ClientError> {
+        let watch = Watch::open(config, of, Some(position))?;
+        if watch.cluster == cluster {
+            return Ok(watch);
+        }
+        let found = watch.cluster;
+        Err(ClientError::Strangers(format!("is in cluster {found}, but the position is from {cluster}")))
+    }
+
+    /// The cluster to which this watch's positions belong.
+    #[must_use]
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
     /// Returns the next change, or `None` after `timeout`.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with [`RefusalReason::Compacted`] ends the watch: undelivered changes are no
-    /// longer retained. Other errors mean that a shard was unreachable; calling again misses nothing.
+    /// longer retained. So does [`RefusalReason::Unfit`], for a position in the future. Other errors mean
+    /// that a shard was unreachable; calling again misses nothing.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         let until = Instant::now() + timeout;
         loop {
@@ -237,15 +269,6 @@ fn is_final(error: &ClientError) -> bool {
             | ClientError::TooLong { .. }
             | ClientError::Strangers(_)
     )
-}
-
-/// The shards that may hold the watched keys. Contacts the cluster for the shard count.
-fn shards_of(config: &ClientConfig, of: &Interest) -> Result<Vec<ShardId>, ClientError> {
-    let mut caller = Caller::new(config.clone());
-    let mut retry = RetryState::new(Instant::now(), config.deadline);
-    caller.shard(&mut retry, of.bytes()).map_err(|stop| retry.error(stop, Instant::now()))?;
-    let count = caller.router.shards().and_then(|count| u32::try_from(count).ok()).expect("told just now");
-    Ok(of.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]))
 }
 
 /// Each shard's starting mark; empty to start from now.

@@ -15,6 +15,7 @@ use crate::client::Client;
 use crate::config::{ClientConfig, Prefer};
 use crate::error::ClientError;
 use crate::shards::CONTROLLER;
+use crate::wire::address::resolve_member;
 use crate::wire::{GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RoleName};
 
 /// Default timeout per group. A new voter must first receive the whole state.
@@ -56,7 +57,7 @@ First start the node with `ordeal node start --join`, at an address that the oth
 a node's address, add it again."))]
     Add {
         /// The node and its address
-        #[arg(value_name = "NODE=IP:PORT", value_parser = parse_member)]
+        #[arg(value_name = "NODE=HOST:PORT", value_parser = resolve_member)]
         member: (NodeId, SocketAddr),
         /// Add it as a non-voting learner
         #[arg(long)]
@@ -89,12 +90,6 @@ pub(super) struct TransferArgs {
     /// The new leader [default: the most up-to-date voter]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeId>,
-}
-
-fn parse_member(text: &str) -> Result<(NodeId, SocketAddr), String> {
-    let wrong = || format!("`{text}` is invalid, expected a node and address like n4=127.0.0.1:7104");
-    let (node, address) = text.split_once('=').ok_or_else(wrong)?;
-    Ok((node.parse().map_err(|_| wrong())?, address.parse().map_err(|_| wrong())?))
 }
 
 pub(super) fn member(

@@ -1,11 +1,14 @@
 //! The `ordeal kv` commands. Values go to stdout and everything else to stderr. The exit code distinguishes a
 //! definite failure from an unknown outcome.
 
+mod backup;
 mod bar;
 mod bench;
 mod configuration;
 mod connect;
+mod health;
 mod joining;
+mod list;
 mod member;
 pub(crate) mod outcome;
 mod shards;
@@ -70,10 +73,7 @@ enum KvCommand {
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv get greeting --endpoints 127.0.0.1:7101
-  ordeal kv get greeting --raw --read-level stale --endpoints 127.0.0.1:7102
-
-Keys cannot be listed: `ordeal kv watch --prefix a --from 0.0` prints all changes of keys that start with a, if none
-has been discarded yet."))]
+  ordeal kv get greeting --raw --read-level stale --endpoints 127.0.0.1:7102"))]
     Get {
         /// The key
         key: OsString,
@@ -139,6 +139,18 @@ Examples:
     /// Print each change of a key, or of all keys with a prefix, as it comes, until interrupted
     #[command(after_help = watch::examples())]
     Watch(watch::WatchArgs),
+    /// Print all keys, or those with a prefix, in no particular order
+    #[command(after_help = with_codes(list::EXAMPLES))]
+    List(list::ListArgs),
+    /// Save all keys to a file while the cluster keeps serving
+    #[command(after_help = with_codes(backup::EXAMPLES))]
+    Backup {
+        /// The file; an earlier backup there is replaced once the new one is complete
+        file: std::path::PathBuf,
+    },
+    /// Check that every shard serves reads and writes; exit code 1 if one does not
+    #[command(after_help = health::EXAMPLES)]
+    Health,
     /// Show the status of each endpoint's groups, and the followers' progress
     #[command(after_help = with_codes("\
 Examples:
@@ -314,6 +326,9 @@ fn operate(mut client: Client, command: KvCommand, input: &mut dyn Read, printer
             Err(error) => printer.usage_of_input(&error),
         },
         KvCommand::Txn(args) => txn::txn(&mut client, args, printer),
+        KvCommand::List(args) => list::list(&mut client, args, printer),
+        KvCommand::Backup { file } => backup::backup(&mut client, &file, printer),
+        KvCommand::Health => health::health(&mut client, printer),
         KvCommand::Status(_)
         | KvCommand::Bench(_)
         | KvCommand::Watch(_)

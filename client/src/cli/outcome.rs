@@ -166,6 +166,12 @@ impl<'a> Printer<'a> {
         }
         let hint = match error {
             ClientError::Unknown(_) => "\nhint: read the key before writing it again; it may yet change",
+            ClientError::Strangers(_) | ClientError::Refused { .. } if command == "watch" => {
+                "\nhint: positions do not survive a restore; read the keys again and watch without --from"
+            }
+            _ if error.is_over_quota() => {
+                "\nhint: delete keys, or restart the nodes with a higher --quota-bytes"
+            }
             ClientError::Unavailable(_) | ClientError::Strangers(_) => {
                 "\nhint: `ordeal kv status` with the same endpoints shows which nodes answer"
             }
@@ -179,6 +185,16 @@ impl<'a> Printer<'a> {
             | ClientError::Node { .. } => "",
         };
         self.say(&format!("error: {command} {}: {error}{hint}", quoted(key)), exit)
+    }
+
+    /// Reports the failure of a command that has no key.
+    pub(super) fn not_done(&mut self, command: &str, error: &str, hint: &str) -> Exit {
+        if self.json {
+            let mut line = line_without_key(command, "not_done");
+            line.insert("error".into(), json!(error));
+            self.line(&line, Exit::NotDone);
+        }
+        self.say(&format!("error: {command}: {error}\nhint: {hint}"), Exit::NotDone)
     }
 }
 

@@ -9,9 +9,13 @@ use serde_json::{Map, Value, json};
 
 use super::outcome::{Printer, line_without_key};
 use super::{Exit, milliseconds};
+use crate::caller::Caller;
 use crate::client;
+use crate::config::ClientConfig;
 use crate::error::ClientError;
-use crate::wire::{GroupStatus, MoveStage, MoveStatus, NodeId, NodeStatus, PeerMode, PeerStatus, RoleName};
+use crate::wire::{
+    GroupStatus, MoveStage, MoveStatus, NodeId, NodeStatus, PeerMode, PeerStatus, RoleName, Usage,
+};
 
 const HEADINGS: [&str; 14] = [
     "endpoint",
@@ -89,17 +93,32 @@ fn ask_and_tell(
     }
     let answered = asked.iter().any(|(_, answer)| answer.is_ok());
     let exit = if answered { Exit::Done } else { Exit::NotDone };
+    let usages: Vec<Option<Usage>> = asked.iter().map(|asked| usage_of(asked, timeout)).collect();
     if printer.json {
-        asked.iter().for_each(|asked| {
-            printer.line(&json_of(asked), exit);
-        });
+        for (asked, usage) in asked.iter().zip(&usages) {
+            let mut line = json_of(asked);
+            line.extend(usage.iter().map(|usage| ("usage".to_owned(), json!(usage))));
+            printer.line(&line, exit);
+        }
     } else {
-        printer.result(text(&asked, args).as_bytes(), exit);
+        let mut text = text(&asked, args);
+        for (endpoint, usage) in endpoints.iter().zip(&usages) {
+            let alarms = usage.iter().flat_map(|usage| &usage.alarms);
+            text.extend(alarms.map(|alarm| format!("{endpoint}  ALARM: {alarm}\n")));
+        }
+        printer.result(text.as_bytes(), exit);
     }
     if answered {
         return exit;
     }
     printer.say("error: no node answers\nhint: is the cluster up? `ordeal cluster up` starts one", exit)
+}
+
+/// The resource use of a node that has answered, unless it predates that request.
+fn usage_of((endpoint, answer): &Asked<'_>, timeout: Duration) -> Option<Usage> {
+    let node = answer.as_ref().ok()?.node;
+    let dial = [(node, (*endpoint).to_owned())].into();
+    Caller::new(ClientConfig { dial, ..ClientConfig::new([*endpoint]) }).usage(node, timeout)
 }
 
 pub(super) fn ask_all(endpoints: &[String], timeout: Duration) -> Vec<Asked<'_>> {

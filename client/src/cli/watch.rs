@@ -2,6 +2,7 @@
 //! resume from.
 
 use std::ffi::OsString;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::{Exit, with_codes};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::watch::{Watch, WatchEvent, WatchPosition};
-use crate::wire::{Interest, RefusalReason};
+use crate::wire::{ClusterId, Interest, RefusalReason};
 
 /// Polling interval for interrupts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -27,9 +28,10 @@ Examples:
   ordeal kv watch greeting --endpoints 127.0.0.1:7101
   ordeal kv watch --prefix '{orders}' --from 1.42 --endpoints 127.0.0.1:7101
 
-Every change is told once, in the order of its shard. Keys with the same {tag} are of one shard, and so is a prefix with a
+Every change is printed once, in the order of its shard. Keys with the same {tag} share a shard, and so is a prefix with a
 whole tag in it; any other prefix, like '' for all keys, is of all shards, between which there is no order. On an interrupt it
-says how to resume. `--from 0.0` prints all changes, if none has been discarded yet.",
+says how to resume. `--from 0.0` prints all changes, if none has been discarded yet. A position in the future, or one that
+ends with the @CLUSTER of another cluster, is refused.",
     )
 }
 
@@ -43,8 +45,14 @@ pub(super) struct WatchArgs {
     #[arg(long, conflicts_with = "key")]
     prefix: Option<OsString>,
     /// Start after this version, as printed by a watch or a write; 0.0 is the beginning [default: now]
-    #[arg(long, value_name = "VERSION")]
-    from: Option<WatchPosition>,
+    #[arg(long, value_name = "VERSION[@CLUSTER]", value_parser = parse_from)]
+    from: Option<(WatchPosition, Option<ClusterId>)>,
+}
+
+fn parse_from(text: &str) -> Result<(WatchPosition, Option<ClusterId>), String> {
+    let (position, cluster) = text.split_once('@').map_or((text, None), |(at, of)| (at, Some(of)));
+    let cluster = cluster.map(ClusterId::from_str).transpose().map_err(|error| error.to_string())?;
+    Ok((WatchPosition::from_str(position).map_err(|error| error.to_string())?, cluster))
 }
 
 /// Watches until interrupted or stdout closes.
@@ -54,7 +62,11 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
         (Some(key), _) => Interest::Key(key.into_encoded_bytes()),
         (None, prefix) => Interest::Prefix(prefix.unwrap_or_default().into_encoded_bytes()),
     };
-    let mut watch = match Watch::open(config, of.clone(), from.as_ref()) {
+    let opened = match from.unzip() {
+        (Some(position), Some(Some(cluster))) => Watch::resume(config, of.clone(), cluster, &position),
+        (position, _) => Watch::open(config, of.clone(), position.as_ref()),
+    };
+    let mut watch = match opened {
         Ok(watch) => watch,
         Err(error) => return failed(&of, &error, printer),
     };
@@ -66,14 +78,14 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
         }
     }
     // Advances only after printing, so that resuming misses nothing.
-    let mut behind = watch.behind().to_string();
-    frame("begun", &beginning(&watch.behind()), &behind, printer);
+    let (mut behind, cluster) = (watch.behind().to_string(), watch.cluster());
+    frame("begun", &beginning(&watch.behind()), &behind, cluster, printer);
     let mut troubled = false;
     while !interrupted.load(Ordering::Relaxed) && !printer.is_closed() {
         match watch.next(LOOK_EVERY) {
-            Ok(Some(told)) => {
+            Ok(Some(event)) => {
                 troubled = false;
-                tell(&told, watch.is_of_many(), printer);
+                print_event(&event, &watch, printer);
                 if !printer.is_closed() {
                     behind = watch.behind().to_string();
                 }
@@ -95,13 +107,19 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
                 {
                     // Resuming from here misses nothing in the other shards.
                     behind = watch.behind_but(*shard, *oldest).to_string();
-                    frame("ended", &format!("resume with --from {behind}"), &behind, printer);
+                    frame(
+                        "ended",
+                        &format!("resume with --from {behind}@{cluster}"),
+                        &behind,
+                        cluster,
+                        printer,
+                    );
                 }
                 return failed(&of, &error, printer);
             }
         }
     }
-    frame("ended", &format!("resume with --from {behind}"), &behind, printer);
+    frame("ended", &format!("resume with --from {behind}@{cluster}"), &behind, cluster, printer);
     Exit::Done
 }
 
@@ -114,19 +132,20 @@ fn beginning(behind: &WatchPosition) -> String {
 }
 
 /// Prints the start or end of the watch.
-fn frame(what: &str, words: &str, behind: &str, printer: &mut Printer<'_>) {
+fn frame(what: &str, words: &str, behind: &str, cluster: ClusterId, printer: &mut Printer<'_>) {
     if printer.json {
         let mut line = line_without_key("watch", "done");
         line.insert("what".into(), json!(what));
         line.insert("from".into(), json!(behind));
+        line.insert("cluster".into(), json!(cluster.to_string()));
         printer.line(&line, Exit::Done);
     } else {
         printer.say(words, Exit::Done);
     }
 }
 
-fn tell(told: &WatchEvent, of_many: bool, printer: &mut Printer<'_>) {
-    let WatchEvent { shard, change } = told;
+fn print_event(event: &WatchEvent, watch: &Watch, printer: &mut Printer<'_>) {
+    let WatchEvent { shard, change } = event;
     if printer.json {
         let mut line: Map<String, Value> = line_without_key("watch", "done");
         line.insert("what".into(), json!(if change.value.is_some() { "put" } else { "delete" }));
@@ -137,6 +156,7 @@ fn tell(told: &WatchEvent, of_many: bool, printer: &mut Printer<'_>) {
         line.insert("version".into(), json!(change.mark.version.to_string()));
         line.insert("shard".into(), json!(shard.to_string()));
         line.insert("from".into(), json!(change.mark.to_string()));
+        line.insert("cluster".into(), json!(watch.cluster().to_string()));
         printer.line(&line, Exit::Done);
         return;
     }
@@ -144,7 +164,7 @@ fn tell(told: &WatchEvent, of_many: bool, printer: &mut Printer<'_>) {
         Some(value) => format!("put {} {}", quoted(&change.key), quoted(value)),
         None => format!("delete {}", quoted(&change.key)),
     };
-    let of = if of_many { format!(" of {shard}") } else { String::new() };
+    let of = if watch.is_of_many() { format!(" of {shard}") } else { String::new() };
     printer.result(format!("{what}, version {}{of}\n", change.mark).as_bytes(), Exit::Done);
 }
 

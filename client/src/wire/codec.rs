@@ -1,16 +1,22 @@
 //! The encoding of message bodies. Only this file names bincode, so that it is easy to replace. It is pinned
 //! to 2.0.1, because 3.0.0 is an empty tombstone.
 //!
-//! Decoding treats input as untrusted: it never panics, allocates at most [`DECODE_BYTES_MAX`], and rejects
-//! trailing bytes.
+//! Decoding treats input as untrusted: it never panics, allocates at most [`ALLOCATED_BYTES_MAX`], and
+//! rejects trailing bytes.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::frame::FRAME_BYTES_MAX;
 
-/// The allocation limit for decoding, equal to the largest frame.
+/// The limit on the strings and numbers of a decoded value, equal to the largest frame. Numbers, lengths and
+/// enum tags count at their full width. The memory of lists and maps is not counted.
 pub const DECODE_BYTES_MAX: usize = FRAME_BYTES_MAX;
+
+/// The bound on the memory of a decoded value. A list grows only as its elements are decoded, and no element
+/// of the protocol's types takes more than 16 times what it counts towards [`DECODE_BYTES_MAX`]. Spare
+/// capacity can double that.
+pub const ALLOCATED_BYTES_MAX: usize = 32 * DECODE_BYTES_MAX;
 
 /// A body that does not decode to the type that its kind names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,6 +113,24 @@ fn config() -> impl bincode::config::Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The memory of the longest list of `element` that decodes.
+    fn densest<T: Serialize + DeserializeOwned>(element: &T) -> usize {
+        let element = encode(element);
+        let list = |count: usize| [encode(&count), element.repeat(count)].concat();
+        let mut counts = (10..=22).rev().map(|power| (1 << power) + 1);
+        let decoded: Vec<T> =
+            counts.find_map(|count| decode(&list(count)).ok()).expect("a short list decodes");
+        decoded.capacity() * size_of::<T>()
+    }
+
+    #[test]
+    fn lists_of_empty_elements_exceed_the_decode_limit_but_not_the_allocation_bound() {
+        use crate::wire::txn::{TxnOp, TxnResult};
+        for bytes in [densest(&TxnOp::Get { key: Vec::new() }), densest(&TxnResult::Value(None))] {
+            assert!(DECODE_BYTES_MAX < bytes && bytes <= ALLOCATED_BYTES_MAX, "{bytes}");
+        }
+    }
 
     #[test]
     fn values_come_back_equal() {

@@ -16,15 +16,21 @@
 //! * [`handshake`]: identity and compatibility checks.
 //! * [`protocol`], [`txn`] and [`changes`]: client requests, transactions and watches.
 //! * [`shards`]: the shard map and controller commands.
+//! * [`scan`] and [`backup`]: paged reads of a shard, and the backup file.
+//! * [`usage`]: quotas and alarms; [`address`]: host names.
 
+pub mod address;
+pub mod backup;
 pub mod changes;
 pub mod codec;
 pub mod frame;
 pub mod handshake;
 pub mod ids;
 pub mod protocol;
+pub mod scan;
 pub mod shards;
 pub mod txn;
+pub mod usage;
 pub mod writer;
 
 pub use changes::{CHANGES_BYTES_MAX, Change, Interest, Mark, MarkError};
@@ -44,10 +50,12 @@ pub use protocol::{
     PeerStatus, ReadLevel, RefusalReason, Reply, Request, RequestBody, RoleName, SESSION_WINDOW_MAX,
     VALUE_BYTES_MAX, WriteOp,
 };
+pub use scan::{KeyValue, Pin, Scan, ScanPage};
 pub use shards::{
     ADDRESS_BYTES_MAX, AdminChange, Cause, Configuration, Decision, EPOCH_FIRST, GROUPS_MAX, GroupInfo,
     MEMBERS_MAX, Members, Move, MoveEnd, NUMBER_FIRST, Owner, RejectReason, SHARDS_MAX,
 };
+pub use usage::{Alarm, Usage};
 pub use writer::FrameWriter;
 
 #[doc(hidden)]

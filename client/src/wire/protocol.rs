@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::{Change, Interest, Mark};
 use super::ids::{ClusterId, CommandId, DirectoryId, GroupId, MoveId, NodeId, SessionId, ShardId, Version};
+use super::scan::{Scan, ScanPage};
 use super::shards::{AdminChange, Configuration, Decision};
 use super::txn::TxnResult;
+use super::usage::Usage;
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 4 << 10;
@@ -105,6 +107,10 @@ pub enum RequestBody {
         /// The last known position. `None` returns the current position at once.
         behind: Option<Mark>,
     },
+    /// Read a page of a shard from its leader. A node that predates this request closes the connection.
+    Scan(Box<Scan>),
+    /// Get the node's resource use and alarms. A node that predates this request closes the connection.
+    Usage,
 }
 
 /// A change of a group's members.
@@ -231,6 +237,10 @@ pub enum Reply {
         /// The position to resume from.
         upto: Mark,
     },
+    /// To [`RequestBody::Scan`].
+    Page(Box<ScanPage>),
+    /// To [`RequestBody::Usage`].
+    Usage(Box<Usage>),
 }
 
 /// Why an attempt had no effect. An earlier attempt of the same request may still have had one.

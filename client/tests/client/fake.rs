@@ -335,6 +335,9 @@ impl Shared {
                 Reply::Changes { changes: Vec::new(), upto: behind.unwrap_or_default() }
             }
             RequestBody::Admin { .. } => Reply::Decided(Decision::Done { number: 2 }),
+            RequestBody::Scan(_) | RequestBody::Usage => {
+                Reply::Refused(RefusalReason::Unfit("unsupported".to_owned()))
+            }
         }
     }
 

@@ -237,6 +237,8 @@ impl Client {
             | Reply::Configuration(_)
             | Reply::Decided(_)
             | Reply::Changes { .. }
+            | Reply::Page(_)
+            | Reply::Usage(_)
             | Reply::Txn { .. } => panic!("nobody asked for that"),
         }
     }
