@@ -1,6 +1,8 @@
 //! The `ordeal node` commands. Builds a configuration from flags, and reports an error as one line with a
 //! hint and an exit code.
 
+mod data;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,6 +13,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use ordeal_client::duration;
 use ordeal_client::tls::{NodeTls, NodeTlsArgs};
+use ordeal_client::wire::address::{resolve as address, resolve_member as node_address};
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
@@ -20,7 +23,7 @@ use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
 use crate::stderr;
-use crate::storage::{KnownPeers, StorageError};
+use crate::storage::{KnownPeers, StorageError, shell_quoted};
 
 /// The node failed while it ran: a failed sync, a failed event loop.
 const EXIT_FAILED: u8 = 1;
@@ -43,6 +46,12 @@ enum NodeCommand {
     Start(Box<StartArgs>),
     /// Inspect the files of a running or stopped node.
     Inspect(InspectArgs),
+    /// Make a backup from the data directories of stopped nodes, such as after losing a majority.
+    Backup(data::BackupArgs),
+    /// Create one node's data directory for a new cluster from a backup.
+    Restore(data::RestoreArgs),
+    /// Let a copy of one node's data directory replace the original.
+    Adopt(data::AdoptArgs),
 }
 
 #[derive(Debug, Args)]
@@ -92,18 +101,18 @@ struct StartArgs {
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Where to listen; port 0 takes any free one.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     listen: SocketAddr,
     /// A member and its advertised address. Repeat for every member, including this node. With --join, this
-    /// node alone is enough.
-    #[arg(long = "member", value_name = "NODE=IP:PORT", value_parser = node_address, required = true)]
+    /// node alone is enough. Host names are resolved once, at start-up.
+    #[arg(long = "member", value_name = "NODE=HOST:PORT", value_parser = node_address, required = true)]
     members: Vec<(NodeId, SocketAddr)>,
     /// Join an existing cluster: start empty and wait for `ordeal kv member add`. Use a new id; a node that
     /// lost its data must never vote under its old one.
     #[arg(long)]
     join: bool,
     /// Connect to a member at this address instead of its advertised one, such as through a proxy.
-    #[arg(long = "dial", value_name = "NODE=IP:PORT", value_parser = node_address)]
+    #[arg(long = "dial", value_name = "NODE=HOST:PORT", value_parser = node_address)]
     dial: Vec<(NodeId, SocketAddr)>,
     /// Data groups of the cluster, the same on all its nodes.
     #[arg(long, default_value_t = 1)]
@@ -173,6 +182,9 @@ pub fn run(args: NodeArgs) -> ExitCode {
     match args.command {
         NodeCommand::Start(args) => start(*args),
         NodeCommand::Inspect(InspectArgs { command: InspectCommand::Wal(args) }) => inspect::run(&args),
+        NodeCommand::Backup(args) => data::backup(&args),
+        NodeCommand::Restore(args) => data::restore(&args),
+        NodeCommand::Adopt(args) => data::adopt(&args),
     }
 }
 
@@ -255,7 +267,7 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     let others: Vec<String> =
         members.iter().filter(|(id, _)| *id != node).map(|(_, address)| address.to_string()).collect();
     if others.is_empty() && !config.join {
-        return "no other node has its data, unless nodes were added later: restore its directory from a backup"
+        return "no other node has its data, unless nodes were added later: restore a backup with `ordeal node restore`"
             .to_owned();
     }
     // A joined node's flags list no other members.
@@ -264,7 +276,7 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     // Offset by position, so that nodes replaced at the same time get different ids.
     let place = u32::try_from(members.range(..node).count()).unwrap_or(0);
     let (new, address) = (NodeId(last.0 + 1 + place), members.get(node).unwrap_or(listen));
-    let dir = format!("{}-{new}", config.dir.display());
+    let dir = shell_quoted(format!("{}-{new}", config.dir.display()).as_ref());
     let heartbeat = config.heartbeat.as_millis();
     let election_timeout = config.election_timeout.as_millis();
     format!(
@@ -323,19 +335,6 @@ fn unique(flag: &str, pairs: Vec<(NodeId, SocketAddr)>) -> Result<BTreeMap<NodeI
         }
     }
     Ok(map)
-}
-
-fn address(text: &str) -> Result<SocketAddr, String> {
-    // Host names are not resolved, because a DNS lookup would block the event loop.
-    text.parse()
-        .map_err(|_| format!("`{text}` is not an address, expected an IP and a port like 127.0.0.1:7101"))
-}
-
-fn node_address(text: &str) -> Result<(NodeId, SocketAddr), String> {
-    let (node, rest) = text
-        .split_once('=')
-        .ok_or(format!("`{text}` is invalid, expected a node and address like n1=127.0.0.1:7101"))?;
-    Ok((node.parse().map_err(|error| format!("{error}"))?, address(rest)?))
 }
 
 #[cfg(test)]

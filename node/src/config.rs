@@ -235,6 +235,10 @@ pub(crate) struct Tuning {
     /// Maximum size of a WAL segment [default: 16777216]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(64 << 10..=16 << 20))]
     segment_bytes: Option<u64>,
+    /// Size of this node's keys and values, plus 128 bytes per key, at which it refuses writes that add more
+    /// [default: a quarter of the memory limit above 192 MiB, at least 8 MiB]
+    #[arg(long, value_name = "BYTES", help_heading = None, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) quota_bytes: Option<u64>,
 }
 
 impl Tuning {

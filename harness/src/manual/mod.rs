@@ -7,6 +7,7 @@ mod detach;
 mod forward;
 mod logs;
 mod pids;
+mod restore;
 mod split;
 mod up;
 
@@ -48,6 +49,8 @@ Examples:
   ordeal cluster down
   ordeal cluster down --dir /tmp/five")]
     Down(Where),
+    /// Create a new cluster's directory from a backup; `ordeal cluster up` then starts it.
+    Restore(restore::RestoreArgs),
     /// Show the state and address of each node.
     #[command(after_help = "\
 Examples:
@@ -171,6 +174,7 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         }
         ClusterCommand::Env(place) => return print(&access::exports(&access::find(&place.dir)?)).map(|()| 0),
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
+        ClusterCommand::Restore(args) => return restore::restore(&args),
         ClusterCommand::Status(args) => (args.place, Request::Status, args.json),
         ClusterCommand::Kill(args) => (args.place, Request::Kill(args.node), false),
         ClusterCommand::Start(args) => (args.place, Request::Start(args.node), false),

@@ -13,8 +13,8 @@ use super::io::ClientKey;
 use super::node::Engine;
 use super::requests::check_length;
 use super::waiters::{Awaited, Waiter};
-use crate::raft::{Index, Role};
-use crate::shard::ChangeBatch;
+use crate::raft::{Index, Raft, Role};
+use crate::shard::{ChangeBatch, Machine};
 
 /// Maximum pending watches per node, each for one shard. They also count as pending requests.
 pub const WATCHES_MAX: usize = 4_096;
@@ -50,9 +50,28 @@ pub(super) struct Watches {
     count: usize,
     /// Bytes sent since the last tick.
     told_bytes: usize,
+    /// Whether positions in the future are refused.
+    checks_positions: bool,
+}
+
+/// The reply to a watcher that was ahead of the leader, once a read has confirmed the leader's state.
+pub(super) fn confirm_position(machine: &Machine, shard: ShardId, mark: Mark) -> Reply {
+    match machine.position(shard) {
+        Ok(now) if mark.version <= now => Reply::Changes { changes: Vec::new(), upto: mark },
+        Ok(now) => Reply::Refused(RefusalReason::Unfit(format!(
+            "position {mark} is in the future: {shard} is at {now}"
+        ))),
+        Err(reason) => Reply::Refused(reason),
+    }
 }
 
 impl Engine {
+    /// Refuses watches from a position in the future, which would skip changes. This takes a linearizable
+    /// read, because a new or deposed leader may just be behind the watcher.
+    pub(crate) fn check_watch_positions(&mut self) {
+        self.watches.checks_positions = true;
+    }
+
     /// Registers a watch for changes after a mark.
     pub(super) fn watch_changes(
         &mut self,
@@ -82,6 +101,16 @@ impl Engine {
         let group = self.serving(shard);
         if let Some(refusal) = self.not_led(group) {
             return Err(refusal);
+        }
+        let machine = self.groups[group].state.data().expect("of a data group");
+        if let Some(mark) = behind.filter(|_| self.watches.checks_positions)
+            && machine.position(shard).is_ok_and(|now| mark.version > now)
+        {
+            return self.ask(
+                group,
+                Raft::read,
+                Waiter { client, request, awaited: Awaited::Position { shard, mark } },
+            );
         }
         let token = self.waiters.add(Waiter { client, request, awaited: Awaited::Changes });
         let until = self.moves.ticks() + WATCH_TICKS;

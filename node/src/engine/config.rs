@@ -7,6 +7,7 @@ use ordeal_client::wire::{ClusterId, DirectoryId, GroupId, Layout, NodeId, Shard
 use super::state::StateError;
 use crate::kv::{Kept, digest};
 use crate::raft::{self, Membership};
+use crate::shard::Machine;
 
 /// Default entries between snapshots. A snapshot includes up to 262,144 retained changes, so more frequent
 /// ones would write more than the log does. Replaying this many entries takes about a third of a second.
@@ -36,7 +37,7 @@ pub struct EngineConfig {
     /// The initial members and their addresses at bootstrap, including this node. Empty for a joining node,
     /// which learns the members from a leader.
     pub members: BTreeMap<NodeId, String>,
-    /// The (initial, current) address of each initial member that has moved. A newer address in the log takes
+    /// The (logged, current) address of each member that has moved. A newer address in the log takes
     /// precedence.
     pub moved: BTreeMap<NodeId, (String, String)>,
     /// The data groups that the cluster began with, from g1 on; group 0 is the controller's. At first shard s
@@ -160,6 +161,12 @@ impl EngineConfig {
         let groups = u32::try_from(self.groups.len()).expect("GROUPS_MAX at most");
         let EngineConfig { replicas, shards, kept_changes, .. } = *self;
         Layout { groups, replicas, shards, kept_changes }
+    }
+
+    /// A data group's initial state.
+    pub(crate) fn first_machine(&self, group: GroupId) -> Machine {
+        let owned = (0..self.shards).map(ShardId).filter(|&shard| self.first_owner(shard) == group);
+        Machine::keeping(self.shards, self.kept(), owned)
     }
 
     /// How many changes of a shard are kept.

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
 
+use super::changes::confirm_position;
 use super::config::EngineConfig;
 use super::group::Group;
 use super::io::{Output, RestoreJob};
+use super::scans::Pins;
 use super::state::{Effect, State};
 use super::turn::Turn;
 use super::waiters::{Awaited, Waiter, Waiters};
@@ -28,6 +30,7 @@ pub(super) struct EventContext<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) turn: &'a mut Turn,
     pub(super) outputs: &'a mut VecDeque<Output>,
+    pub(super) pins: &'a mut Pins,
     /// Replies to waiting clients.
     pub(super) replies: &'a mut VecDeque<(GroupId, Waiter, Reply)>,
 }
@@ -61,7 +64,7 @@ impl Group {
             }
             Event::ReadReady { token } => {
                 let Some(waiter) = node.waiters.take(token) else { return };
-                let reply = node.turn.read(|| self.read(&waiter.awaited));
+                let reply = node.turn.read(|| self.read(&waiter.awaited, node.pins));
                 node.replies.push_back((self.id, waiter, reply));
             }
             Event::ReadFailed { token } => {
@@ -94,9 +97,13 @@ impl Group {
     }
 
     /// Serves a confirmed read.
-    fn read(&self, awaited: &Awaited) -> Reply {
+    fn read(&self, awaited: &Awaited, pins: &mut Pins) -> Reply {
         match (awaited, &self.state) {
             (Awaited::Read { key }, State::Data(machine)) => machine.read(key),
+            (Awaited::Page(scan), State::Data(machine)) => pins.read(machine, scan),
+            (&Awaited::Position { shard, mark }, State::Data(machine)) => {
+                confirm_position(machine, shard, mark)
+            }
             (Awaited::Configuration { number }, State::Controller(machine)) => {
                 let newest = machine.latest().number;
                 match machine.query(number.unwrap_or(newest)) {

@@ -44,6 +44,8 @@ pub(super) struct Group {
     pub(super) recovered: Index,
     /// Whether a snapshot is being taken.
     pub(super) taking: bool,
+    /// Whether a snapshot is requested because the disk is nearly full.
+    pub(super) frees_space: bool,
     /// Whether the next one is due already.
     pub(super) is_late: bool,
     /// Backoff after a snapshot for a follower failed for lack of space.
@@ -98,6 +100,7 @@ impl Group {
             snapshot_bytes,
             bytes_since: 0,
             taking: false,
+            frees_space: false,
             is_late: false,
             no_space: Backoff::default(),
             settling: 0,

@@ -46,6 +46,15 @@ impl Engine {
         &self.members.addresses
     }
 
+    /// Uses `address` for a node in place of the one in the log, until the log names another.
+    pub(crate) fn relocate(&mut self, node: NodeId, address: &str) {
+        if self.members.addresses.get(&node).is_none_or(|known| known != address) {
+            let logged = logged_address(&self.groups, node).unwrap_or_default();
+            self.config.moved.insert(node, (logged, address.to_owned()));
+            self.refresh_members();
+        }
+    }
+
     /// Whether a leadership transfer is in progress. One lasts at most an election timeout.
     #[must_use]
     pub fn hands_over(&self) -> bool {
@@ -57,6 +66,15 @@ impl Engine {
         if self.members.are_current(&self.groups) {
             return false;
         }
+        // A joining node reaches its peers before its log names them.
+        for (&node, (logged, _)) in self.config.moved.iter_mut().filter(|(_, (logged, _))| logged.is_empty())
+        {
+            *logged = logged_address(&self.groups, node).unwrap_or_default();
+        }
+        self.refresh_members()
+    }
+
+    fn refresh_members(&mut self) -> bool {
         let now = Members::of(&self.config, &self.groups);
         let news = now.addresses != self.members.addresses;
         self.members = now;
@@ -110,6 +128,10 @@ impl Engine {
             Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::Unfit(error.to_string())),
         }
     }
+}
+
+fn logged_address(groups: &Groups, node: NodeId) -> Option<String> {
+    groups.iter().find_map(|group| group.raft.membership().addresses().get(&node).cloned())
 }
 
 fn no_such(group: GroupId) -> Reply {

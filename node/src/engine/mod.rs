@@ -11,8 +11,10 @@
 //! * `members`: membership changes and leadership transfer.
 //! * `moves`, `frozen`: shard routing and migration.
 //! * `snapshot`, `writes`, `space`, `backoff`: snapshot policy, write ordering and full disks.
+//! * `capacity`: the quota and the disk alarm; `scans`: listing and backups; `seed`: restores.
 
 mod backoff;
+mod capacity;
 mod changes;
 pub mod config;
 mod created;
@@ -25,6 +27,8 @@ mod members;
 mod moves;
 pub mod node;
 mod requests;
+mod scans;
+mod seed;
 mod snapshot;
 mod space;
 mod state;
@@ -36,6 +40,7 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use capacity::Budget;
 pub use changes::WATCHES_MAX;
 pub use config::{CONTROLLER, EngineConfig, EngineError};
 pub use io::{
@@ -43,5 +48,6 @@ pub use io::{
     StoredSnapshot, TakenSnapshot,
 };
 pub use node::Engine;
+pub(crate) use seed::Seed;
 pub use state::{State, StateError};
 pub use waiters::{CLIENT_WAITING_MAX, WAITING_MAX};

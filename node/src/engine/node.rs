@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, Reply, Welcome};
+use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, RefusalReason, Reply, Welcome};
 
+use super::capacity::Capacity;
 use super::changes::Watches;
 use super::config::{CONTROLLER, EngineConfig, EngineError};
 use super::events::EventContext;
@@ -14,6 +15,7 @@ use super::groups::Groups;
 use super::io::{Batch, BatchTicket, ClientKey, Input, Output, StoredSnapshot};
 use super::members::Members;
 use super::moves::Moves;
+use super::scans::Pins;
 use super::space::Space;
 use super::turn::Turn;
 use super::waiters::{Waiter, Waiters};
@@ -35,6 +37,8 @@ pub struct Engine {
     pub(super) waiters: Waiters,
     pub(super) outputs: VecDeque<Output>,
     pub(super) space: Space,
+    pub(super) capacity: Capacity,
+    pub(super) pins: Pins,
     pub(super) turn: Turn,
     /// Replies from groups, not yet moved to `outputs`.
     replies: VecDeque<(GroupId, Waiter, Reply)>,
@@ -81,6 +85,8 @@ impl Engine {
             waiters: Waiters::default(),
             outputs: VecDeque::new(),
             space: Space::default(),
+            capacity: Capacity::default(),
+            pins: Pins::default(),
             turn: Turn::default(),
             replies: VecDeque::new(),
             is_gathered: false,
@@ -259,7 +265,9 @@ impl Engine {
         }
         self.tick_moves();
         self.tick_watches();
+        self.tick_capacity();
         self.tick_space();
+        self.pins.tick();
         let is_beat = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks));
         if is_beat && !self.groups.iter().any(|group| group.raft.wants_silence()) {
             let mut counting: Vec<NodeId> =
@@ -322,8 +330,8 @@ impl Engine {
 
     /// Processes all groups' events and replies to the waiters.
     fn happen(&mut self) {
-        let Engine { config, waiters, turn, outputs, replies, groups, .. } = self;
-        let mut node = EventContext { config, waiters, turn, outputs, replies };
+        let Engine { config, waiters, turn, outputs, replies, groups, pins, .. } = self;
+        let mut node = EventContext { config, waiters, turn, outputs, pins, replies };
         for member in groups.iter_mut().filter(|member| !member.ready.events.is_empty()) {
             member.happen(&mut node);
         }
@@ -340,7 +348,11 @@ impl Engine {
         any
     }
 
-    pub(super) fn reply(&mut self, to: ClientKey, id: u64, reply: Reply) {
+    pub(super) fn reply(&mut self, to: ClientKey, id: u64, mut reply: Reply) {
+        // A hint from the shard map may predate the node's move.
+        if let Reply::Refused(RefusalReason::NotLeader { leader: Some((node, address)), .. }) = &mut reply {
+            *address = self.config.address(*node, address).to_owned();
+        }
         self.outputs.push_back(Output::Reply { to, answer: Answer { id, node: self.config.node, reply } });
     }
 }

@@ -36,6 +36,8 @@ impl Engine {
             RequestBody::Watch { after } => self.watch(from, id, after),
             RequestBody::Changes { shard, of, behind } => self.watch_changes(from, id, shard, of, behind),
             RequestBody::Admin { id: command, base, change } => self.admin(from, id, command, base, change),
+            RequestBody::Scan(scan) => self.scan(from, id, scan),
+            RequestBody::Usage => Err(Reply::Usage(Box::new(self.usage()))),
         };
         match (reply, shard) {
             (Ok(()), _) => {}
@@ -59,7 +61,9 @@ impl Engine {
             RequestBody::Read { key, .. } | RequestBody::Write { key, .. } => {
                 Some(shard_of(key, self.config.shards))
             }
-            RequestBody::Status
+            RequestBody::Scan(scan) => Some(scan.shard).filter(|shard| shard.0 < self.config.shards),
+            RequestBody::Usage
+            | RequestBody::Status
             | RequestBody::ChangeMembers { .. }
             | RequestBody::Transfer { .. }
             | RequestBody::Configuration { .. }
@@ -72,7 +76,7 @@ impl Engine {
         if shard.0 >= self.config.shards {
             return Err(Reply::Refused(RefusalReason::WrongGroup { shard }));
         }
-        self.propose(from, request, &Command::OpenSession { shard })
+        self.propose_to(self.serving(shard), from, request, Command::OpenSession { shard }.encode())
     }
 
     fn write(
@@ -95,7 +99,14 @@ impl Engine {
         }
         let shard = shard_of(key, self.config.shards);
         let Claim { session, sequence, settled } = claim;
-        self.propose(from, request, &Command::Write { shard, session, sequence, settled, key, op })
+        let group = self.serving(shard);
+        self.admit(group, key, op)?;
+        self.propose_to(
+            group,
+            from,
+            request,
+            Command::Write { shard, session, sequence, settled, key, op }.encode(),
+        )
     }
 
     fn admin(
@@ -112,11 +123,6 @@ impl Engine {
         controller::Command::decode(&command)
             .map_err(|error| Reply::Refused(RefusalReason::Unfit(error.to_string())))?;
         self.propose_to(CONTROLLER, client, request, command)
-    }
-
-    fn propose(&mut self, client: ClientKey, request: u64, command: &Command<'_>) -> Result<(), Reply> {
-        let group = self.serving(command.shard());
-        self.propose_to(group, client, request, command.encode())
     }
 
     fn propose_to(

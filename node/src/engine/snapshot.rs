@@ -51,7 +51,7 @@ impl Group {
         let idle =
             self.raft.is_at_rest() && self.bytes_since > REST_BYTES.max(self.snapshot_bytes / REST_SHARE);
         let needed = self.raft.needs_state() && self.no_space.is_over();
-        if self.taking || self.restoring.is_some() || !(due || idle || needed) {
+        if self.taking || self.restoring.is_some() || !(due || idle || needed || self.frees_space) {
             return None;
         }
         if self.applied.index < self.recovered && self.raft.has_more_to_apply() {
@@ -62,7 +62,7 @@ impl Group {
             return None; // a snapshot needs a configuration
         }
         let about_bytes = self.snapshot_bytes + self.bytes_since;
-        self.taking = true;
+        (self.taking, self.frees_space) = (true, false);
         self.covered_by_snapshot(self.snapshot_bytes);
         let (group, last, state) = (self.id, self.applied, Box::new(self.state.clone()));
         let is_long = about_bytes > config.held_bytes && !needed;

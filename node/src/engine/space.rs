@@ -1,5 +1,7 @@
 //! Behaviour on a full disk. The node refuses client writes, drops leaders' entries and transfers its
 //! leaderships. It still votes, sends heartbeats and serves reads, using reserved space.
+//!
+//! `capacity` normally refuses growth well before this point, while deletes can still be logged.
 
 use std::ops::RangeInclusive;
 
@@ -20,7 +22,7 @@ const STEP_BYTES_MAX: usize = 1 << 10;
 /// The disk-full state.
 #[derive(Debug, Default)]
 pub(super) struct Space {
-    is_full: bool,
+    pub(super) is_full: bool,
     /// Until leadership may be handed over again.
     rest: Backoff,
 }
@@ -57,7 +59,7 @@ impl Engine {
     /// Advances time by one tick.
     pub(super) fn tick_space(&mut self) {
         self.space.rest.tick();
-        if self.space.is_full {
+        if self.space.is_full || self.is_low_on_disk() {
             self.hand_over_when_full();
         }
     }
@@ -74,7 +76,8 @@ impl Engine {
         let raft = &self.groups[group].raft;
         let status = raft.status();
         let is_alone = status.commit == status.last.index;
-        self.refusal_when_full(raft).is_none() || (step.len() <= STEP_BYTES_MAX && is_alone)
+        (self.refusal_when_full(raft).is_none() && !self.is_low_on_disk())
+            || (step.len() <= STEP_BYTES_MAX && is_alone)
     }
 
     fn hand_over_when_full(&mut self) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ordeal_client::wire::{Configuration, GroupId, Reply, ShardId};
+use ordeal_client::wire::{Configuration, GroupId, Reply};
 
 use super::config::{CONTROLLER, EngineConfig};
 use crate::{controller, shard};
@@ -57,8 +57,7 @@ impl State {
             let groups = config.groups.iter().map(|&group| (group, BTreeMap::new())).collect();
             return State::Controller(controller::Machine::new(config.shards, &groups));
         }
-        let owned = (0..config.shards).map(ShardId).filter(|&shard| config.first_owner(shard) == group);
-        State::Data(shard::Machine::keeping(config.shards, config.kept(), owned))
+        State::Data(config.first_machine(group))
     }
 
     /// Decodes the output of [`State::snapshot`].

@@ -1,5 +1,6 @@
 //! Limits the work of one turn, so that the node keeps receiving messages and sending heartbeats.
 
+use ordeal_client::wire::scan::PAGE_BYTES;
 use ordeal_client::wire::txn::TxnResult;
 use ordeal_client::wire::{RefusalReason, Reply};
 
@@ -60,6 +61,8 @@ fn value_bytes(reply: &Reply) -> usize {
             };
             results.iter().map(bytes).sum()
         }
+        // A page may examine many more keys than it returns, so even an empty one has a cost.
+        Reply::Page(page) => PAGE_BYTES + page.entries.iter().map(|entry| entry.value.len()).sum::<usize>(),
         _ => 0,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ordeal_client::wire::GroupId;
+use ordeal_client::wire::{GroupId, Mark, Scan, ShardId};
 
 use super::io::ClientKey;
 use crate::raft::{Index, LogId, Term};
@@ -33,6 +33,10 @@ pub(super) enum Awaited {
     Entry { group: GroupId, id: LogId },
     /// Confirmation of a read.
     Read { key: Vec<u8> },
+    /// Confirmation of a read of a page.
+    Page(Box<Scan>),
+    /// Confirmation of a read that decides whether a watcher's position is in the future.
+    Position { shard: ShardId, mark: Mark },
     /// Confirmation of a read of the given or the latest configuration.
     Configuration { number: Option<u64> },
     /// Confirmation of leadership after a completed membership change.

@@ -73,7 +73,10 @@ fn command_in_words(command: &Command<'_>) -> String {
             };
             format!("{what} in {shard}, write {sequence} of session {}", session.0)
         }
-        Command::Move { shard, id, step } => format!("move {id} of {shard}: {}", step_in_words(step)),
+        Command::Move { shard, id, step } => match command.trimmed_to() {
+            Some(bytes) => format!("trim the watch history of {shard} to {bytes} bytes"),
+            None => format!("move {id} of {shard}: {}", step_in_words(step)),
+        },
     }
 }
 

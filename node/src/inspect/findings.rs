@@ -10,6 +10,7 @@ use ordeal_wal::{FrameSeen, GroupState, Recovered, Seen, SegmentSeen, SyncMode, 
 use super::WalArgs;
 use super::describe;
 use crate::raft::LogId;
+use crate::storage::shell_quoted;
 
 /// The result of an inspection.
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl InspectError {
                 "the directory has segments of two nodes: move the foreign ones out".to_owned()
             }
             InspectError::Log(WalError::Io { path, .. }) => {
-                format!("check its owner and mode: ls -ld {}", path.display())
+                format!("check its owner and mode: ls -ld {}", shell_quoted(path))
             }
             InspectError::Log(_) => {
                 "keep the directory for analysis; the disk has lost or corrupted durable data"

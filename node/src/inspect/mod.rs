@@ -4,6 +4,7 @@
 mod describe;
 mod findings;
 mod json;
+pub(crate) mod salvage;
 mod text;
 
 use std::io::{self, BufWriter, Write};

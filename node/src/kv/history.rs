@@ -4,7 +4,7 @@
 //! Changes are stored in copy-on-write parts. Invariants:
 //! * Marks increase strictly, and every change above the *floor* is retained.
 //! * The newest change is always kept; the others must fit the limits.
-//! * The retained set and its digest depend only on the changes and the limits.
+//! * The retained set and its digest depend only on the changes, the limits and the trims in the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -159,12 +159,18 @@ impl History {
         let last = Arc::make_mut(self.parts.back_mut().expect("added just now"));
         last.bytes += event.bytes();
         last.events.push(event);
-        while self.count > 1 && (self.count > self.limits.changes || self.bytes > self.limits.bytes) {
-            let (oldest, next) = (self.oldest().expect("one of several"), self.oldest_but(1));
-            self.floor = oldest.behind(next);
-            self.forget();
-        }
+        self.evict(self.limits);
         true
+    }
+
+    /// Drops the oldest changes until the rest fit `bytes`, but keeps the newest.
+    pub(crate) fn trim(&mut self, bytes: usize) {
+        self.evict(Kept { bytes, ..self.limits });
+    }
+
+    /// The accounted size of the changes that [`History::trim`] can drop.
+    pub(crate) fn trimmable_bytes(&self) -> usize {
+        self.bytes - self.newest().map_or(0, Event::bytes)
     }
 
     /// Drops the changes up to `floor`.
@@ -207,6 +213,14 @@ impl History {
     pub fn digest(&self) -> u64 {
         let Mark { version: Version { epoch, index }, told } = self.floor;
         digest::mix(&[14, epoch, index, u64::from(told), self.digest])
+    }
+
+    fn evict(&mut self, limits: Kept) {
+        while self.count > 1 && (self.count > limits.changes || self.bytes > limits.bytes) {
+            let (oldest, next) = (self.oldest().expect("one of several"), self.oldest_but(1));
+            self.floor = oldest.behind(next);
+            self.forget();
+        }
     }
 
     fn newest(&self) -> Option<&Event> {

@@ -1,7 +1,7 @@
 //! A copy-on-write map of items, split into parts of a few dozen. After a clone, a write copies one part, and
 //! the first write also the list of parts.
 //!
-//! There are no range queries, so items are ordered by hash. A lookup scans contiguous hashes and compares
+//! No query needs key order, so items are ordered by hash. A lookup scans contiguous hashes and compares
 //! one key.
 //!
 //! ```text
@@ -13,7 +13,7 @@
 //! * Items increase strictly by (hash, key), within and across parts. No part is empty.
 //! * Items with the same tag (see `part`) are in the same part.
 //! * Except in the first part, `low` is at most the part's tags and above all earlier ones.
-//! * `count` is the number of items.
+//! * `count` is the number of items, and `bytes` the sum of their [`Item::run_bytes`].
 
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ const PART_ITEMS_FILLED: usize = PART_ITEMS_MAX * 3 / 4;
 pub struct Parts {
     parts: Vec<Shared>,
     count: usize,
+    bytes: usize,
 }
 
 /// A part, and where it begins.
@@ -51,6 +52,11 @@ impl Parts {
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
+    }
+
+    /// The encoded size of all items.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Whether there are no items.
@@ -96,6 +102,7 @@ impl Parts {
                 return false;
             }
             if body.len() < PART_ITEMS_FILLED || last == tag {
+                self.bytes += item.run_bytes();
                 Arc::make_mut(body).extend([(tag, item)]);
                 self.count += 1;
                 return true;
@@ -114,8 +121,13 @@ impl Parts {
             return None;
         };
         let body = Arc::make_mut(&mut part.body);
+        self.bytes += item.run_bytes();
         match body.find(tag, item.key()) {
-            Ok(at) => Some(body.replace(at, item)),
+            Ok(at) => {
+                let replaced = body.replace(at, item);
+                self.bytes -= replaced.run_bytes();
+                Some(replaced)
+            }
             Err(at) => {
                 body.insert(at, tag, item);
                 self.count += 1;
@@ -138,6 +150,7 @@ impl Parts {
         let body = Arc::make_mut(&mut part.body);
         let removed = body.remove(at);
         self.count -= 1;
+        self.bytes -= removed.run_bytes();
         if body.len() == 0 {
             self.parts.remove(place);
         } else if body.len() < PART_ITEMS_MIN {
@@ -162,6 +175,7 @@ impl Parts {
     }
 
     fn begin_part(&mut self, tag: u32, item: Item) {
+        self.bytes += item.run_bytes();
         self.parts.push(Shared::of(Part::from_iter([(tag, item)])));
         self.count += 1;
     }

@@ -366,6 +366,8 @@ fn weigh(sequence: u64, reply: &Reply) -> (usize, u64) {
         | Reply::Configuration(_)
         | Reply::Decided(_)
         | Reply::Changes { .. }
+        | Reply::Page(_)
+        | Reply::Usage(_)
         | Reply::Transferring { .. } => {
             let encoded = encode(reply);
             let checksum = u64::from(digest::checksum(0, &encoded));

@@ -167,6 +167,11 @@ impl Kv {
         self.history.push(event)
     }
 
+    /// See [`History::trim`].
+    pub(crate) fn trim_history(&mut self, bytes: usize) {
+        self.history.trim(bytes);
+    }
+
     /// The last changes.
     #[must_use]
     pub fn history(&self) -> &History {

@@ -354,6 +354,11 @@ impl Raft {
         self.finish();
     }
 
+    /// The size of the log's entries after `index`.
+    pub(crate) fn bytes_after(&self, index: Index) -> u64 {
+        self.log.bytes_behind(index.min(self.log.last().index))
+    }
+
     /// Term of the entry at `index`, if the log holds it.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {

@@ -1,15 +1,17 @@
 //! Admission control: validates handshakes and builds the reply.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use ordeal_client::wire::{
-    AdminChange, DirectoryId, HandshakeRefusal, Hello, MAGIC, MemberChange, NodeId, PROTOCOL_VERSION,
-    RefusalReason, RequestBody, Role, Welcome,
+    AdminChange, ClusterId, DirectoryId, HandshakeRefusal, Hello, MAGIC, MemberChange, NodeId,
+    PROTOCOL_VERSION, RefusalReason, RequestBody, Role, Welcome,
 };
 use tracing::warn;
 
 use super::limits::clients_max;
-use crate::storage::{Identity, KnownPeers, StorageError};
+use super::log_once::LogOnce;
+use crate::storage::{Identity, KnownPeers, Origin, StorageError};
 
 /// The state needed to answer a handshake.
 #[derive(Debug)]
@@ -24,23 +26,38 @@ pub(super) struct Admission {
     pub known_peers: KnownPeers,
     /// A fatal error from persisting a peer's identity.
     pub failure: Option<StorageError>,
+    /// The generation of this node's data directory.
+    pub origin: Origin,
+    /// The advertised address of each connected peer.
+    pub connected: BTreeMap<NodeId, Option<String>>,
+    /// Copies that have been logged.
+    copies: LogOnce,
 }
 
 impl Admission {
+    pub(super) fn new(
+        us: Identity,
+        origin: Origin,
+        welcome: Welcome,
+        founders: Vec<NodeId>,
+        known_peers: KnownPeers,
+    ) -> Admission {
+        let (connected, copies) = (BTreeMap::new(), LogOnce::default());
+        Admission { us, welcome, founders, known_peers, failure: None, origin, connected, copies }
+    }
+
     /// Decides whether to accept a handshake, given the current number of clients.
     pub(super) fn admit(&mut self, hello: &Hello, clients: usize) -> Result<(), HandshakeRefusal> {
         if hello.magic != MAGIC || hello.version != PROTOCOL_VERSION {
             return Err(HandshakeRefusal::Version { ours: PROTOCOL_VERSION });
         }
-        let foreign = hello.cluster.is_some_and(|cluster| cluster != self.us.cluster);
+        // A client that names no cluster learns this generation's id, and so never strays to another.
+        self.welcome.cluster = hello.cluster.unwrap_or_else(|| self.origin.cluster());
         match hello.role {
-            _ if foreign => Err(HandshakeRefusal::Cluster { ours: self.us.cluster }),
+            _ if self.is_foreign(hello) => Err(HandshakeRefusal::Cluster { ours: self.origin.cluster() }),
             Role::Client if clients >= clients_max(self.welcome.members.len()) => Err(HandshakeRefusal::Full),
             Role::Client => Ok(()),
-            // A peer must name its cluster.
-            Role::Peer { .. } if hello.cluster.is_none() => {
-                Err(HandshakeRefusal::Cluster { ours: self.us.cluster })
-            }
+
             // Accept non-members too, since they may have a newer configuration (thesis §4.1).
             Role::Peer { from, to, directory, layout } if to == self.us.node && from != to => {
                 // A node that joined later has no initial members to compare.
@@ -49,11 +66,38 @@ impl Admission {
                     Err(HandshakeRefusal::Layout { ours: self.us.layout })
                 } else if both_began && hello.founders != self.founders {
                     Err(HandshakeRefusal::Founders { ours: self.founders.clone() })
+                } else if self.connected.get(&from).is_some_and(|address| *address != hello.address) {
+                    self.log_copy(from, "is already connected from another address");
+                    Err(HandshakeRefusal::Node { ours: self.us.node })
                 } else {
-                    self.recognize(from, directory)
+                    self.recognize(from, directory, self.welcome.cluster)?;
+                    self.connected.insert(from, hello.address.clone());
+                    Ok(())
                 }
             }
             Role::Peer { .. } => Err(HandshakeRefusal::Node { ours: self.us.node }),
+        }
+    }
+
+    /// Whether a handshake is meant for another cluster, or another generation of this one.
+    fn is_foreign(&mut self, hello: &Hello) -> bool {
+        match (hello.role, hello.cluster) {
+            (Role::Client, None) => false,
+            (Role::Client, Some(id)) => id != self.us.cluster && !self.origin.accepts(id),
+            (Role::Peer { .. }, None) => true,
+            (Role::Peer { .. }, Some(id)) if self.origin.accepts(id) => false,
+            (Role::Peer { from, .. }, Some(id)) => {
+                if let Some(generation) = self.origin.generation_of(id) {
+                    self.log_copy(from, &format!("is of generation {generation}, and this node is not"));
+                }
+                true
+            }
+        }
+    }
+
+    fn log_copy(&mut self, peer: NodeId, evidence: &str) {
+        if self.copies.is_news(format!("{peer} {evidence}")) {
+            warn!("{peer} {evidence}: one data directory is a copy; hint: ordeal node adopt --help");
         }
     }
 
@@ -63,8 +107,13 @@ impl Admission {
         members.chain(self.known_peers.newest()).fold(self.us.node, NodeId::max)
     }
 
-    fn recognize(&mut self, from: NodeId, directory: DirectoryId) -> Result<(), HandshakeRefusal> {
-        match self.known_peers.recognize(from, directory) {
+    fn recognize(
+        &mut self,
+        from: NodeId,
+        directory: DirectoryId,
+        cluster: ClusterId,
+    ) -> Result<(), HandshakeRefusal> {
+        match self.origin.join(cluster).and_then(|()| self.known_peers.recognize(from, directory)) {
             Ok(true) => Ok(()),
             Ok(false) => {
                 warn!(

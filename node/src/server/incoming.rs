@@ -16,7 +16,7 @@ use mio::net::TcpStream;
 use mio::{Registry, Token};
 use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
-    Answer, GroupId, Hello, Kind, Message, NodeId, RefusalReason, Reply, Request, Role, Welcome,
+    Answer, ClusterId, GroupId, Hello, Kind, Message, NodeId, RefusalReason, Reply, Request, Role, Welcome,
 };
 use tracing::{debug, info, warn};
 
@@ -133,6 +133,11 @@ impl Incoming {
         self.admission.welcome = welcome;
     }
 
+    /// The cluster id of this node's generation.
+    pub(super) fn cluster(&self) -> ClusterId {
+        self.admission.origin.cluster()
+    }
+
     /// Returns a pending fatal error.
     pub(super) fn failure(&mut self) -> Result<(), StorageError> {
         self.admission.failure.take().map_or(Ok(()), Err)
@@ -202,7 +207,9 @@ impl Incoming {
         let Some(inbound) = self.inbounds.get_mut(&token) else { return };
         let mut send = |answer, most| inbound.connection.send(Kind::Reply, GroupId(0), answer, most);
         let ask_again = match answer.reply {
-            Reply::Value(_) | Reply::Changes { .. } => Some(Reply::Refused(RefusalReason::Busy)),
+            Reply::Value(_) | Reply::Changes { .. } | Reply::Page(_) => {
+                Some(Reply::Refused(RefusalReason::Busy))
+            }
             // The write may have taken effect; a retry gets the cached reply.
             Reply::CasFailed { .. } | Reply::Txn { .. } => Some(Reply::Unknown),
             _ => None,
@@ -360,6 +367,7 @@ impl Incoming {
             InboundRole::Peer(from) => {
                 if self.peers.get(&from) == Some(&token) {
                     self.peers.remove(&from);
+                    self.admission.connected.remove(&from);
                     events.push(Event::PeerGone(from));
                 }
                 if matches!(end, End::Closed | End::Io(_)) {

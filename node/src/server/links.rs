@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use mio::event::Event as Readiness;
 use mio::{Registry, Token};
 use ordeal_client::tls::ClientTls;
-use ordeal_client::wire::{GroupId, Kind, NodeId};
+use ordeal_client::wire::{ClusterId, GroupId, Kind, NodeId};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use serde::Serialize;
@@ -104,6 +104,19 @@ impl Links {
                 link.place = place.unwrap_or(link.place);
             }
         }
+    }
+
+    /// Sets the cluster id of our handshakes, which a joining node learns from its first peer.
+    pub(super) fn set_cluster(&mut self, cluster: ClusterId) {
+        self.us.identity.cluster = cluster;
+    }
+
+    /// The address at which a peer answers, or the one that it advertises if it is dialled through a proxy.
+    pub(super) fn address_of(&self, peer: NodeId) -> Option<SocketAddr> {
+        if self.dial.contains_key(&peer) {
+            return self.inbounds.get(&peer)?.parse().ok();
+        }
+        Some(&self.links[*self.by_node.get(&peer)?]).filter(|link| link.is_up()).map(Link::address)
     }
 
     /// Records that a peer's inbound connection ended.

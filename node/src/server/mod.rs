@@ -27,8 +27,10 @@ mod link;
 mod links;
 mod log_once;
 mod losses;
+mod resources;
 mod snapshots;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -38,7 +40,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
-use ordeal_client::wire::{Answer, Kind, NodeId, Reply, RequestBody};
+use ordeal_client::wire::{Answer, GroupId, Kind, NodeId, Reply, RequestBody};
 use ordeal_wal::{Begun, Synced};
 use rand::SeedableRng;
 use rand_pcg::Pcg64;
@@ -51,7 +53,8 @@ pub use error::ServerError;
 
 use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};
-use crate::storage::{Storage, StorageError};
+use crate::raft::Recovered;
+use crate::storage::{Identity, Origin, SpaceMonitor, Storage, StorageError};
 use admission::{Admission, unfit};
 use clock::Clock;
 use disk::{Disk, Store};
@@ -62,6 +65,7 @@ use limits::{ACCEPT_REST, ACCEPTS_PER_TURN, HANDOVER_MAX, LINKS_MAX, READ_BYTES}
 use link::LocalNode;
 use links::Links;
 use losses::Losses;
+use resources::Resources;
 use snapshots::SnapshotThread;
 
 const LISTENER: Token = Token(0);
@@ -83,6 +87,7 @@ pub struct Server {
     engine: Engine,
     /// Declared before `disk`, so that it stops writing before the directory lock is released.
     snapshots: SnapshotThread,
+    space: SpaceMonitor,
     disk: Disk,
     /// Whether the data directory was empty at start-up.
     began_with_nothing: bool,
@@ -150,7 +155,10 @@ impl Server {
     fn open_tuned(config: &NodeConfig, tuning: Tuning, listener: StdListener) -> Result<Server, ServerError> {
         let now = Instant::now();
         let us = config.identity();
-        let (storage, recovered) = Storage::open(&config.dir, &us, tuning.storage(config.storage()))?;
+        let resources = Resources::of(&config.dir);
+        let (storage, recovered) =
+            Storage::open(&config.dir, &us, resources.storage(tuning.storage(config.storage())))?;
+        let origin = Origin::open(&config.dir, us.cluster, config.join && recovered.is_empty())?;
         let flags = config.first_members();
         let first = storage.first_members(&flags)?;
         if !first.keys().eq(flags.keys()) {
@@ -164,7 +172,10 @@ impl Server {
         let founders: Vec<NodeId> = first.keys().copied().collect();
         let engine =
             EngineConfig { incarnation: incarnation(), directory, ..tuning.engine(config.engine(first)) };
-        let engine = Engine::new(engine, recovered)?;
+        let mut engine = start_engine(resources.engine(engine), recovered, &config.members)?;
+        engine.set_budget(resources.budget(tuning.quota_bytes));
+        let space =
+            SpaceMonitor::start(&storage, resources.reserve_bytes()).map_err(loop_error("space thread"))?;
         let losses = Losses::found(&engine.status(0, 0), now);
 
         let poll = Poll::new().map_err(loop_error("poll"))?;
@@ -178,11 +189,16 @@ impl Server {
         let rng = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
         let address = config.members.get(&us.node).map_or_else(String::new, ToString::to_string);
         let (dial, flags) = (config.dial.clone(), config.members.clone());
-        let said = LocalNode { identity: us, directory, address, founders: founders.clone() };
+        let said = LocalNode {
+            identity: Identity { cluster: origin.cluster(), ..us },
+            directory,
+            address,
+            founders: founders.clone(),
+        };
         let mut links = Links::new(said, dial, flags, FIRST_LINK, rng);
         links.follow(engine.members(), registry, now);
         let (welcome, known_peers) = (engine.welcome(), storage.acquaintances()?);
-        let admission = Admission { us, welcome, founders, known_peers, failure: None };
+        let admission = Admission::new(us, origin, welcome, founders, known_peers);
         let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
         let waker = Arc::new(waker);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
@@ -198,6 +214,7 @@ impl Server {
             disk,
             began_with_nothing,
             snapshots,
+            space,
             lacks_space: false,
             losses,
             leaders: Leaders::default(),
@@ -309,6 +326,12 @@ impl Server {
 
     /// Reports when the disk fills up and when it has space again.
     fn look_at_space(&mut self) {
+        self.engine.set_disk_available(self.space.available());
+        match (self.engine.has_disk_alarm(), self.space.set_tight(self.engine.has_disk_alarm())) {
+            (true, false) => warn!("alarm: the disk is nearly full; hint: delete keys or free space"),
+            (false, true) => info!("the disk alarm has cleared"),
+            (true, true) | (false, false) => {}
+        }
         let lacks = self.disk.lacks_space();
         if lacks == self.lacks_space {
             return;
@@ -317,6 +340,7 @@ impl Server {
         if lacks {
             warn!("no space for the log, refusing new entries; hint: df -h; ulimit -n -v");
             self.engine.handle(Input::DiskFull);
+            self.space.release();
         } else {
             info!("the log has space again");
             self.engine.handle(Input::DiskHasRoom);
@@ -413,7 +437,9 @@ impl Server {
                 },
                 Event::ClientGone(client) => self.engine.handle(Input::ClientGone(client)),
                 Event::PeerCame { from, address } => {
+                    self.links.set_cluster(self.incoming.cluster());
                     self.links.came(from, address, self.poll.registry(), now);
+                    self.note_address(from);
                 }
                 Event::PeerGone(peer) => self.links.gone(peer, self.poll.registry(), now),
                 Event::PeerClosed(peer) => self.engine.handle(Input::PeerClosed(peer)),
@@ -425,6 +451,14 @@ impl Server {
         }
         for peer in self.links.take_up() {
             self.engine.handle(Input::PeerUp(peer));
+            self.note_address(peer);
+        }
+    }
+
+    /// Makes the engine direct clients to the address at which a peer was actually found.
+    fn note_address(&mut self, peer: NodeId) {
+        if let Some(address) = self.links.address_of(peer).filter(is_routable) {
+            self.engine.relocate(peer, &address.to_string());
         }
     }
 
@@ -448,7 +482,12 @@ impl Server {
                 Output::Welcome => self.incoming.tell(self.engine.welcome()),
                 // The followers' disks work while ours does (thesis §10.2.1).
                 Output::Persist(batch) => self.disk.write(batch),
-                Output::TakeSnapshot(job) => self.snapshots.take(job),
+                Output::TakeSnapshot(job) => {
+                    if self.engine.has_disk_alarm() {
+                        self.space.release();
+                    }
+                    self.snapshots.take(job);
+                }
                 Output::StoreSnapshot(job) => self.snapshots.store(job),
                 Output::RestoreSnapshot(job) => self.snapshots.restore(job),
                 Output::Discard(leftover) => self.snapshots.discard(leftover),
@@ -491,6 +530,30 @@ impl Store for Storage {
     fn log_disk_bytes(&self) -> u64 {
         Storage::log_disk_bytes(self)
     }
+}
+
+/// Creates the engine. An address in `flags` replaces the logged one, unless it is the member's initial
+/// address: the flags are then unchanged, and the log may be newer.
+fn start_engine(
+    config: EngineConfig,
+    recovered: BTreeMap<GroupId, Recovered>,
+    flags: &BTreeMap<NodeId, SocketAddr>,
+) -> Result<Engine, ServerError> {
+    let first = config.members.clone();
+    let mut engine = Engine::new(config, recovered)?;
+    engine.check_watch_positions();
+    for (&node, address) in flags.iter().filter(|(_, address)| is_routable(address)) {
+        let address = address.to_string();
+        if first.get(&node) != Some(&address) {
+            engine.relocate(node, &address);
+        }
+    }
+    Ok(engine)
+}
+
+/// Whether an address can be given to clients, unlike `0.0.0.0` or port 0.
+fn is_routable(address: &SocketAddr) -> bool {
+    !address.ip().is_unspecified() && address.port() != 0
 }
 
 /// A number that differs at every start. The process id guards against a clock that was set back.

@@ -6,7 +6,7 @@
 
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Version};
 
-use super::machine::{Machine, refusal};
+use super::machine::Machine;
 
 #[doc(hidden)]
 pub use ChangeBatch as Told;
@@ -35,11 +35,7 @@ impl Machine {
         behind: Option<Mark>,
         bytes_max: usize,
     ) -> Result<ChangeBatch, RefusalReason> {
-        let held = match self.held.get(&shard) {
-            Some(held) if held.is_frozen() => return Err(RefusalReason::Frozen { shard }),
-            Some(held) => held,
-            None => return Err(refusal(&self.away, shard)),
-        };
+        let held = self.readable(shard)?;
         let now = Mark::behind(Version { epoch: held.epoch, index: self.applied });
         let mut told = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
         let Some(behind) = behind else { return Ok(told) };

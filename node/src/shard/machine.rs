@@ -136,7 +136,13 @@ impl Machine {
                     }
                 })
             }
-            Command::Move { shard, id, step } => Applied::Step(self.step(index, shard, id, step)),
+            Command::Move { shard, id, step } => match command.trimmed_to() {
+                Some(bytes) => {
+                    self.trim_history(shard, bytes);
+                    Applied::Step(None)
+                }
+                None => Applied::Step(self.step(index, shard, id, step)),
+            },
         }
     }
 

@@ -5,6 +5,7 @@
 //!
 //! * [`command`]: log commands and their encoding.
 //! * [`machine`]: the state machine; [`changes`]: reads for watches.
+//! * `scan`: paged reads; `size`: accounting and history trims; `seed`: the state of a restored cluster.
 //! * [`moving`]: the migration protocol, implemented in `steps`, `export` and `import`.
 //! * [`snapshot`]: serialization; `records`: the format shared with migration chunks.
 
@@ -15,6 +16,9 @@ mod import;
 pub mod machine;
 pub mod moving;
 mod records;
+mod scan;
+mod seed;
+mod size;
 pub mod snapshot;
 mod steps;
 
@@ -34,6 +38,8 @@ mod tests_moves_writes;
 pub use changes::ChangeBatch;
 pub use command::{COMMAND_VERSION, Command, CommandError};
 pub use machine::{Applied, EPOCH_FIRST, Leftover, Machine};
+pub(crate) use scan::ShardView;
+pub(crate) use size::{Footprint, KEY_OVERHEAD_BYTES};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotError};
 
 #[doc(hidden)]

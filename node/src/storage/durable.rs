@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -45,7 +46,10 @@ pub(super) fn write_with_rests<T>(
     // Open the directory first, so that running out of descriptors cannot leave an unsynced name.
     let names = File::open(dir).map_err(io_error("open", dir))?;
     let aside = dir.join(format!("{name}{ASIDE}"));
-    let mut file = Portions::new(File::create(&aside).map_err(io_error("create", &aside))?, is_waiting);
+    let mut file = Portions::new(
+        private_file().truncate(true).open(&aside).map_err(io_error("create", &aside))?,
+        is_waiting,
+    );
     let written = content(&mut file).and_then(|given| file.end().map(|()| given));
     let written = written.map_err(io_error("write", &aside));
     if written.as_ref().is_err_and(StorageError::is_no_space) {
@@ -130,16 +134,23 @@ impl Write for Portions<'_> {
     }
 }
 
+/// Options that open or create a file that only its owner can access.
+pub(super) fn private_file() -> fs::OpenOptions {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).mode(0o600);
+    options
+}
+
 /// Makes names in the directory durable.
 pub(super) fn sync_dir(dir: &Path) -> Result<(), StorageError> {
     File::open(dir).and_then(|file| file.sync_all()).map_err(io_error("sync", dir))
 }
 
-/// Makes a directory and its missing parents, each name durable in its parent.
+/// Makes a private directory and its missing parents, each name durable in its parent.
 pub(super) fn create_dir_durably(dir: &Path) -> Result<(), StorageError> {
     let dir = std::path::absolute(dir).map_err(io_error("find", dir))?;
     let missing: Vec<&Path> = dir.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
-    fs::create_dir_all(&dir).map_err(io_error("create", &dir))?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(io_error("create", &dir))?;
     for made in missing {
         if let Some(parent) = made.parent() {
             sync_dir(parent)?;

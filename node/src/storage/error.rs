@@ -185,9 +185,11 @@ impl StorageError {
             }
             StorageError::NotOurs { .. } => "give an empty or a new directory with --dir".to_owned(),
             StorageError::Locked { dir, .. } => {
-                format!("stop it first: fuser -v {}", dir.join("lock").display())
+                format!("stop it first: fuser -v {}", shell_quoted(&dir.join("lock")))
             }
-            StorageError::NoSpace { dir, .. } => format!("make space on the disk: df -h {}", dir.display()),
+            StorageError::NoSpace { dir, .. } => {
+                format!("make space on the disk: df -h {}", shell_quoted(dir))
+            }
             StorageError::Format { .. } => "start it with the build that wrote it, or a newer one".to_owned(),
             StorageError::LostEntries { .. }
             | StorageError::Forgot { .. }
@@ -203,11 +205,14 @@ impl StorageError {
 
 fn io_hint(path: &Path, source: &io::Error) -> String {
     match source.kind() {
-        io::ErrorKind::StorageFull => format!("make space on the disk: df -h {}", path.display()),
-        io::ErrorKind::PermissionDenied => format!("check its owner and mode: ls -ld {}", path.display()),
+        io::ErrorKind::StorageFull => {
+            format!("make space on the disk: df -h {}", shell_quoted(path.parent().unwrap_or(path)))
+        }
+        io::ErrorKind::DirectoryNotEmpty => "give an empty or a new directory with --dir".to_owned(),
+        io::ErrorKind::PermissionDenied => format!("check its owner and mode: ls -ld {}", shell_quoted(path)),
         _ => format!(
             "check the file and its disk: ls -l {}; dmesg | tail; then restart the node to run recovery",
-            path.display()
+            shell_quoted(path)
         ),
     }
 }
@@ -215,6 +220,22 @@ fn io_hint(path: &Path, source: &io::Error) -> String {
 /// Wraps an I/O error, for use with `map_err`.
 pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { what, path: path.to_owned(), source }
+}
+
+/// Ignores a lack of space during housekeeping.
+pub(super) fn unless_full(done: Result<(), StorageError>) -> Result<(), StorageError> {
+    match done {
+        Err(error) if !error.is_no_space() => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Quotes a path for a command in a hint.
+pub(crate) fn shell_quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    // A leading dash would make it an option.
+    let text = if text.starts_with('-') { format!("./{text}") } else { text.into_owned() };
+    shlex::Quoter::new().allow_nul(true).quote(&text).map_or_else(|_| text.clone(), Into::into)
 }
 
 /// Such as `entries 5 to 7 of term 3 are`.
@@ -240,7 +261,11 @@ fn before_hint(error: &WalError) -> String {
 
 fn log_hint(error: &WalError) -> String {
     match error {
-        WalError::Locked { .. } | WalError::NoSpace { .. } => {
+        WalError::Locked { path } => format!("stop it first: fuser -v {}", shell_quoted(path)),
+        WalError::NoSpace { path, shortage: Shortage::Disk, .. } => {
+            io_hint(path, &io::ErrorKind::StorageFull.into())
+        }
+        WalError::NoSpace { .. } => {
             error.to_string().split_once(HINT).map_or_else(String::new, |(_, hint)| hint.to_owned())
         }
         WalError::Foreign { .. } => "give the directory of this node with --dir, or a new one".to_owned(),

@@ -15,20 +15,21 @@
 //! ```
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use ordeal_client::wire::{ClusterId, DirectoryId, Layout, NodeId};
 
 use super::StorageError;
-use super::durable::{create_dir_durably, write_durably};
-use super::error::io_error;
+use super::durable::{create_dir_durably, private_file, write_durably};
+use super::error::{io_error, unless_full};
 
 /// Version of the layout of a data directory, and of the entries in its log.
 pub const FORMAT: u32 = 10;
 
-const FILE: &str = "identity";
+pub(super) const FILE: &str = "identity";
 /// The stored value for "a replica on every node".
 const ALL: &str = "all";
 /// The stored value for the default change retention.
@@ -66,14 +67,7 @@ pub(super) fn lock(dir: &Path) -> Result<File, StorageError> {
     create_dir_durably(dir)?;
     refuse_strange(dir)?;
     let path = dir.join(LOCK);
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(io_error("open", &path))?;
+    let mut file = private_file().open(&path).map_err(io_error("open", &path))?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -82,45 +76,52 @@ pub(super) fn lock(dir: &Path) -> Result<File, StorageError> {
         }
         Err(TryLockError::Error(source)) => return Err(io_error("lock", &path)(source)),
     }
-    // The pid is only used in another process's error message.
-    file.set_len(0)
-        .and_then(|()| writeln!(file, "{}", std::process::id()))
-        .map_err(io_error("write", &path))?;
+    // The pid is only used in another process's error message, so a full disk is no obstacle.
+    let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+    unless_full(written.map_err(io_error("write", &path)))?;
     Ok(file)
 }
 
 /// Verifies the directory's identity, or writes ours if it is new. Returns the directory's random id.
 pub(super) fn claim(dir: &Path, ours: &Identity) -> Result<DirectoryId, StorageError> {
-    let path = dir.join(FILE);
-    match fs::read_to_string(&path) {
-        Ok(text) => {
-            let (found, directory) = parse(&text).map_err(|what| match what {
-                ParseError::Format(found) => {
-                    StorageError::Format { dir: dir.to_owned(), found, expected: FORMAT }
-                }
-                ParseError::Damaged => {
-                    StorageError::Damaged { path: path.clone(), what: "is not an identity file".to_owned() }
-                }
-            })?;
-            let dir = || dir.to_owned();
-            if (found.cluster, found.node) != (ours.cluster, ours.node) {
-                return Err(StorageError::Foreign { dir: dir(), found, expected: *ours });
-            }
-            if found != *ours {
-                return Err(StorageError::Layout { dir: dir(), found, expected: *ours });
-            }
-            Ok(directory)
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let directory = DirectoryId::new();
-            write_durably(dir, FILE, |to| to.write_all(render(ours, directory).as_bytes()))?;
-            Ok(directory)
-        }
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(StorageError::Damaged { path, what: "is not an identity file".to_owned() })
-        }
-        Err(error) => Err(io_error("read", &path)(error)),
+    let Some((found, directory)) = read(dir)? else {
+        make_private(dir);
+        let directory = DirectoryId::new();
+        write_durably(dir, FILE, |to| to.write_all(render(ours, directory).as_bytes()))?;
+        return Ok(directory);
+    };
+    if (found.cluster, found.node) != (ours.cluster, ours.node) {
+        return Err(StorageError::Foreign { dir: dir.to_owned(), found, expected: *ours });
     }
+    if found != *ours {
+        return Err(StorageError::Layout { dir: dir.to_owned(), found, expected: *ours });
+    }
+    Ok(directory)
+}
+
+/// Restricts a new data directory to its owner. If that is another user, only the files are private.
+pub(super) fn make_private(dir: &Path) {
+    let _not_ours = fs::set_permissions(dir, fs::Permissions::from_mode(0o700));
+}
+
+/// Returns the identity of a directory that must have one.
+pub(crate) fn of(dir: &Path) -> Result<Identity, StorageError> {
+    let missing = || io_error("read", &dir.join(FILE))(io::ErrorKind::NotFound.into());
+    read(dir)?.map(|(identity, _)| identity).ok_or_else(missing)
+}
+
+fn read(dir: &Path) -> Result<Option<(Identity, DirectoryId)>, StorageError> {
+    let path = dir.join(FILE);
+    let parsed = match fs::read_to_string(&path) {
+        Ok(text) => parse(&text),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(ParseError::Damaged),
+        Err(error) => return Err(io_error("read", &path)(error)),
+    };
+    parsed.map(Some).map_err(|what| match what {
+        ParseError::Format(found) => StorageError::Format { dir: dir.to_owned(), found, expected: FORMAT },
+        ParseError::Damaged => StorageError::Damaged { path, what: "is not an identity file".to_owned() },
+    })
 }
 
 /// Refuses a non-empty directory without an identity, so that a wrong path is never written to.

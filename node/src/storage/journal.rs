@@ -12,6 +12,7 @@ use ordeal_client::wire::GroupId;
 use ordeal_wal::media::Media;
 use ordeal_wal::{Begun, Synced, Wal, WalError};
 
+use super::error::unless_full;
 use super::recovery::{self, Memory};
 use super::{SnapshotFiles, StorageError, entry};
 use crate::engine::Batch;
@@ -189,6 +190,13 @@ impl<S: SnapshotFiles> Journal<S> {
         has_room
     }
 
+    /// Frees nearly dead segments early, because the disk is nearly full.
+    pub(super) fn shrink(&mut self) -> Result<(), StorageError> {
+        let shrunk = unless_full(self.wal.shrink().map_err(StorageError::from));
+        self.failed |= shrunk.is_err();
+        shrunk
+    }
+
     /// Logs groups whose repair is complete.
     fn tell_repaired(&mut self) {
         let wal = &self.wal;
@@ -272,13 +280,5 @@ fn found_at_start(error: WalError) -> StorageError {
             }
         }
         error => error.into(),
-    }
-}
-
-/// Ignores a lack of space during housekeeping.
-fn unless_full(done: Result<(), StorageError>) -> Result<(), StorageError> {
-    match done {
-        Err(error) if !error.is_no_space() => Err(error),
-        Ok(()) | Err(_) => Ok(()),
     }
 }

@@ -6,6 +6,8 @@
 //! ├── identity                         cluster and node, written once
 //! ├── members                          initial members, written once
 //! ├── peers                            each peer's directory id at first contact
+//! ├── origin                           tells the directory from its copies
+//! ├── reserve                          space that is given up when the disk is full
 //! ├── holes                            present if the WAL may have lost a group; prevents a start
 //! ├── snapshots/
 //! │   ├── g0-812-4.snap                latest snapshot of group 0, through entry 812@4
@@ -33,14 +35,18 @@ mod identity;
 mod journal;
 mod known_peers;
 mod node_list;
+mod offline;
+mod origin;
 mod recovery;
 mod snapshots;
+mod space;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ordeal_client::wire::{DirectoryId, GroupId, NodeId};
 use ordeal_wal::media::Directory;
@@ -48,10 +54,15 @@ use ordeal_wal::{Begun, SyncMode, Synced};
 
 pub(crate) use entry::decode as decode_entry;
 pub use error::StorageError;
+pub(crate) use error::shell_quoted;
+pub(crate) use identity::of as identity_of;
 pub use identity::{FORMAT, Identity};
 pub use journal::Journal;
 pub use known_peers::KnownPeers;
+pub(crate) use offline::{Replica, create_restored, read_replicas};
+pub(crate) use origin::Origin;
 pub use snapshots::{SnapshotFiles, Snapshots};
+pub(crate) use space::{SpaceMonitor, disk_bytes};
 
 use crate::engine::Batch;
 use crate::raft::Recovered;
@@ -70,7 +81,7 @@ pub struct Options {
     pub segment_bytes_max: u64,
     /// The WAL may grow to twice its live data plus this.
     pub slack_bytes: u64,
-    /// A start with less free space than this is refused.
+    /// A first start with less free space than this is refused.
     pub free_bytes_min: u64,
 }
 
@@ -99,6 +110,8 @@ pub struct Storage {
     dir: PathBuf,
     directory: DirectoryId,
     journal: Journal<Snapshots>,
+    /// Set by the [`SpaceMonitor`] while the disk is nearly full.
+    is_tight: Arc<AtomicBool>,
     /// Declared last, so that it is released last.
     _lock: File,
 }
@@ -121,7 +134,13 @@ impl Storage {
         // Our own temporary files may be filling the disk.
         snapshots.remove_unfinished()?;
         media.remove_unfinished().map_err(error::io_error("tidy up", &log))?;
-        check_space(dir, options.free_bytes_min)?;
+        let begun = first_members::known(dir)?;
+        if begun.is_none() {
+            check_space(dir, options.free_bytes_min)?;
+        } else if check_space(dir, 2 * options.segment_bytes_first).is_err() {
+            // The node must start, because only deleting keys may be able to free space.
+            space::release_reserve(dir);
+        }
         let wal_options = ordeal_wal::Options {
             store_id: identity.store_id(),
             segment_bytes_first: options.segment_bytes_first,
@@ -130,7 +149,6 @@ impl Storage {
             slack_bytes: options.slack_bytes,
             sync: options.sync,
         };
-        let begun = first_members::known(dir)?;
         // Without syncs, a power failure may legitimately lose the whole log.
         if begun.is_some() && options.sync == SyncMode::Always && !has_log(dir) {
             let what = "holds no log, although this node has run before: is its disk mounted?".to_owned();
@@ -146,7 +164,8 @@ impl Storage {
             durable::write_durably(dir, HOLES, |_| Ok(()))?;
         }
         let (journal, recovered) = opened?;
-        let storage = Storage { dir: dir.to_owned(), directory, journal, _lock: lock };
+        let storage =
+            Storage { dir: dir.to_owned(), directory, journal, is_tight: Arc::default(), _lock: lock };
         Ok((storage, recovered))
     }
 
@@ -220,6 +239,9 @@ impl Storage {
     /// # Errors
     /// See [`Journal::make_room`].
     pub fn make_room(&mut self) -> Result<bool, StorageError> {
+        if self.is_tight.load(Ordering::Relaxed) {
+            self.journal.shrink()?;
+        }
         self.journal.make_room()
     }
 

@@ -74,7 +74,12 @@ impl Snapshots {
     /// Creates the directory if necessary.
     pub(super) fn open(dir: PathBuf) -> Result<Self, StorageError> {
         create_dir_durably(&dir)?;
-        Ok(Snapshots { dir, ending: Arc::default() })
+        Ok(Snapshots::at(dir))
+    }
+
+    /// Refers to an existing directory, for reading.
+    pub(super) fn at(dir: PathBuf) -> Self {
+        Snapshots { dir, ending: Arc::default() }
     }
 
     /// Removes temporary files and frees their space at once.

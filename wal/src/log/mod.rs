@@ -138,6 +138,32 @@ impl Wal {
         if self.under_way > 0 || !self.is_too_long() {
             return Ok(());
         }
+        self.free_oldest()
+    }
+
+    /// Deletes old segments for as long as little of each is live, whatever the size of the log. Call it when
+    /// the disk is nearly full.
+    ///
+    /// # Errors
+    /// As [`Wal::reclaim`].
+    pub fn shrink(&mut self) -> Result<(), WalError> {
+        self.check_poison()?;
+        // Relocation may add segments, which must not prolong the loop.
+        for _ in 0..self.kept.len() {
+            let Some(&(oldest, length)) = self.kept.front() else { break };
+            let pieces = self.groups.pieces_where(|spot| spot.segment == oldest);
+            let live: u64 =
+                pieces.iter().filter_map(|(_, piece)| piece.spot).map(|spot| u64::from(spot.bytes)).sum();
+            if self.under_way > 0 || live > length / 16 {
+                break;
+            }
+            self.free_oldest()?;
+        }
+        Ok(())
+    }
+
+    /// Relocates the oldest segment's live entries, and deletes the segments that are no longer needed.
+    fn free_oldest(&mut self) -> Result<(), WalError> {
         if self.oldest_needed() == self.oldest && self.oldest < self.current.segment {
             let oldest = self.oldest;
             let moved: Vec<(u64, Piece)> = self.groups.pieces_where(|spot| spot.segment == oldest);

@@ -5,7 +5,7 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, Hasher};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -66,7 +66,7 @@ impl Directory {
     fn take_over(&self, names: &File) -> io::Result<()> {
         let unsynced = self.path.join(UNSYNCED);
         match self.sync {
-            SyncMode::Never => File::create(unsynced).map(drop),
+            SyncMode::Never => create(&unsynced, true).map(drop),
             SyncMode::Always if unsynced.exists() => {
                 nix::unistd::syncfs(names)?;
                 fs::remove_file(unsynced)
@@ -76,9 +76,7 @@ impl Directory {
     }
 
     fn zeros(&self, path: &Path, bytes: usize, cancelled: &AtomicBool) -> io::Result<File> {
-        // Readable as well, as a file that is only writable cannot be mapped.
-        let mut options = File::options();
-        let file = options.create(true).truncate(true).read(true).write(true).open(path)?;
+        let file = create(path, true)?;
         // One block per write. Larger writes create large page cache folios, and each later store through the
         // mapping would then write back a whole megabyte (measured on kernel 6.18).
         for offset in (0..bytes).step_by(BLOCK) {
@@ -100,9 +98,8 @@ impl Directory {
 
 impl Media for Directory {
     fn lock(&self) -> io::Result<Guard> {
-        fs::create_dir_all(&self.path)?;
-        let mut options = OpenOptions::new();
-        let file = options.create(true).write(true).truncate(false).open(self.path.join("LOCK"))?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        let file = create(&self.path.join("LOCK"), false)?;
         match file.try_lock() {
             Ok(()) => {
                 let names = File::open(&self.path)?;
@@ -333,6 +330,11 @@ fn sync_above(path: &Path, device: u64) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Opens or creates a file that only its owner can access. It is readable too, so that it can be mapped.
+fn create(path: &Path, truncate: bool) -> io::Result<File> {
+    OpenOptions::new().create(true).truncate(truncate).read(true).write(true).mode(0o600).open(path)
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
