@@ -7,26 +7,26 @@
 //! ```
 //!
 //! Not modelled: snapshots (except a corrupt one), membership changes, torn writes, and duplicates of a
-//! message in flight. `faces` defines state equivalence.
+//! message in flight. `fingerprint` defines state equivalence.
 
-mod faces;
+mod fingerprint;
+mod history;
 mod member;
-mod past;
+mod model;
 mod properties;
 mod register;
-mod world;
-mod worlds;
+mod scenarios;
 
 use stateright::report::WriteReporter;
 use stateright::{Checker, HasDiscoveries, Model};
 
-use world::World;
+use model::World;
 
 /// Searches the whole of a world, or until a rule is broken.
 fn search(name: &str, world: World) {
     let world = match std::env::var("ORDEAL_MODEL").as_deref() {
-        Ok("large") => worlds::large(world),
-        Ok("huge") => worlds::huge(world),
+        Ok("large") => scenarios::large(world),
+        Ok("huge") => scenarios::huge(world),
         Ok(_) | Err(_) => world,
     };
     let mut report = Vec::new();
@@ -41,45 +41,45 @@ fn search(name: &str, world: World) {
 
 #[test]
 fn one_term_two_candidates() {
-    search("one term, two candidates", worlds::one_term_two_candidates());
+    search("one term, two candidates", scenarios::one_term_two_candidates());
 }
 
 #[test]
 fn one_term_one_command() {
-    search("one term, one command", worlds::one_term_one_command());
+    search("one term, one command", scenarios::one_term_one_command());
 }
 
 #[test]
 fn two_terms_three_campaigns() {
-    search("two terms, three campaigns", worlds::two_terms_three_campaigns());
+    search("two terms, three campaigns", scenarios::two_terms_three_campaigns());
 }
 
 #[test]
 fn figure_8() {
-    search("Figure 8", worlds::figure_8());
+    search("Figure 8", scenarios::figure_8());
 }
 
 #[test]
 fn one_disk_loses_an_entry() {
-    search("one disk loses an entry", worlds::one_disk_loses_an_entry());
+    search("one disk loses an entry", scenarios::one_disk_loses_an_entry());
 }
 
 #[test]
 fn one_disk_loses_its_snapshot() {
-    search("one disk loses its snapshot", worlds::one_disk_loses_its_snapshot());
+    search("one disk loses its snapshot", scenarios::one_disk_loses_its_snapshot());
 }
 
 #[test]
 fn two_disks_lose_what_was_never_committed() {
-    search("two disks lose what was never committed", worlds::two_disks_lose_what_was_never_committed());
+    search("two disks lose what was never committed", scenarios::two_disks_lose_what_was_never_committed());
 }
 
 #[test]
 fn a_register_and_a_new_leader() {
-    search("a register, a new leader", worlds::register_new_leader());
+    search("a register, a new leader", scenarios::register_new_leader());
 }
 
 #[test]
 fn a_register_and_an_old_leader() {
-    search("a register, an old leader", worlds::register_old_leader());
+    search("a register, an old leader", scenarios::register_old_leader());
 }

@@ -10,7 +10,7 @@ use ordeal_node::raft::{
     Recovered, Role, Status,
 };
 
-use crate::faces::{Faces, faces, field, sum, then};
+use crate::fingerprint::{Faces, faces, field, sum, then};
 
 /// Ticks of the minimum election timeout: 3 × heartbeat, the least that is allowed.
 const ELECTION_TICKS: u32 = 24;

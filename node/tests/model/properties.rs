@@ -3,9 +3,9 @@
 use ordeal_node::raft::{Entry, Payload, Role};
 use stateright::Property;
 
+use crate::history::Broken;
 use crate::member::{Disk, Member};
-use crate::past::Broken;
-use crate::world::{State, World};
+use crate::model::{State, World};
 
 pub fn properties(wanted: &[&str]) -> Vec<Property<World>> {
     let sometimes = reached().into_iter().filter(|property| wanted.contains(&property.name));

@@ -12,12 +12,12 @@ mod crash;
 mod damage;
 #[cfg(not(miri))]
 mod directory;
-mod findings;
 #[cfg(not(miri))]
 mod fuzz;
 mod golden;
 #[cfg(not(miri))]
-mod refusals;
-mod script;
+mod os_errors;
 #[cfg(not(miri))]
-mod unread;
+mod read_errors;
+mod recovery;
+mod script;

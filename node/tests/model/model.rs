@@ -12,9 +12,9 @@ use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Index, LogId, Message, Role, Term};
 use stateright::{Model, Property};
 
-use crate::faces::{Faces, faces, of_member, sum, then};
+use crate::fingerprint::{Faces, faces, of_member, sum, then};
+use crate::history::{Broken, Past};
 use crate::member::{Disk, Member};
-use crate::past::{Broken, Past};
 use crate::properties::properties;
 
 /// Twenty election timeouts: two who lack entries take turns, and each waits for three.

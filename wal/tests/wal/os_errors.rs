@@ -84,7 +84,7 @@ fn a_full_disk_is_an_error_and_never_a_signal() {
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"])
         .arg(dir.path())
         .arg(this);
-    command.args(["--exact", "refusals::a_full_disk_is_an_error_and_never_a_signal", "--nocapture"]);
+    command.args(["--exact", "os_errors::a_full_disk_is_an_error_and_never_a_signal", "--nocapture"]);
     let Ok(output) = command.env(SMALL_DISK, dir.path()).output() else {
         eprintln!("skipped: there is no `unshare` command to mount a small file system with");
         return;
@@ -129,7 +129,7 @@ fn a_process_without_descriptors_is_refused_and_goes_on_when_it_has_some() {
     // A process of its own: the limit is all tests' here.
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    let this = "refusals::a_process_without_descriptors_is_refused_and_goes_on_when_it_has_some";
+    let this = "os_errors::a_process_without_descriptors_is_refused_and_goes_on_when_it_has_some";
     command.args(["--exact", this, "--nocapture"]).env(FEW_DESCRIPTORS, dir.path());
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

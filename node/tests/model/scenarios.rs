@@ -3,10 +3,10 @@
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Entry, HardState, LogId, Payload, Term};
 
+use crate::history::Past;
 use crate::member::Disk;
-use crate::past::Past;
+use crate::model::{Bounds, World};
 use crate::register::{Deed, Register};
-use crate::world::{Bounds, World};
 
 const COMMITS: [&str; 3] = ["a leader is elected", "a leader commits", "a follower commits"];
 const A_SECOND_LEADER: [&str; 2] = ["two lead at once", "a leader of a higher term commits"];
