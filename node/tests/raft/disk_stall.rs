@@ -6,195 +6,200 @@ use crate::member::{Member, config, entry, id, n};
 use crate::messages::{append, heartbeat, heartbeat_reply, matched, pre_vote, pre_vote_reply, rounds, vote};
 use crate::net::Net;
 
-fn impatient(config: &mut Config) {
+fn short_stall_limit(config: &mut Config) {
     config.stall_ticks = config.election_ticks;
 }
 
-/// A leader of three in term 1 that both others follow.
+/// The leader of a three-voter group in term 1.
 fn leader() -> Member {
     let mut config = config(1, 3);
-    impatient(&mut config);
-    let mut member = Member::lone_of(config, 0, &[]);
+    short_stall_limit(&mut config);
+    let mut member = Member::lone_with(config, 0, &[]);
     member.campaign();
     member.grant_votes();
     member.step(n(2), matched(1, 1));
-    member.fetch();
+    member.take_sent();
     member
 }
 
-/// A tick, and everybody answers the heartbeats.
-fn tick_heard(member: &mut Member) {
+/// Ticks once and acknowledges the heartbeats on behalf of both followers.
+fn tick_with_acks(member: &mut Member) {
     member.tick();
     for to in [2, 3] {
-        let beats = rounds(&member.sent, to);
-        beats.iter().for_each(|round| member.step(n(to), heartbeat_reply(1, *round)));
+        let heartbeats = rounds(&member.sent, to);
+        heartbeats.iter().for_each(|round| member.step(n(to), heartbeat_reply(1, *round)));
     }
-    member.fetch();
+    member.take_sent();
 }
 
-/// As with CheckQuorum (thesis §6.2): a leader that can commit nothing must not hold off the others by its heartbeats.
+/// As with CheckQuorum (thesis §6.2), a leader that cannot commit must not suppress elections with its
+/// heartbeats.
 #[test]
 fn a_leader_whose_disk_stalls_steps_down() {
     let mut member = leader();
     member.propose("a");
-    (0..4).for_each(|_| tick_heard(&mut member));
+    (0..4).for_each(|_| tick_with_acks(&mut member));
     assert_eq!(member.status().role, Role::Leader);
-    tick_heard(&mut member);
+    tick_with_acks(&mut member);
     assert_eq!(
         (member.status().role, member.status().leader, member.status().term),
         (Role::Follower, None, 1)
     );
 }
 
-/// Slow is not stalled: writes queue up, and one finishes now and then.
+/// A disk that completes a write now and then is slow, not stalled, even if writes queue up.
 #[test]
-fn a_leader_whose_disk_is_slow_stays() {
+fn a_leader_with_a_slow_disk_keeps_leading() {
     let mut member = leader();
     for number in 0..100 {
         member.propose("a");
-        tick_heard(&mut member);
+        tick_with_acks(&mut member);
         if number % 4 == 3 {
             member.persist();
         }
     }
-    assert_eq!((member.status().role, member.held.len()), (Role::Leader, 75));
+    assert_eq!((member.status().role, member.pending.len()), (Role::Leader, 75));
 }
 
-/// A disk with nothing to do does not stall, and an old write says nothing of a new one.
+/// The stall timer runs only while a write is pending, and restarts for each new one.
 #[test]
 fn an_idle_disk_does_not_stall() {
     let mut member = leader();
     for _ in 0..3 {
-        (0..100).for_each(|_| tick_heard(&mut member));
+        (0..100).for_each(|_| tick_with_acks(&mut member));
         member.propose("a");
-        (0..4).for_each(|_| tick_heard(&mut member));
+        (0..4).for_each(|_| tick_with_acks(&mut member));
         member.persist_all();
     }
     assert_eq!(member.status().role, Role::Leader);
 }
 
-/// It knows its own disk: it asks for no vote, and gives no promise of one, until a write is finished.
+/// A stalled replica neither campaigns nor grants pre-votes until a write completes.
 #[test]
-fn who_stalls_does_not_campaign_until_the_disk_is_back() {
+fn a_stalled_replica_does_not_campaign_until_its_disk_recovers() {
     let mut member = leader();
     member.propose("a");
-    (0..100).for_each(|_| tick_heard(&mut member));
+    (0..100).for_each(|_| tick_with_acks(&mut member));
     assert_eq!(member.status().role, Role::Follower);
     member.step(n(2), pre_vote(2, id(2, 1)));
-    assert_eq!(member.fetch(), [(n(2), pre_vote_reply(2, false))]);
+    assert_eq!(member.take_sent(), [(n(2), pre_vote_reply(2, false))]);
     member.persist_all();
     member.step(n(2), pre_vote(2, id(2, 1)));
-    assert_eq!(member.fetch(), [(n(2), pre_vote_reply(2, true))]);
+    assert_eq!(member.take_sent(), [(n(2), pre_vote_reply(2, true))]);
     member.campaign();
 }
 
-/// What needs no disk is answered all the same; a vote is taken down, and leaves when it is durable.
+/// Replies that need no write are still sent. A vote is recorded, and sent once it is durable.
 #[test]
-fn who_stalls_answers_as_it_can() {
+fn a_stalled_replica_defers_replies_that_need_a_write() {
     let mut member = leader();
     member.propose("a");
-    (0..20).for_each(|_| tick_heard(&mut member));
+    (0..20).for_each(|_| tick_with_acks(&mut member));
     member.step(n(2), vote(2, id(2, 1)));
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     assert_eq!(member.vote(), Some(n(2)));
     member.step(n(2), heartbeat(2, 0, 9));
-    assert_eq!(member.fetch(), [], "its term is not durable");
+    assert_eq!(member.take_sent(), [], "its term is not durable");
     member.persist_all();
-    let sent: Vec<Message> = member.fetch().into_iter().map(|(_, message)| message).collect();
+    let sent: Vec<Message> = member.take_sent().into_iter().map(|(_, message)| message).collect();
     assert_eq!(
         sent,
         [crate::messages::vote_reply(2, true)],
-        "twenty beats a second do not pile up behind it"
+        "heartbeat replies do not queue up behind the stalled write"
     );
     member.step(n(2), heartbeat(2, 0, 10));
-    assert_eq!(member.fetch(), [(n(2), heartbeat_reply(2, 10))]);
+    assert_eq!(member.take_sent(), [(n(2), heartbeat_reply(2, 10))]);
 }
 
-/// The leader sends what is not answered again and again.
+/// The leader keeps retransmitting unacknowledged entries.
 #[test]
-fn who_stalls_queues_one_answer_however_often_it_is_asked() {
+fn a_stalled_replica_does_not_queue_a_reply_per_retransmission() {
     let mut config = config(1, 3);
-    impatient(&mut config);
-    let mut member = Member::lone_of(config, 1, &[1]);
-    let asked = append(1, id(1, 1), vec![entry(2, 1)], 0);
+    short_stall_limit(&mut config);
+    let mut member = Member::lone_with(config, 1, &[1]);
+    let request = append(1, id(1, 1), vec![entry(2, 1)], 0);
     for _ in 0..100 {
-        member.step(n(2), asked.clone());
+        member.step(n(2), request.clone());
         member.tick();
     }
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     member.persist_all();
-    let answers = member.fetch().into_iter().filter(|(_, message)| *message == matched(1, 2)).count();
-    assert!((1..=5).contains(&answers), "{answers}, of which those count that came before the disk stalled");
-    member.step(n(2), asked);
-    assert_eq!(member.fetch(), [(n(2), matched(1, 2))], "it answers again");
+    let answers = member.take_sent().into_iter().filter(|(_, message)| *message == matched(1, 2)).count();
+    assert!(
+        (1..=5).contains(&answers),
+        "{answers} replies; only requests from before the stall may queue one"
+    );
+    member.step(n(2), request);
+    assert_eq!(member.take_sent(), [(n(2), matched(1, 2))], "it replies again");
 }
 
-/// The others have committed more than this disk holds, and reads were confirmed at that.
+/// The followers have committed entries that the leader's disk lacks, and the read index includes them.
 #[test]
-fn reads_do_not_wait_for_ever_for_a_disk_that_hangs() {
+fn reads_time_out_when_the_leaders_disk_hangs() {
     let mut member = leader();
     member.propose("a");
     [2, 3].into_iter().for_each(|other| member.step(n(other), matched(1, 2)));
-    member.raft.read(7).expect("a leader with room");
-    (0..4).for_each(|_| tick_heard(&mut member));
+    member.raft.read(7).expect("the leader has capacity");
+    (0..4).for_each(|_| tick_with_acks(&mut member));
     assert_eq!((member.status().commit, member.answered.len()), (2, 0));
     let failed = Event::ReadFailed { token: 7 };
-    assert!(!member.events.contains(&failed), "it is not that late");
-    (0..20).for_each(|_| tick_heard(&mut member));
+    assert!(!member.events.contains(&failed), "the read has not timed out yet");
+    (0..20).for_each(|_| tick_with_acks(&mut member));
     assert!(member.answered.is_empty() && member.events.contains(&failed));
 }
 
-/// The others answer beats, and their disks take no entry: so its first one, for which reads wait, is never committed.
+/// The followers acknowledge heartbeats but persist nothing, so the no-op that reads wait for never commits.
 #[test]
-fn reads_do_not_wait_for_ever_for_a_first_entry_that_nobody_takes() {
+fn reads_time_out_when_the_no_op_never_commits() {
     let mut member = Member::lone_leader(1, 1, &[]);
-    member.raft.read(7).expect("a leader with room");
+    member.raft.read(7).expect("the leader has capacity");
     let failed = Event::ReadFailed { token: 7 };
-    (0..5).for_each(|_| tick_heard(&mut member));
-    assert!(!member.events.contains(&failed), "it is not that late");
-    (0..15).for_each(|_| tick_heard(&mut member));
+    (0..5).for_each(|_| tick_with_acks(&mut member));
+    assert!(!member.events.contains(&failed), "the read has not timed out yet");
+    (0..15).for_each(|_| tick_with_acks(&mut member));
     assert_eq!((member.status().role, member.events.contains(&failed)), (Role::Leader, true));
 }
 
-/// A snapshot takes a disk longer: a tick more a quarter of a MiB.
+/// The stall limit grows by one tick per 256 KiB of a snapshot.
 #[test]
-fn a_large_snapshot_is_no_stall() {
+fn a_large_snapshot_extends_the_stall_limit() {
     let mut member = leader();
     member.propose("a");
     member.persist_all();
     member.step(n(2), matched(1, 2));
     member.raft.compact(id(2, 1), Some(vec![b'x'; 10 * (256 << 10)].into()));
     member.turn();
-    (0..14).for_each(|_| tick_heard(&mut member));
-    assert_eq!((member.status().role, member.held.len()), (Role::Leader, 1));
-    tick_heard(&mut member);
+    (0..14).for_each(|_| tick_with_acks(&mut member));
+    assert_eq!((member.status().role, member.pending.len()), (Role::Leader, 1));
+    tick_with_acks(&mut member);
     assert_eq!(member.status().role, Role::Follower);
 }
 
-/// So do many bytes of entries: values of 64 KiB, of 256 who write at once, made a leader step down over and over.
+/// Entries extend the limit too. Otherwise 256 clients writing 64 KiB values make the leader step down
+/// repeatedly.
 #[test]
-fn large_entries_are_no_stall() {
+fn large_entries_extend_the_stall_limit() {
     let mut member = leader();
     let text = "x".repeat(512 << 10);
     (0..5).for_each(|_| {
         member.propose(&text);
     });
-    (0..14).for_each(|_| tick_heard(&mut member));
+    (0..14).for_each(|_| tick_with_acks(&mut member));
     assert_eq!(member.status().role, Role::Leader);
-    tick_heard(&mut member);
+    tick_with_acks(&mut member);
     assert_eq!(member.status().role, Role::Follower);
 }
 
-/// The story: the group goes on without the disk that hangs, and takes its owner back when it works again.
+/// End to end: the group replaces a leader whose disk hangs, and the old leader catches up once it recovers.
 #[test]
-fn a_group_goes_on_without_a_stalled_disk() {
+fn a_group_makes_progress_without_a_stalled_replica() {
     for voters in [3, 5] {
-        let mut net = Net::with(voters, impatient);
+        let mut net = Net::with(voters, short_stall_limit);
         net.elect(1);
         net.member(1).disk_hangs = true;
         net.member(1).propose("a");
         net.settle();
-        assert_eq!(net.member(1).status().commit, 2, "the others have it");
+        assert_eq!(net.member(1).status().commit, 2, "the followers form a majority");
         let others_lead = (1..=20).find(|_| {
             net.tick();
             net.leaders().iter().any(|(id, _)| *id != n(1))
@@ -203,8 +208,8 @@ fn a_group_goes_on_without_a_stalled_disk() {
         let new = net.leaders()[0].0;
         net.member(new.0).propose("b");
         net.ticks(50);
-        assert_eq!(net.leaders(), [(new, 2)], "and the old one does not disturb");
-        assert_eq!(net.member(1).status().applied, 1, "nothing is applied that is not durable");
+        assert_eq!(net.leaders(), [(new, 2)], "the old leader does not disrupt the new one");
+        assert_eq!(net.member(1).status().applied, 1, "only durable entries are applied");
         net.member(1).disk_hangs = false;
         net.ticks(5);
         let state = net.member(new.0).machine;
@@ -213,10 +218,10 @@ fn a_group_goes_on_without_a_stalled_disk() {
     }
 }
 
-/// All disks stall (a shared one, say): nobody leads, no term is spent, and all goes on when they are back.
+/// While all disks stall (a shared device, for example) there is no leader and the term does not increase.
 #[test]
-fn a_group_whose_disks_all_stall_comes_back() {
-    let mut net = Net::with(3, impatient);
+fn a_group_recovers_after_all_disks_stall() {
+    let mut net = Net::with(3, short_stall_limit);
     net.elect(1);
     net.member(1).propose("a");
     net.members.values_mut().for_each(|member| member.disk_hangs = true);
@@ -230,14 +235,14 @@ fn a_group_whose_disks_all_stall_comes_back() {
     assert!(net.members.values().all(|member| member.status().applied == last));
 }
 
-/// Nor is a long write of another group on the same disk, behind which ours waits.
+/// The group's write may be queued behind a large write of another group on the same disk.
 #[test]
-fn what_others_write_is_no_stall() {
+fn writes_of_other_groups_extend_the_stall_limit() {
     let mut member = leader();
     member.propose("a");
     member.raft.disk_is_writing(10 * (256 << 10));
-    (0..14).for_each(|_| tick_heard(&mut member));
+    (0..14).for_each(|_| tick_with_acks(&mut member));
     assert_eq!(member.status().role, Role::Leader);
-    tick_heard(&mut member);
+    tick_with_acks(&mut member);
     assert_eq!(member.status().role, Role::Follower);
 }

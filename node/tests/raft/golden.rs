@@ -65,12 +65,12 @@ golden! {
     pr397_old_round_confirms_nothing
 }
 
-/// A script that no test names would be one that cannot fail.
+/// A script that is missing from the list above would never run.
 #[test]
-fn every_script_is_told() {
-    let told: BTreeSet<String> = SCRIPTS.iter().map(|name| format!("{name}.txt")).collect();
+fn every_script_has_a_test() {
+    let listed: BTreeSet<String> = SCRIPTS.iter().map(|name| format!("{name}.txt")).collect();
     let files = std::fs::read_dir(directory()).expect("the scripts");
     let names = files.map(|file| file.expect("a file").file_name().into_string().expect("a name"));
     let scripts: BTreeSet<String> = names.filter(|name| name.ends_with(".txt")).collect();
-    assert_eq!(scripts, told);
+    assert_eq!(scripts, listed);
 }

@@ -11,7 +11,7 @@ use crate::net::Net;
 
 /// A follower of n3 in term 1, with this seed.
 fn follower(seed: u64) -> Member {
-    let mut member = Member::lone_of(Config { seed, ..Config::new(n(1), voters(3), 0) }, 1, &[]);
+    let mut member = Member::lone_with(Config { seed, ..Config::new(n(1), voters(3), 0) }, 1, &[]);
     member.step(n(3), heartbeat(1, 0, 1));
     member.flush();
     member
@@ -22,22 +22,22 @@ fn hint(member: &mut Member, about: u32) {
     member.turn();
 }
 
-/// Ticks until it asks for votes.
-fn patience(member: &mut Member) -> u32 {
-    let patience = (1..=100).find(|_| {
+/// Returns the number of ticks until the member requests pre-votes.
+fn ticks_until_campaign(member: &mut Member) -> u32 {
+    let ticks = (1..=100).find(|_| {
         member.tick();
         member.status().role == Role::PreCandidate
     });
-    patience.expect("it campaigns in the end")
+    ticks.expect("it eventually campaigns")
 }
 
 #[test]
-fn a_follower_whose_leader_hung_up_asks_for_votes_within_three_ticks() {
+fn a_follower_campaigns_within_three_ticks_of_losing_the_leaders_connection() {
     let waits: BTreeSet<u32> = (0..50)
         .map(|seed| {
             let mut member = follower(seed);
             hint(&mut member, 3);
-            patience(&mut member)
+            ticks_until_campaign(&mut member)
         })
         .collect();
     assert_eq!(waits, [1, 2, 3].into());
@@ -47,7 +47,7 @@ fn a_follower_whose_leader_hung_up_asks_for_votes_within_three_ticks() {
 fn only_the_leaders_connection_counts() {
     let mut member = follower(1);
     hint(&mut member, 2);
-    assert!(patience(&mut member) > 25);
+    assert!(ticks_until_campaign(&mut member) > 25);
     hint(&mut member, 3);
     assert_eq!((member.status().role, member.status().term), (Role::PreCandidate, 1));
     let mut leader = Member::lone_leader(1, 2, &[]);
@@ -56,34 +56,34 @@ fn only_the_leaders_connection_counts() {
     assert_eq!(leader.status().role, Role::Leader);
 }
 
-/// A reset connection proves nothing.
+/// A connection reset does not prove that the leader is down.
 #[test]
-fn a_leader_that_is_heard_again_is_followed_as_before() {
+fn a_heartbeat_cancels_the_hint() {
     let mut member = follower(1);
     hint(&mut member, 3);
     member.step(n(3), heartbeat(1, 0, 2));
     member.flush();
     member.step(n(2), pre_vote(2, LogId::ZERO));
-    assert_eq!(member.fetch(), [], "sticks to its leader");
-    assert!(patience(&mut member) > 25);
+    assert_eq!(member.take_sent(), [], "leader stickiness applies again");
+    assert!(ticks_until_campaign(&mut member) > 25);
 }
 
 #[test]
-fn who_was_told_gives_its_vote_and_who_hears_the_leader_does_not() {
-    for told in [true, false] {
+fn the_hint_lifts_leader_stickiness() {
+    for hinted in [true, false] {
         let mut member = follower(1);
-        if told {
+        if hinted {
             hint(&mut member, 3);
         }
         member.step(n(2), pre_vote(2, LogId::ZERO));
         let answer = (n(2), pre_vote_reply(2, true));
-        assert_eq!(member.fetch(), if told { vec![answer] } else { vec![] });
+        assert_eq!(member.take_sent(), if hinted { vec![answer] } else { vec![] });
     }
 }
 
-/// One link of a living leader is reset, again and again: it goes on leading, in its term.
+/// Repeated resets of one link do not depose a live leader or raise the term.
 #[test]
-fn a_reset_link_deposes_nobody() {
+fn a_reset_link_does_not_depose_the_leader() {
     let mut net = Net::new(3);
     net.elect(1);
     for _ in 0..100 {
@@ -95,11 +95,11 @@ fn a_reset_link_deposes_nobody() {
     assert_eq!(net.member(2).status().leader, Some(n(1)));
 }
 
-/// Ticks from the end of the leader to the next one, with the default timeouts, and how many terms it took.
+/// Returns the ticks and the terms from the leader's failure to the next leader, with default timeouts.
 fn failover(seed: u64, count: u32, hinted: bool) -> (u32, u64) {
     let mut net = Net::with(count, |config| *config = Config::new(config.id, voters(count), seed));
     let old = net.await_leader();
-    net.ticks(60 + u32::try_from(seed % 5).expect("below 5")); // anywhere between two beats
+    net.ticks(60 + u32::try_from(seed % 5).expect("below 5")); // at any phase of the heartbeat interval
     let term = net.member(old).status().term;
     net.isolate(old);
     let others: Vec<NodeId> = net.members.keys().copied().filter(|&id| id != n(old)).collect();
@@ -111,10 +111,10 @@ fn failover(seed: u64, count: u32, hinted: bool) -> (u32, u64) {
         net.tick();
         new(&net).is_some()
     });
-    (ticks.expect("a leader in the end"), new(&net).expect("just seen").1 - term)
+    (ticks.expect("a leader is elected"), new(&net).expect("checked above").1 - term)
 }
 
-/// Sorted ticks of 200 seeds, and how many of them needed more than one term.
+/// Returns the sorted failover ticks of 200 seeds, and how many elections needed more than one term.
 fn failovers(voters: u32, hinted: bool) -> (Vec<u32>, usize) {
     let all: Vec<(u32, u64)> = (0..200).map(|seed| failover(seed, voters, hinted)).collect();
     let mut ticks: Vec<u32> = all.iter().map(|(ticks, _)| *ticks).collect();
@@ -122,7 +122,7 @@ fn failovers(voters: u32, hinted: bool) -> (Vec<u32>, usize) {
     (ticks, all.iter().filter(|(_, terms)| *terms > 1).count())
 }
 
-/// A killed leader: its followers' connections close at once. Ticks are 10 ms.
+/// When the leader is killed, its connections close immediately. A tick is 10 ms.
 #[test]
 fn after_the_hint_there_is_a_leader_in_three_ticks() {
     for voters in [3, 5] {
@@ -131,8 +131,8 @@ fn after_the_hint_there_is_a_leader_in_three_ticks() {
     }
 }
 
-/// A leader that falls silent: within 1.5 × the minimum election timeout (250 ms), and under 400 ms with what a client needs
-/// to find the new one.
+/// A silent leader is replaced within 1.5 times the minimum election timeout (250 ms). Including the time
+/// that a client needs to find the new leader, that is under 400 ms.
 #[test]
 fn after_silence_there_is_a_leader_within_one_and_a_half_timeouts() {
     for voters in [3, 5] {
@@ -141,17 +141,18 @@ fn after_silence_there_is_a_leader_within_one_and_a_half_timeouts() {
     }
 }
 
-/// Two who ask at once do not split the votes: the larger id goes on, unless the other's log is newer.
+/// Simultaneous pre-candidates do not split the vote. The one with the newer log, then the larger id,
+/// continues.
 #[test]
-fn of_two_who_ask_at_once_one_gives_way() {
+fn one_of_two_simultaneous_pre_candidates_yields() {
     for (own, other, last, stays) in
         [(1, 2, LogId::ZERO, false), (2, 1, LogId::ZERO, true), (2, 1, LogId::new(1, 1), false)]
     {
         let mut member = Member::lone(own, 1, &[]);
         member.campaign();
-        member.fetch();
+        member.take_sent();
         member.step(n(other), pre_vote(2, last));
-        assert_eq!(member.fetch(), [(n(other), pre_vote_reply(2, true))]);
+        assert_eq!(member.take_sent(), [(n(other), pre_vote_reply(2, true))]);
         assert_eq!(member.status().role == Role::PreCandidate, stays, "n{own} asked by n{other}");
         let reply = Message::RequestVoteReply { term: 2, asked: 2, pre: true, granted: true };
         member.step(n(3), reply);
@@ -159,9 +160,10 @@ fn of_two_who_ask_at_once_one_gives_way() {
     }
 }
 
-/// Whoever would vote for somebody leaves it half an election timeout, but waits no longer than two for one that cannot win.
+/// A replica that grants a pre-vote delays its own campaign by half an election timeout, but waits at most
+/// two timeouts for a candidate that cannot win.
 #[test]
-fn who_would_vote_gives_way_for_half_an_election_timeout_and_not_for_ever() {
+fn granting_a_pre_vote_delays_the_campaign_for_a_bounded_time() {
     for (asked_after, asked_every, waits) in [(23, 100, 35..=35), (5, 100, 26..=31), (23, 5, 50..=50)] {
         for seed in 0..20 {
             let mut member = fresh(seed);
@@ -177,9 +179,10 @@ fn who_would_vote_gives_way_for_half_an_election_timeout_and_not_for_ever() {
     }
 }
 
-/// Whoever gave way, before its own time came or after, waits for a whole timeout again when there is a leader.
+/// A replica that yielded, before or after its own timeout, waits a full timeout again once it hears a
+/// leader.
 #[test]
-fn who_gave_way_and_hears_a_leader_is_a_follower_like_any_other() {
+fn a_heartbeat_resets_the_timeout_of_a_replica_that_yielded() {
     for (ticks, role) in [(25, Role::Follower), (31, Role::PreCandidate)] {
         for seed in 0..50 {
             let mut member = fresh(seed);
@@ -189,24 +192,24 @@ fn who_gave_way_and_hears_a_leader_is_a_follower_like_any_other() {
             assert_eq!(member.status().role, Role::Follower);
             member.step(n(2), heartbeat(2, 0, 1));
             member.persist_all();
-            let ticks = patience(&mut member);
+            let ticks = ticks_until_campaign(&mut member);
             assert!((26..=31).contains(&ticks), "{ticks}");
         }
     }
 }
 
-/// A voter that heard the leader a moment later does not answer yet, but soon: it is asked again.
+/// A voter that heard the leader slightly later ignores the first request, so the pre-candidate asks again.
 #[test]
-fn a_voter_that_heard_the_leader_later_holds_nobody_up() {
+fn a_voter_that_heard_the_leader_later_does_not_delay_the_election() {
     for seed in 0..50 {
         let mut net = Net::with(3, |config| *config = Config::new(config.id, voters(3), seed));
         net.elect(1);
         net.ticks(20);
         net.cut_one_way(1, 3);
-        net.member(1).propose("only n2 hears of it, and so n3 cannot be elected");
+        net.member(1).propose("only n2 receives this, so n3 cannot be elected");
         net.settle();
         net.isolate(1);
-        // The loop of n3 stood still, and its ticks were lost.
+        // n3's event loop was paused and missed these ticks.
         (0..12).for_each(|_| net.member(2).tick());
         let ticks = (1..100).find(|_| {
             net.tick();
@@ -216,79 +219,79 @@ fn a_voter_that_heard_the_leader_later_holds_nobody_up() {
     }
 }
 
-/// A member that has just started, in term 1, and has heard nobody.
+/// A member that has just started in term 1 and has received no messages.
 fn fresh(seed: u64) -> Member {
-    Member::lone_of(Config { seed, ..Config::new(n(1), voters(3), 0) }, 1, &[])
+    Member::lone_with(Config { seed, ..Config::new(n(1), voters(3), 0) }, 1, &[])
 }
 
-fn up(member: &mut Member, node: u32) {
+fn link_up(member: &mut Member, node: u32) {
     member.raft.peer_reachable(n(node));
     member.turn();
 }
 
 #[test]
-fn who_knows_no_leader_asks_soon_after_a_link_came_up() {
+fn a_leaderless_replica_campaigns_soon_after_a_link_comes_up() {
     let waits: BTreeSet<u32> = (0..50)
         .map(|seed| {
             let mut member = fresh(seed);
-            up(&mut member, 2);
-            patience(&mut member)
+            link_up(&mut member, 2);
+            ticks_until_campaign(&mut member)
         })
         .collect();
     assert_eq!(waits, [1, 2, 3].into());
-    let mut told_of_strangers = fresh(1);
-    up(&mut told_of_strangers, 9);
-    assert!(patience(&mut told_of_strangers) > 25, "who does not vote is no reason");
+    let mut linked_to_non_voter = fresh(1);
+    link_up(&mut linked_to_non_voter, 9);
+    assert!(ticks_until_campaign(&mut linked_to_non_voter) > 25, "a link to a non-voter has no effect");
 }
 
 #[test]
-fn who_knows_a_leader_or_a_candidate_does_not_ask_because_of_a_link() {
+fn a_new_link_starts_no_campaign_if_a_leader_or_candidate_is_known() {
     let mut led = follower(1);
-    let mut gives_way = fresh(1);
-    gives_way.step(n(3), pre_vote(2, LogId::ZERO));
+    let mut yielded = fresh(1);
+    yielded.step(n(3), pre_vote(2, LogId::ZERO));
     let mut voted = fresh(1);
     voted.step(n(3), vote(2, LogId::ZERO));
     voted.persist_all();
-    for member in [&mut led, &mut gives_way, &mut voted] {
-        up(member, 2);
-        assert!(patience(member) > 25);
+    for member in [&mut led, &mut yielded, &mut voted] {
+        link_up(member, 2);
+        assert!(ticks_until_campaign(member) > 25);
     }
 }
 
-/// Links that come and go are no storm: no more requests than of one that asks with every heartbeat's time, and nobody who
-/// hears a leader is disturbed.
+/// Flapping links cause at most one round of requests per heartbeat interval, and do not disrupt a live
+/// leader.
 #[test]
-fn links_that_flap_are_no_storm() {
+fn flapping_links_cause_no_election_storm() {
     let mut member = fresh(1);
     (0..1_000).for_each(|_| {
-        up(&mut member, 2);
+        link_up(&mut member, 2);
         member.tick();
-        // It asks in vain: two of three have newer logs.
+        // Both other voters have newer logs and reject it.
         for voter in [2, 3] {
             member.step(n(voter), pre_vote_reply(2, false));
         }
     });
-    let asked = member.fetch().len();
+    let asked = member.take_sent().len();
     assert!(asked <= 2 * 1_000 / 5, "{asked} requests in 1000 ticks");
     let mut net = Net::new(3);
     net.elect(1);
     for _ in 0..100 {
-        (1..=3).for_each(|to| up(net.member(2), to));
+        (1..=3).for_each(|to| link_up(net.member(2), to));
         net.tick();
     }
     assert_eq!(net.leaders(), [(n(1), 1)]);
 }
 
-/// A whole group that starts anew, with links that come up one by one: a leader within a few ticks, in the next term.
+/// A whole group restarts and its links come up one by one. It elects a leader within a few ticks.
 #[test]
-fn a_group_that_starts_elects_as_soon_as_a_majority_can_talk() {
+fn a_starting_group_elects_as_soon_as_a_majority_is_connected() {
     for seed in 0..100 {
         let mut net = Net::with(5, |config| *config = Config::new(config.id, voters(5), seed));
         (1..=5).for_each(|member| net.isolate(member));
         for (a, b) in [(1, 2), (3, 4), (4, 5), (1, 5)] {
             net.reconnect(a, b);
-            up(net.member(a), b);
-            up(net.member(b), a);
+            link_up(net.member(a), b);
+            link_up(net.member(b), a);
             net.ticks(4);
         }
         let ticks = (1..100).find(|_| {
@@ -299,16 +302,16 @@ fn a_group_that_starts_elects_as_soon_as_a_majority_can_talk() {
     }
 }
 
-/// A value of a megabyte over a slow line takes longer than an election timeout, and beats and answers wait behind it. Each of several
-/// such lines once cost the leader its lead, and the value was never written.
+/// Sending a 1 MB value over a slow link takes longer than an election timeout, and heartbeats and replies
+/// queue behind it. If that deposed the leader, the value could never be written.
 #[test]
-fn bytes_of_a_long_message_stand_for_the_beats_that_wait_behind_it() {
+fn progress_on_a_long_message_counts_as_a_heartbeat() {
     let mut leader = Member::lone_leader(1, 2, &[1]);
     let mut follower = Member::lone(2, 1, &[1]);
     follower.step(n(1), heartbeat(2, 0, 1));
     follower.persist_all();
-    let patience = follower.config.election_ticks;
-    for _ in 0..3 * patience {
+    let election_ticks = follower.config.election_ticks;
+    for _ in 0..3 * election_ticks {
         leader.tick();
         leader.raft.long_message(n(2));
         follower.tick();
@@ -317,12 +320,12 @@ fn bytes_of_a_long_message_stand_for_the_beats_that_wait_behind_it() {
     }
     assert_eq!((leader.status().role, follower.status().leader), (Role::Leader, Some(n(1))));
 
-    // Somebody who never says anything whole may lead no more.
-    for _ in 0..50 * patience {
+    // A sender that never completes a message may no longer be the leader.
+    for _ in 0..50 * election_ticks {
         follower.tick();
         follower.raft.long_message(n(1));
     }
     assert_eq!(follower.status().role, Role::PreCandidate);
-    (0..2 * patience).for_each(|_| leader.tick());
-    assert_eq!(leader.status().role, Role::Follower, "without them it hears nobody");
+    (0..2 * election_ticks).for_each(|_| leader.tick());
+    assert_eq!(leader.status().role, Role::Follower, "without that progress, CheckQuorum fails");
 }

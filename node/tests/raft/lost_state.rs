@@ -4,10 +4,10 @@ use ordeal_node::raft::{Event, HardState, LogId, Message, Role};
 
 use crate::disk::Disk;
 use crate::member::{Machine, Member, config, entry, id, n};
-use crate::messages::{append, appends, heartbeat, matched, part, part_reply, vote, vote_reply};
+use crate::messages::{append, appends, chunk, chunk_reply, heartbeat, matched, vote, vote_reply};
 use crate::net::Net;
 
-/// One of three in term 2, whose damaged snapshot ended at 4@1, with two entries behind it.
+/// One of three voters in term 2, with a corrupt snapshot up to 4@1 and two entries after it.
 fn without_state() -> Member {
     let hard_state = HardState { term: 2, vote: None };
     let snapshot = Some(Machine { last: id(4, 1), digest: 5 }.snapshot());
@@ -18,35 +18,35 @@ fn without_state() -> Member {
     )
 }
 
-fn wish(last: LogId) -> Message {
+fn fetch_state(last: LogId) -> Message {
     Message::Fetch { term: 2, ids: vec![], state: Some(last) }
 }
 
 #[test]
-fn who_lacks_the_state_votes_and_does_not_campaign() {
+fn a_replica_without_state_votes_but_does_not_campaign() {
     let mut member = without_state();
     (0..20 * member.config.election_ticks).for_each(|_| member.tick());
     assert_eq!((member.status().role, member.status().lost), (Role::Follower, 1));
     member.step(n(2), vote(3, id(5, 2)));
-    assert_eq!(member.flush(), [(n(2), vote_reply(3, false))], "its log is as new as it was");
+    assert_eq!(member.flush(), [(n(2), vote_reply(3, false))], "its log is still as up-to-date as before");
     member.step(n(3), vote(3, id(6, 2)));
     assert_eq!(member.flush(), [(n(3), vote_reply(3, true))]);
 }
 
 #[test]
-fn it_asks_its_leader_acknowledges_nothing_and_keeps_what_stands_behind_the_snapshot() {
+fn a_replica_without_state_fetches_a_snapshot_and_keeps_later_entries() {
     let mut member = without_state();
     member.step(n(2), heartbeat(2, 4, 1));
-    member.fetch();
+    member.take_sent();
     (0..member.config.heartbeat_ticks).for_each(|_| member.tick());
-    assert_eq!(member.fetch(), [(n(2), wish(id(4, 1)))]);
+    assert_eq!(member.take_sent(), [(n(2), fetch_state(id(4, 1)))]);
     member.step(n(2), append(2, id(6, 2), vec![entry(7, 2)], 6));
     let state = |last| Machine { last, digest: 5 }.snapshot();
     let text = |last| String::from_utf8(state(last).state().to_vec()).expect("text");
-    member.step(n(2), part(2, id(3, 1), 40, 0, &text(id(3, 1))));
-    assert_eq!(member.flush(), [], "an older state is of no use");
-    member.step(n(2), part(2, id(5, 2), 40, 0, &text(id(5, 2))));
-    assert_eq!(member.flush(), [(n(2), part_reply(2, id(5, 2), 40, true))]);
+    member.step(n(2), chunk(2, id(3, 1), 40, 0, &text(id(3, 1))));
+    assert_eq!(member.flush(), [], "it acknowledges nothing and ignores an older snapshot");
+    member.step(n(2), chunk(2, id(5, 2), 40, 0, &text(id(5, 2))));
+    assert_eq!(member.flush(), [(n(2), chunk_reply(2, id(5, 2), 40, true))]);
     let status = member.status();
     assert_eq!((status.applied, status.last, status.lost), (5, id(6, 2), 0));
     assert!(member.events.contains(&Event::Install(state(id(5, 2)))));
@@ -54,28 +54,28 @@ fn it_asks_its_leader_acknowledges_nothing_and_keeps_what_stands_behind_the_snap
     assert_eq!(member.flush(), [(n(2), matched(2, 6))]);
 }
 
-/// It may be elected by the one without a state alone, and know of nothing yet that is committed.
+/// The leader may have been elected by the stateless replica alone, and not know any commit index yet.
 #[test]
-fn a_leader_takes_a_snapshot_that_reaches_so_far() {
+fn the_leader_takes_a_snapshot_that_covers_the_lost_one() {
     let mut leader = Member::lone_leader(1, 2, &[1, 1, 1]);
     assert_eq!(leader.status().applied, 0);
-    leader.step(n(2), wish(id(3, 1)));
+    leader.step(n(2), fetch_state(id(3, 1)));
     leader.flush();
-    assert_eq!(leader.status().applied, 3, "what a snapshot held was committed");
+    assert_eq!(leader.status().applied, 3, "entries in a snapshot are committed");
     assert!(leader.raft.needs_state());
     leader.compact();
     let sent = leader.flush();
     let first = |last| matches!(&sent[..], [(to, Message::InstallSnapshot { last: of, offset: 0, .. })] if (*to, *of) == (n(2), last));
     assert!(first(id(3, 1)), "{sent:?}");
-    leader.step(n(2), wish(id(3, 1)));
-    assert_eq!(leader.flush(), [], "it is on its way");
-    leader.step(n(2), part_reply(2, id(3, 1), 40, true));
+    leader.step(n(2), fetch_state(id(3, 1)));
+    assert_eq!(leader.flush(), [], "the snapshot is already in flight");
+    leader.step(n(2), chunk_reply(2, id(3, 1), 40, true));
     assert_eq!(appends(&leader.flush()), [(2, id(3, 1), vec![4])]);
 }
 
-/// The story as a whole: with one of the others away, so that the damaged one is needed for every vote and every write.
+/// End to end, with another replica down, so that every election and commit needs the damaged one.
 #[test]
-fn with_one_away_a_damaged_snapshot_comes_back() {
+fn a_corrupt_snapshot_is_replaced_while_another_replica_is_down() {
     let mut net = Net::with(3, |config| (config.trailing_entries, config.chunk_bytes) = (3, 16));
     net.elect(1);
     for number in 0..20 {

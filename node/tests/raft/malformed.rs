@@ -9,18 +9,18 @@ use rand_pcg::Pcg32;
 use crate::member::{Member, config, entries, entry, id, n, voters};
 use crate::messages::{append, heartbeat, matched, vote};
 
-/// Requests that contradict themselves are not answered, and change neither the log nor the term.
+/// Self-contradictory requests get no reply, and change neither the log nor the term.
 #[test]
-fn requests_that_make_no_sense_are_ignored() {
+fn malformed_requests_are_ignored() {
     let huge = u64::MAX;
     for message in [
         append(2, id(1, 1), vec![entry(3, 1)], 0),              // a gap
         append(2, id(1, 1), vec![entry(2, 1), entry(4, 1)], 0), // a gap inside
-        append(2, id(1, 1), vec![entry(2, 2), entry(3, 1)], 0), // the term falls
-        append(2, id(1, 1), vec![entry(2, 3)], 0),              // an entry of a term to come
+        append(2, id(1, 1), vec![entry(2, 2), entry(3, 1)], 0), // a decreasing term
+        append(2, id(1, 1), vec![entry(2, 3)], 0),              // an entry from a future term
         append(2, id(1, 3), vec![], 0),                         // the same
-        append(2, id(0, 1), vec![], 0),                         // an entry 0
-        append(2, id(1, 0), vec![], 0),                         // a term 0
+        append(2, id(0, 1), vec![], 0),                         // index 0
+        append(2, id(1, 0), vec![], 0),                         // term 0
         append(2, LogId::ZERO, vec![Entry { id: id(1, 0), payload: Payload::Noop }], 0),
         append(2, id(huge, 1), vec![], 0),
         append(2, id(huge, 1), vec![entry(0, 1)], 0),
@@ -33,9 +33,9 @@ fn requests_that_make_no_sense_are_ignored() {
     }
 }
 
-/// Whoever says something else about committed entries is not believed.
+/// Requests that contradict committed entries are ignored.
 #[test]
-fn nothing_committed_is_overwritten() {
+fn committed_entries_are_never_overwritten() {
     let mut member = Member::lone(1, 2, &[1, 1, 2]);
     member.step(n(2), heartbeat(2, 2, 1));
     member.flush();
@@ -49,18 +49,17 @@ fn nothing_committed_is_overwritten() {
     }
 }
 
-/// Echoes are not heard.
 #[test]
-fn nobody_hears_itself() {
+fn messages_from_self_are_ignored() {
     let mut member = Member::lone(1, 1, &[]);
     member.step(n(1), heartbeat(9, 0, 1));
     member.step(n(1), vote(9, id(9, 8)));
     assert_eq!((member.flush().len(), member.status().term), (0, 1));
 }
 
-/// The largest term of all is accepted, and overflows nothing; there is none to campaign in.
+/// The maximum term is accepted. The replica then cannot campaign, as there is no next term.
 #[test]
-fn the_largest_term_overflows_nothing() {
+fn the_maximum_term_does_not_overflow() {
     let mut member = Member::lone(1, 1, &[]);
     member.step(n(2), heartbeat(u64::MAX, u64::MAX, u64::MAX));
     (0..100).for_each(|_| member.tick());
@@ -70,7 +69,7 @@ fn the_largest_term_overflows_nothing() {
     assert_eq!(member.status().applied, 1);
 }
 
-/// A number as an attacker or a damaged peer would choose it: small, near one of ours, or at the edge.
+/// A number that a faulty peer might send: small and so near a real value, or at a boundary.
 fn number(rng: &mut Pcg32) -> u64 {
     match rng.random_range(0..10) {
         0 => u64::MAX - rng.random_range(0..3),
@@ -84,11 +83,11 @@ fn any_id(rng: &mut Pcg32) -> LogId {
 }
 
 fn any_entries(rng: &mut Pcg32, previous: LogId) -> Vec<Entry> {
-    let honest = rng.random_range(0..4) > 0;
+    let well_formed = rng.random_range(0..4) > 0;
     (1..rng.random_range(1..5))
         .map(|offset| {
             let near = id(previous.index.saturating_add(offset), previous.term);
-            let id = if honest { near } else { any_id(rng) };
+            let id = if well_formed { near } else { any_id(rng) };
             let membership = Arc::new(voters(rng.random_range(0..5)));
             let payload = if rng.random() { Payload::Noop } else { Payload::Membership(membership) };
             Entry { id, payload }
@@ -126,7 +125,7 @@ fn any_message(rng: &mut Pcg32, term: u64) -> Message {
         }
         _ if flag => {
             let (total_bytes, offset) = (number(rng), number(rng));
-            // Digits, for the machine of these tests reads them.
+            // The test state machine parses snapshots as digits.
             let membership = Arc::new(voters(rng.random_range(0..4)));
             let data: Arc<[u8]> = vec![b'1'; rng.random_range(1..5)].into();
             Message::InstallSnapshot { term, last: any_id(rng), membership, total_bytes, offset, data }
@@ -138,14 +137,14 @@ fn any_message(rng: &mut Pcg32, term: u64) -> Message {
     }
 }
 
-/// Hundreds of thousands of messages at random, into members of every role: none panics, and what they write is sound.
+/// Sends 200,000 random messages to members in every role. None panics or writes an invalid log.
 #[test]
 fn no_message_makes_a_member_panic() {
     for seed in 0..400 {
         let mut rng = Pcg32::seed_from_u64(seed);
         let mut config = config(1, 3);
         (config.trailing_entries, config.chunk_bytes) = (1, 2);
-        let mut member = Member::lone_of(config, 2, &[1, 1, 2]);
+        let mut member = Member::lone_with(config, 2, &[1, 1, 2]);
         if seed % 2 == 0 {
             member.disk.lost.extend([2, 3]);
             member.crash(0, None);
@@ -167,11 +166,11 @@ fn no_message_makes_a_member_panic() {
                 }
                 5 if member.status().applied > 0 => member.compact(),
                 6 => {
-                    let _only_leaders_take_it = member.raft.read(seed);
+                    let _may_not_lead = member.raft.read(seed);
                 }
                 _ => {}
             }
-            member.fetch();
+            member.take_sent();
         }
     }
 }

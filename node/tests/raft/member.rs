@@ -11,7 +11,7 @@ use ordeal_node::raft::{
 
 use crate::disk::Disk;
 
-/// Addressee and message.
+/// A recipient and a message.
 pub type Sent = (NodeId, Message);
 
 pub fn n(number: u32) -> NodeId {
@@ -35,7 +35,7 @@ pub fn entries(terms: &[Term]) -> Vec<Entry> {
     terms.iter().zip(1..).map(|(&term, index)| entry(index, term)).collect()
 }
 
-/// `n1` and so on.
+/// The voters `n1` to `n{count}`.
 pub fn voters(count: u32) -> Membership {
     (1..=count).map(n).collect()
 }
@@ -47,7 +47,7 @@ pub fn config(own: u32, count: u32) -> Config {
     config
 }
 
-/// The machine: where it is, and a digest of everything that led there.
+/// The state machine: the last applied entry and a digest of all applied entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Machine {
     pub last: LogId,
@@ -56,7 +56,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn apply(&mut self, entry: &Entry) {
-        assert_eq!(entry.id.index, self.last.index + 1, "applied in order, none twice, none left out");
+        assert_eq!(entry.id.index, self.last.index + 1, "entries are applied in order, exactly once");
         let mut digest = self.digest ^ entry.id.term;
         if let Payload::Command(bytes) = &entry.payload {
             digest = bytes.iter().fold(digest, |digest, &byte| digest.rotate_left(5) ^ u64::from(byte));
@@ -71,7 +71,7 @@ impl Machine {
         self.last = entry.id;
     }
 
-    /// Some 40 bytes, so that small chunks make several parts.
+    /// The snapshot has 40 bytes, so a small chunk size splits it into several chunks.
     pub fn snapshot(self) -> Snapshot {
         let membership = Arc::new(voters(3));
         Snapshot {
@@ -82,14 +82,14 @@ impl Machine {
     }
 
     pub fn restore(snapshot: &Snapshot) -> Machine {
-        let text = std::str::from_utf8(snapshot.state()).expect("a snapshot arrives as it was sent");
-        Machine { last: snapshot.last, digest: text.parse().expect("a snapshot arrives as it was sent") }
+        let text = std::str::from_utf8(snapshot.state()).expect("the snapshot arrives intact");
+        Machine { last: snapshot.last, digest: text.parse().expect("the snapshot arrives intact") }
     }
 }
 
-/// A write on its way to the disk, and what leaves after it.
+/// A write that is not durable yet, and the messages to send once it is.
 #[derive(Debug)]
-pub struct Held {
+pub struct PendingWrite {
     pub persist: Persist,
     pub after: Vec<Sent>,
 }
@@ -99,19 +99,20 @@ pub struct Member {
     pub raft: Raft,
     pub config: Config,
     pub disk: Disk,
-    /// The disk as it will be when all held writes are durable: after a turn, the log in memory.
+    /// The disk as it will be once all pending writes are durable. After `turn`, it matches the in-memory
+    /// log.
     pub view: Disk,
-    pub held: VecDeque<Held>,
-    /// While set, `persist_all` finishes nothing.
+    pub pending: VecDeque<PendingWrite>,
+    /// While set, `persist_all` completes no writes.
     pub disk_hangs: bool,
-    /// Left, not yet fetched by the test.
+    /// Sent messages that the test has not taken yet.
     pub sent: Vec<Sent>,
     pub machine: Machine,
     /// Every event, in order.
     pub events: Vec<Event>,
-    /// Entries given to the disk, each with the one before it, not yet fetched by the test.
+    /// Entries submitted to the disk, each with its predecessor's id, that the test has not taken yet.
     pub written: Vec<(LogId, Entry)>,
-    /// Reads answered: the token, and what was applied when it was.
+    /// Completed reads: the token and the applied index at completion.
     pub answered: Vec<(u64, Index)>,
 }
 
@@ -122,7 +123,7 @@ impl Member {
             config,
             view: disk.clone(),
             disk,
-            held: VecDeque::new(),
+            pending: VecDeque::new(),
             disk_hangs: false,
             sent: Vec::new(),
             machine: Machine::default(),
@@ -132,24 +133,24 @@ impl Member {
         }
     }
 
-    /// Member `own` of three, remembering `term` and a log with `terms`, alone in the test.
+    /// Member `own` of three, with the given term and log. The test acts as its peers.
     pub fn lone(own: u32, term: Term, terms: &[Term]) -> Member {
-        Member::lone_of(config(own, 3), term, terms)
+        Member::lone_with(config(own, 3), term, terms)
     }
 
-    pub fn lone_of(config: Config, term: Term, terms: &[Term]) -> Member {
+    pub fn lone_with(config: Config, term: Term, terms: &[Term]) -> Member {
         let hard_state = HardState { term, vote: None };
         Member::new(config, Disk { hard_state, entries: entries(terms), ..Disk::default() })
     }
 
-    /// A lone member that got itself elected, by all others.
+    /// A lone member that has won an election with all votes.
     pub fn lone_leader(own: u32, term: Term, terms: &[Term]) -> Member {
         let mut member = Member::lone(own, term - 1, terms);
         member.campaign();
         member.grant_votes();
         assert_eq!(member.status().role, Role::Leader);
         assert_eq!(member.status().term, term);
-        member.fetch();
+        member.take_sent();
         member
     }
 
@@ -164,7 +165,7 @@ impl Member {
         panic!("no campaign within twice the election timeout");
     }
 
-    /// Ticks until this member campaigns, if it can: in the last term of all nobody can.
+    /// Ticks until this member campaigns, if it can. In the maximum term it cannot.
     pub fn campaign_if_follower(&mut self) {
         (0..=2 * self.config.election_ticks).for_each(|_| {
             if self.status().role == Role::Follower {
@@ -173,11 +174,11 @@ impl Member {
         });
     }
 
-    /// Everybody says yes to all requests for votes.
+    /// Grants all pre-vote and vote requests on behalf of the peers.
     pub fn grant_votes(&mut self) {
         for _ in 0..2 {
             self.persist_all();
-            for (to, message) in self.fetch() {
+            for (to, message) in self.take_sent() {
                 if let Message::RequestVote { term, pre, .. } = message {
                     self.step(to, Message::RequestVoteReply { term, asked: term, pre, granted: true });
                 }
@@ -197,20 +198,20 @@ impl Member {
     }
 
     pub fn propose(&mut self, text: &str) -> LogId {
-        let id = self.raft.propose(command(text)).expect("a leader with room");
+        let id = self.raft.propose(command(text)).expect("the leader has capacity");
         self.turn();
         id
     }
 
-    /// Does what the driver does with a `Ready`, but for the writes, which wait.
+    /// Processes every `Ready` as the engine does, but leaves writes pending.
     pub fn turn(&mut self) {
         let mut has_more = true;
         while let Some(ready) = self.raft.ready() {
-            assert!(has_more, "an engine would not have asked for {ready:?}");
+            assert!(has_more, "the engine would not have polled for {ready:?}");
             has_more =
                 self.raft.has_more() || ready.events.iter().any(|event| matches!(event, Event::Install(_)));
             self.sent.extend(ready.send_now);
-            match (ready.persist, self.held.back_mut()) {
+            match (ready.persist, self.pending.back_mut()) {
                 (Some(persist), _) => {
                     self.view.write(&persist);
                     let mut before = persist.entries.first().map(|entry| self.view.before(entry.id.index));
@@ -221,7 +222,7 @@ impl Member {
                     let repairs = persist.repairs.iter();
                     let view = &self.view;
                     self.written.extend(repairs.map(|entry| (view.before(entry.id.index), entry.clone())));
-                    self.held.push_back(Held { persist, after: ready.send_after_persist });
+                    self.pending.push_back(PendingWrite { persist, after: ready.send_after_persist });
                 }
                 (None, Some(last)) => last.after.extend(ready.send_after_persist),
                 (None, None) => self.sent.extend(ready.send_after_persist),
@@ -245,51 +246,51 @@ impl Member {
             }
         }
         let status = self.raft.status();
-        assert_eq!(status.last, self.view.last(), "everything in the log is on its way to the disk");
-        assert_eq!(status.applied, self.machine.last.index, "applied is what was handed out");
+        assert_eq!(status.last, self.view.last(), "every log entry has been submitted to the disk");
+        assert_eq!(status.applied, self.machine.last.index, "the applied index matches the state machine");
     }
 
-    /// The oldest held write becomes durable.
+    /// Completes the oldest pending write.
     pub fn persist(&mut self) {
-        let Some(held) = self.held.pop_front() else { return };
-        self.disk.write(&held.persist);
-        self.sent.extend(held.after);
-        self.raft.persisted(held.persist.ticket);
+        let Some(pending) = self.pending.pop_front() else { return };
+        self.disk.write(&pending.persist);
+        self.sent.extend(pending.after);
+        self.raft.persisted(pending.persist.ticket);
         self.turn();
     }
 
     pub fn persist_all(&mut self) {
-        while !self.held.is_empty() && !self.disk_hangs {
+        while !self.pending.is_empty() && !self.disk_hangs {
             self.persist();
         }
     }
 
-    /// Loses everything but what is durable and the first `survive` of the writes under way, and starts again. Of the
-    /// write after those the disk got the beginning, with `torn` entries.
+    /// Crashes and restarts. The first `survive` pending writes become durable. If `torn` is set, so does the
+    /// next write, but with only that many entries.
     pub fn crash(&mut self, survive: usize, torn: Option<usize>) {
-        for held in self.held.iter().take(survive) {
-            self.disk.write(&held.persist);
+        for pending in self.pending.iter().take(survive) {
+            self.disk.write(&pending.persist);
         }
-        if let (Some(kept), Some(held)) = (torn, self.held.get(survive)) {
-            let mut part = held.persist.clone();
-            part.entries.truncate(kept);
-            self.disk.write(&part);
+        if let (Some(kept), Some(pending)) = (torn, self.pending.get(survive)) {
+            let mut prefix = pending.persist.clone();
+            prefix.entries.truncate(kept);
+            self.disk.write(&prefix);
         }
         let incarnation = self.config.incarnation + 1_000_000;
         let config = Config { incarnation, ..self.config.clone() };
         *self = Member::new(config, self.disk.clone());
     }
 
-    /// What left since the last call.
-    pub fn fetch(&mut self) -> Vec<Sent> {
+    /// Takes the messages sent since the last call.
+    pub fn take_sent(&mut self) -> Vec<Sent> {
         std::mem::take(&mut self.sent)
     }
 
-    /// Makes everything durable and gives what left since the last fetch.
+    /// Completes all writes and takes the sent messages.
     pub fn flush(&mut self) -> Vec<Sent> {
         self.turn();
         self.persist_all();
-        self.fetch()
+        self.take_sent()
     }
 
     pub fn status(&self) -> Status {
@@ -300,12 +301,12 @@ impl Member {
         self.view.hard_state.vote
     }
 
-    /// Terms of the log, from its first entry.
+    /// The terms of the log's entries.
     pub fn terms(&self) -> Vec<Term> {
         self.view.entries.iter().map(|entry| entry.id.term).collect()
     }
 
-    /// Commands and no-ops that were applied, by index.
+    /// The terms of the applied entries, by index.
     pub fn applied(&self) -> BTreeMap<Index, Term> {
         let entries = self.events.iter().filter_map(|event| match event {
             Event::Apply(entry) => Some((entry.id.index, entry.id.term)),
@@ -316,14 +317,14 @@ impl Member {
         entries.collect()
     }
 
-    /// As the driver does when a follower waits for one.
+    /// Takes a snapshot if a follower is waiting for one, as the engine does.
     pub fn compact_if_needed(&mut self) {
         if self.raft.needs_state() {
             self.compact();
         }
     }
 
-    /// The machine takes a snapshot.
+    /// Snapshots the state machine and compacts the log.
     pub fn compact(&mut self) {
         let Snapshot { last, data, .. } = self.machine.snapshot();
         self.raft.compact(last, data);

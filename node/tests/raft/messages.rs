@@ -42,17 +42,17 @@ pub fn heartbeat_reply(term: Term, round: u64) -> Message {
     Message::HeartbeatReply { term, round, rest: false, promise: 0 }
 }
 
-pub fn part(term: Term, last: LogId, total: usize, offset: usize, data: &str) -> Message {
+pub fn chunk(term: Term, last: LogId, total: usize, offset: usize, data: &str) -> Message {
     let (total_bytes, offset) = (total as u64, offset as u64);
     let membership = Arc::new(voters(3));
     Message::InstallSnapshot { term, last, membership, total_bytes, offset, data: command(data) }
 }
 
-pub fn part_reply(term: Term, last: LogId, received: u64, installed: bool) -> Message {
+pub fn chunk_reply(term: Term, last: LogId, received: u64, installed: bool) -> Message {
     Message::InstallSnapshotReply { term, last, received, installed }
 }
 
-/// What an append says: to whom, `previous`, the indexes of its entries.
+/// The recipient, previous id and entry indexes of each AppendEntries request.
 pub fn appends(sent: &[Sent]) -> Vec<(u32, LogId, Vec<Index>)> {
     let appends = sent.iter().filter_map(|(to, message)| match message {
         Message::AppendEntries { previous, entries, .. } => {
@@ -76,8 +76,8 @@ pub fn appends(sent: &[Sent]) -> Vec<(u32, LogId, Vec<Index>)> {
 
 /// Rounds of the heartbeats that were sent to `to`.
 pub fn rounds(sent: &[Sent], to: u32) -> Vec<u64> {
-    let rounds = sent.iter().filter_map(|(addressee, message)| match message {
-        Message::Heartbeat { round, .. } if addressee.0 == to => Some(*round),
+    let rounds = sent.iter().filter_map(|(recipient, message)| match message {
+        Message::Heartbeat { round, .. } if recipient.0 == to => Some(*round),
         Message::Heartbeat { .. }
         | Message::AppendEntries { .. }
         | Message::RequestVote { .. }

@@ -8,7 +8,7 @@ use ordeal_node::raft::{Config, HardState, Membership, Message, Role, Term};
 use crate::disk::Disk;
 use crate::member::{Member, config, entries, n};
 
-/// A message under way.
+/// A message in flight.
 #[derive(Debug, Clone)]
 pub struct Packet {
     pub from: NodeId,
@@ -19,10 +19,10 @@ pub struct Packet {
 #[derive(Debug)]
 pub struct Net {
     pub members: BTreeMap<NodeId, Member>,
-    pub wires: VecDeque<Packet>,
-    /// Links that carry nothing, by direction.
+    pub in_flight: VecDeque<Packet>,
+    /// Directed links that drop all messages.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Everything ever delivered, for counting.
+    /// All delivered messages.
     pub delivered: Vec<Packet>,
 }
 
@@ -39,9 +39,9 @@ impl Net {
         }))
     }
 
-    /// Members that remember these terms and logs.
-    pub fn remembering(members: &[(Term, &[Term])]) -> Net {
-        let voters = u32::try_from(members.len()).expect("a handful");
+    /// Members that start with the given terms and logs.
+    pub fn with_logs(members: &[(Term, &[Term])]) -> Net {
+        let voters = u32::try_from(members.len()).expect("a small group");
         Net::of(members.iter().zip(1..).map(|(&(term, log), own)| {
             let hard_state = HardState { term, vote: None };
             Member::new(config(own, voters), Disk { hard_state, entries: entries(log), ..Disk::default() })
@@ -51,15 +51,15 @@ impl Net {
     fn of(members: impl Iterator<Item = Member>) -> Net {
         Net {
             members: members.map(|member| (member.config.id, member)).collect(),
-            wires: VecDeque::new(),
+            in_flight: VecDeque::new(),
             cut: BTreeSet::new(),
             delivered: Vec::new(),
         }
     }
 
-    /// A node that is to join, and knows nobody yet.
+    /// Adds a node that has no configuration yet.
     pub fn join(&mut self, number: u32) {
-        let one = self.members.values().next().expect("a member to take after").config.clone();
+        let one = self.members.values().next().expect("a member to copy the settings from").config.clone();
         let config = Config { id: n(number), bootstrap: Membership::default().into(), ..one };
         self.members.insert(n(number), Member::new(config, Disk::default()));
     }
@@ -68,7 +68,7 @@ impl Net {
         self.members.get_mut(&n(number)).expect("a member")
     }
 
-    /// Nothing passes between `number` and the others.
+    /// Cuts all links of `number`.
     pub fn isolate(&mut self, number: u32) {
         for &other in self.members.keys() {
             self.cut.insert((n(number), other));
@@ -76,19 +76,17 @@ impl Net {
         }
     }
 
-    /// Nothing passes from `from` to `to`.
     pub fn cut_one_way(&mut self, from: u32, to: u32) {
         self.cut.insert((n(from), n(to)));
     }
 
-    /// These two can talk again.
+    /// Restores the link in both directions.
     pub fn reconnect(&mut self, one: u32, other: u32) {
         self.cut.remove(&(n(one), n(other)));
         self.cut.remove(&(n(other), n(one)));
     }
 
-    /// Whether something from `from` reaches `to`.
-    pub fn passes(&self, from: NodeId, to: NodeId) -> bool {
+    pub fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
         !self.cut.contains(&(from, to))
     }
 
@@ -96,20 +94,20 @@ impl Net {
         self.cut.clear();
     }
 
-    /// Puts on the wires what the members sent.
+    /// Moves all members' sent messages into the network.
     pub fn collect(&mut self) {
-        let everybody: Vec<NodeId> = self.members.keys().copied().collect();
-        for from in everybody {
+        let node_ids: Vec<NodeId> = self.members.keys().copied().collect();
+        for from in node_ids {
             self.members.get_mut(&from).expect("a member").turn();
             self.collect_from(from);
         }
     }
 
-    /// Puts on the wires what one member sent.
+    /// Moves one member's sent messages into the network.
     pub fn collect_from(&mut self, from: NodeId) {
-        for (to, message) in self.members.get_mut(&from).expect("a member").fetch() {
+        for (to, message) in self.members.get_mut(&from).expect("a member").take_sent() {
             if !self.cut.contains(&(from, to)) && self.members.contains_key(&to) {
-                self.wires.push_back(Packet { from, to, message });
+                self.in_flight.push_back(Packet { from, to, message });
             }
         }
     }
@@ -120,19 +118,19 @@ impl Net {
         self.members.get_mut(&to).expect("a member").step(from, message);
     }
 
-    /// Writes and delivers until all is quiet.
+    /// Completes writes and delivers messages until none are left.
     pub fn settle(&mut self) {
         for _ in 0..100_000 {
             self.members.values_mut().for_each(Member::persist_all);
             self.members.values_mut().for_each(Member::compact_if_needed);
             self.collect();
-            let Some(packet) = self.wires.pop_front() else { return };
+            let Some(packet) = self.in_flight.pop_front() else { return };
             self.deliver(packet);
         }
-        panic!("the members never stop talking");
+        panic!("the network does not settle");
     }
 
-    /// A tick for everybody, and what follows from it.
+    /// Ticks all members once and settles.
     pub fn tick(&mut self) {
         self.members.values_mut().for_each(Member::tick);
         self.settle();
@@ -142,16 +140,16 @@ impl Net {
         (0..count).for_each(|_| self.tick());
     }
 
-    /// Makes `number` the leader: the others wait until they hear no leader any more, then it alone campaigns.
+    /// Makes `number` the leader: lets the others' leader stickiness expire, then ticks only `number`.
     pub fn elect(&mut self, number: u32) {
-        let patience = self.member(number).config.election_ticks;
+        let timeout_ticks = self.member(number).config.election_ticks;
         for member in self.members.values_mut() {
             if member.status().role != Role::Leader && member.config.id != n(number) {
-                (0..patience).for_each(|_| member.tick());
-                member.fetch(); // should it have campaigned, nobody hears it
+                (0..timeout_ticks).for_each(|_| member.tick());
+                member.take_sent(); // Discard any campaign that it started.
             }
         }
-        for _ in 0..10 * patience {
+        for _ in 0..10 * timeout_ticks {
             self.member(number).tick();
             self.settle();
             if self.leads(number) {
@@ -165,13 +163,13 @@ impl Net {
         self.member(number).status().role == Role::Leader
     }
 
-    /// Those who lead, with their terms.
+    /// All leaders, with their terms.
     pub fn leaders(&self) -> Vec<(NodeId, Term)> {
         let leaders = self.members.values().filter(|member| member.status().role == Role::Leader);
         leaders.map(|member| (member.config.id, member.status().term)).collect()
     }
 
-    /// Ticks until exactly one leads among those who are in the highest term.
+    /// Ticks until the highest term has a leader, and returns it.
     pub fn await_leader(&mut self) -> u32 {
         for _ in 0..1_000 {
             self.tick();

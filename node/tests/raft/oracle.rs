@@ -13,59 +13,59 @@ use crate::net::Net;
 pub struct Oracle {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(Term, NodeId), NodeId>,
-    /// Every entry ever made: the one before it, and what it holds.
+    /// The predecessor and payload of every entry ever created.
     entries: BTreeMap<LogId, (LogId, Payload)>,
-    /// By index: the entry, and the term of the member that first knew it to be committed.
+    /// Committed entries by index, each with the term of the first member that knew of the commit.
     committed: BTreeMap<Index, (LogId, Term)>,
-    /// State of the machine after each index.
+    /// The state machine's digest after each index.
     digests: BTreeMap<Index, u64>,
     /// Configuration of each member, as last seen.
     memberships: BTreeMap<NodeId, Arc<Membership>>,
     /// Commit index of each member, as last seen.
     known: BTreeMap<NodeId, Index>,
-    /// Reads under way: where, and what they must see at least.
+    /// Pending reads: the member and the lowest index that the read may observe.
     reads: BTreeMap<u64, (NodeId, Index)>,
 }
 
 impl Oracle {
-    /// Looks at one member after anything that it did, and at what it sent.
-    pub fn look(&mut self, net: &mut Net, who: NodeId) {
-        let member = net.members.get_mut(&who).expect("a member");
+    /// Checks one member and its sent messages. Must be called after each of its steps.
+    pub fn check(&mut self, net: &mut Net, node_id: NodeId) {
+        let member = net.members.get_mut(&node_id).expect("a member");
         let sent = std::mem::take(&mut member.sent);
         self.log_matching(member);
         self.election_safety(member);
         for message in &sent {
-            self.promises(member, message);
+            self.check_message(member, message);
         }
         self.state_machine_safety(member);
         self.reads_are_fresh(member);
-        self.commits(net, who);
-        net.members.get_mut(&who).expect("a member").sent = sent;
+        self.commits(net, node_id);
+        net.members.get_mut(&node_id).expect("a member").sent = sent;
     }
 
-    /// A member starts again.
-    pub fn restarted(&mut self, who: NodeId) {
-        self.known.remove(&who);
-        self.reads.retain(|_, (asked, _)| *asked != who);
+    /// Forgets the volatile state of a member that restarted.
+    pub fn restarted(&mut self, node_id: NodeId) {
+        self.known.remove(&node_id);
+        self.reads.retain(|_, (reader, _)| *reader != node_id);
     }
 
-    /// A read begins: it must see all that anybody knows to be committed.
-    pub fn read_begins(&mut self, token: u64, who: NodeId) {
+    /// Records the start of a read, which must observe every entry that any member knows to be committed.
+    pub fn read_begins(&mut self, token: u64, node_id: NodeId) {
         let floor = self.committed.last_key_value().map_or(0, |(index, _)| *index);
-        self.reads.insert(token, (who, floor));
+        self.reads.insert(token, (node_id, floor));
     }
 
-    /// Reads that members have not answered. Who was removed may never hear enough to answer.
-    pub fn reads_under_way(&self, members: &Membership) -> usize {
-        let asked = self.reads.values().filter(|(asked, _)| members.members().any(|node| node == *asked));
-        asked.count()
+    /// Counts the pending reads of current members. A removed member may never be able to complete its reads.
+    pub fn pending_reads(&self, members: &Membership) -> usize {
+        let reader = self.reads.values().filter(|(reader, _)| members.members().any(|node| node == *reader));
+        reader.count()
     }
 
     pub fn committed(&self) -> usize {
         self.committed.len()
     }
 
-    /// Whether anybody ever knew this entry to be committed.
+    /// Whether any member has known this entry to be committed.
     pub fn is_committed(&self, id: LogId) -> bool {
         self.committed.get(&id.index).is_some_and(|(known, _)| *known == id)
     }
@@ -74,18 +74,20 @@ impl Oracle {
         self.leaders.len()
     }
 
-    /// "If two logs contain an entry with the same index and term, then the logs are identical in all entries up through
-    /// the given index": enough that every copy of an entry is the same and has the same one before it.
+    /// "If two logs contain an entry with the same index and term, then the logs are identical in all entries
+    /// up through the given index". By induction, it suffices that all copies of an entry have the same
+    /// payload and predecessor.
     fn log_matching(&mut self, member: &mut Member) {
         for (before, entry) in std::mem::take(&mut member.written) {
             let here = (before, entry.payload);
-            let made = self.entries.entry(entry.id).or_insert_with(|| here.clone());
-            assert_eq!(*made, here, "Log Matching: two entries {}", entry.id);
+            let original = self.entries.entry(entry.id).or_insert_with(|| here.clone());
+            assert_eq!(*original, here, "Log Matching: two entries {}", entry.id);
         }
     }
 
-    /// "At most one leader can be elected in a given term", and Leader Completeness: "if a log entry is committed in a given
-    /// term, then that entry will be present in the logs of the leaders for all higher-numbered terms".
+    /// "At most one leader can be elected in a given term", and Leader Completeness: "if a log entry is
+    /// committed in a given term, then that entry will be present in the logs of the leaders for all
+    /// higher-numbered terms".
     fn election_safety(&mut self, member: &Member) {
         let status = member.status();
         if status.role != Role::Leader {
@@ -105,8 +107,8 @@ impl Oracle {
         }
     }
 
-    /// What leaves is true on the sender's disk.
-    fn promises(&mut self, member: &Member, (to, message): &Sent) {
+    /// Checks that a message claims only what is durable on the sender's disk.
+    fn check_message(&mut self, member: &Member, (to, message): &Sent) {
         let (id, disk) = (member.config.id, &member.disk);
         let (term, durable) = (message.term(), disk.hard_state);
         let later = durable.term > term;
@@ -125,7 +127,11 @@ impl Oracle {
                 assert!(indexes.eq((previous.index + 1..).take(entries.len())), "a gap in the request");
             }
             Message::Heartbeat { .. } | Message::InstallSnapshot { .. } => {
-                assert_eq!(self.leaders.get(&term), Some(&id), "{id} beats, but does not lead");
+                assert_eq!(
+                    self.leaders.get(&term),
+                    Some(&id),
+                    "{id} sends heartbeats or snapshots, but does not lead"
+                );
             }
             Message::AppendEntriesReply { result: AppendResult::Matched { upto: index }, .. }
             | Message::InstallSnapshotReply { last: LogId { index, .. }, installed: true, .. } => {
@@ -148,18 +154,27 @@ impl Oracle {
             Message::Fetched { entries, .. } => {
                 assert!(later || durable.term == term, "term {term} not durable");
                 for entry in entries {
-                    let made = self.entries.get(&entry.id).map(|(_, payload)| payload);
-                    assert_eq!(made, Some(&entry.payload), "{id} gives another {}", entry.id);
+                    let original = self.entries.get(&entry.id).map(|(_, payload)| payload);
+                    assert_eq!(
+                        original,
+                        Some(&entry.payload),
+                        "{id} returns a different payload for {}",
+                        entry.id
+                    );
                 }
             }
             Message::TimeoutNow { .. } => {
-                assert_eq!(self.leaders.get(&term), Some(&id), "{id} hands over, but does not lead");
+                assert_eq!(
+                    self.leaders.get(&term),
+                    Some(&id),
+                    "{id} transfers leadership, but does not lead"
+                );
             }
         }
     }
 
-    /// "If a server has applied a log entry at a given index to its state machine, no other server will ever apply a
-    /// different log entry for the same index."
+    /// "If a server has applied a log entry at a given index to its state machine, no other server will ever
+    /// apply a different log entry for the same index."
     fn state_machine_safety(&mut self, member: &Member) {
         let machine = member.machine;
         let digest = *self.digests.entry(machine.last.index).or_insert(machine.digest);
@@ -178,15 +193,16 @@ impl Oracle {
         }
     }
 
-    /// What is committed is the same for all, and has its place on a majority of disks (of both halves of a joint configuration) when the
-    /// first one knows it. That one may have gone on to the next configuration in the same step.
-    fn commits(&mut self, net: &Net, who: NodeId) {
-        let member = &net.members[&who];
+    /// All members agree on the committed entries. When the first member learns of a commit, the entry is on
+    /// a majority of disks (in both halves of a joint configuration). That member may have moved to the next
+    /// configuration in the same step.
+    fn commits(&mut self, net: &Net, node_id: NodeId) {
+        let member = &net.members[&node_id];
         let status = member.status();
         let now = member.raft.membership();
-        let before = self.memberships.insert(who, Arc::clone(now)).unwrap_or_else(|| Arc::clone(now));
-        let known = self.known.insert(who, status.commit).unwrap_or(0);
-        assert!(known <= status.commit, "the commit index of {who} falls from {known}");
+        let before = self.memberships.insert(node_id, Arc::clone(now)).unwrap_or_else(|| Arc::clone(now));
+        let known = self.known.insert(node_id, status.commit).unwrap_or(0);
+        assert!(known <= status.commit, "the commit index of {node_id} decreased from {known}");
         for index in known + 1..=status.commit {
             let Some(id) = member.view.id_at(index) else { continue };
             if let Some((other, _)) = self.committed.get(&index) {
@@ -196,20 +212,20 @@ impl Oracle {
             self.committed.insert(index, (id, status.term));
             let holders = net.members.values().filter(|member| member.disk.claims(id));
             let holders: BTreeSet<NodeId> = holders.map(|member| member.config.id).collect();
-            let enough = [&before, now].into_iter().any(|membership| are_majority(membership, &holders));
+            let enough = [&before, now].into_iter().any(|membership| is_quorum(membership, &holders));
             assert!(enough, "{id} is committed, but durable on {holders:?} only, of {before} or {now}");
         }
     }
 
-    /// Configurations that were committed.
+    /// The number of committed configuration entries.
     pub fn changes(&self) -> usize {
         let committed = self.committed.values().filter_map(|(id, _)| self.entries.get(id));
         committed.filter(|(_, payload)| matches!(payload, Payload::Membership(_))).count()
     }
 }
 
-/// Written once more, so that a mistake in the counting is seen here.
-fn are_majority(membership: &Membership, holders: &BTreeSet<NodeId>) -> bool {
+/// Independent of the implementation's quorum code, so that it catches a counting bug there.
+fn is_quorum(membership: &Membership, holders: &BTreeSet<NodeId>) -> bool {
     let halves = [membership.voters(), membership.outgoing()];
     halves.iter().all(|half| half.is_empty() || 2 * half.intersection(holders).count() > half.len())
 }

@@ -6,10 +6,10 @@ use crate::disk::Disk;
 use crate::member::{Member, entries, entry, id, n};
 use crate::messages::{append, conflict, heartbeat, heartbeat_reply, matched};
 
-/// §5.3: "If the follower does not find an entry in its log with the same index and term, then it refuses the new entries", and says
-/// from where on nothing can match.
+/// §5.3: "If the follower does not find an entry in its log with the same index and term, then it refuses the
+/// new entries". The reply has a hint: the last entry that could still match.
 #[test]
-fn the_follower_refuses_entries_behind_one_that_it_does_not_hold() {
+fn the_follower_rejects_entries_whose_predecessor_it_lacks() {
     let log: &[Term] = &[1, 2, 2, 4];
     for (previous, reply) in [
         (LogId::ZERO, matched(5, 0)),
@@ -30,8 +30,8 @@ fn the_follower_refuses_entries_behind_one_that_it_does_not_hold() {
     }
 }
 
-/// Figure 2, AppendEntries 3 and 4: "If an existing entry conflicts with a new one …, delete the existing entry and all that follow
-/// it. Append any new entries not already in the log."
+/// Figure 2, AppendEntries 3 and 4: "If an existing entry conflicts with a new one …, delete the existing
+/// entry and all that follow it. Append any new entries not already in the log."
 #[test]
 fn entries_are_deleted_from_the_first_conflict_on() {
     for (own, previous, new, log) in [
@@ -52,11 +52,11 @@ fn entries_are_deleted_from_the_first_conflict_on() {
         assert_eq!(member.flush(), [(n(2), matched(5, upto))]);
         assert_eq!(member.terms(), log, "{own:?} after {previous}");
         let disk: Vec<Term> = member.disk.entries.iter().map(|entry| entry.id.term).collect();
-        assert_eq!(disk, log, "the disk holds what memory holds");
+        assert_eq!(disk, log, "the disk matches the in-memory log");
     }
 }
 
-/// E6: requests that overtake each other shorten nothing.
+/// E6: reordered requests do not truncate the log.
 #[test]
 fn a_late_request_does_not_shorten_the_log() {
     let mut member = Member::lone(1, 1, &[]);
@@ -66,24 +66,26 @@ fn a_late_request_does_not_shorten_the_log() {
     assert_eq!(member.flush(), [(n(2), matched(1, 3)), (n(2), matched(1, 1))]);
 }
 
-/// Figure 2: "Updated on stable storage before responding": also when the entries came before and are still on their way.
+/// Figure 2: "Updated on stable storage before responding". This includes duplicates of entries whose write
+/// is still pending.
 #[test]
-fn matched_is_said_when_it_is_durable() {
+fn entries_are_acknowledged_only_when_durable() {
     let mut member = Member::lone(1, 1, &[]);
     let request = append(1, LogId::ZERO, entries(&[1, 1]), 0);
     member.step(n(2), request.clone());
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     member.step(n(2), request.clone());
-    assert_eq!(member.fetch(), [], "a second copy is no more durable than the first");
+    assert_eq!(member.take_sent(), [], "a duplicate also waits for the write");
     member.persist_all();
-    assert_eq!(member.fetch(), [(n(2), matched(1, 2)), (n(2), matched(1, 2))]);
+    assert_eq!(member.take_sent(), [(n(2), matched(1, 2)), (n(2), matched(1, 2))]);
     member.step(n(2), request);
-    assert_eq!(member.fetch(), [(n(2), matched(1, 2))], "and now it is");
+    assert_eq!(member.take_sent(), [(n(2), matched(1, 2))], "durable entries are acknowledged at once");
 }
 
-/// Figure 2: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)"; E7: of this request.
+/// Figure 2: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)".
+/// E7: that is the last entry of the request, not of the log.
 #[test]
-fn the_commit_index_is_that_of_the_leader_up_to_the_last_new_entry() {
+fn the_commit_index_follows_the_leader_up_to_the_last_new_entry() {
     for (own, previous, new, leader_commit, commit) in [
         (&[1, 1, 1][..], id(1, 1), 0, 3, 1),
         (&[1, 1, 1], id(1, 1), 1, 3, 2),
@@ -100,31 +102,32 @@ fn the_commit_index_is_that_of_the_leader_up_to_the_last_new_entry() {
     }
 }
 
-/// The commit index of a heartbeat holds as it is, and never goes back.
+/// A heartbeat's commit index needs no consistency check, and never lowers the follower's.
 #[test]
 fn a_heartbeat_moves_the_commit_index_forward_only() {
     let mut member = Member::lone(1, 1, &[1, 1, 1]);
-    for (said, commit) in [(0, 0), (2, 2), (1, 2), (3, 3), (99, 3)] {
-        member.step(n(2), heartbeat(1, said, 1));
+    for (leader_commit, commit) in [(0, 0), (2, 2), (1, 2), (3, 3), (99, 3)] {
+        member.step(n(2), heartbeat(1, leader_commit, 1));
         assert_eq!(member.status().commit, commit);
     }
 }
 
-/// A heartbeat is answered with its round: at once when the disk knows the term, else when it does.
+/// The reply echoes the round, and is sent as soon as the term is durable.
 #[test]
 fn a_heartbeat_is_answered_in_a_durable_term() {
     let mut member = Member::lone(1, 1, &[]);
     member.step(n(2), heartbeat(1, 0, 5));
-    assert_eq!(member.fetch(), [(n(2), heartbeat_reply(1, 5))]);
+    assert_eq!(member.take_sent(), [(n(2), heartbeat_reply(1, 5))]);
     member.step(n(3), heartbeat(2, 0, 6));
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     member.persist_all();
-    assert_eq!(member.fetch(), [(n(3), heartbeat_reply(2, 6))]);
+    assert_eq!(member.take_sent(), [(n(3), heartbeat_reply(2, 6))]);
 }
 
-/// §5.3, State Machine Safety: what is applied is committed, in order, once, and (our rule) durable here.
+/// §5.3, State Machine Safety: committed entries are applied in order and once. We also require them to be
+/// durable locally.
 #[test]
-fn entries_are_applied_when_committed_and_durable_here() {
+fn entries_are_applied_when_committed_and_locally_durable() {
     let mut member = Member::lone(1, 1, &[1]);
     member.step(n(2), append(1, id(1, 1), vec![entry(2, 1), entry(3, 1)], 3));
     assert_eq!((member.status().commit, member.status().applied), (3, 1));
@@ -133,24 +136,24 @@ fn entries_are_applied_when_committed_and_durable_here() {
     assert_eq!(member.applied().into_iter().collect::<Vec<_>>(), [(1, 1), (2, 1), (3, 1)]);
 }
 
-/// A `Ready` hands out so many bytes of entries, and the next one goes on.
+/// One `Ready` holds at most `apply_bytes_max` bytes of entries, and the next one continues.
 #[test]
-fn applying_goes_in_portions() {
+fn entries_are_applied_in_bounded_batches() {
     let mut config = crate::member::config(1, 3);
     config.apply_bytes_max = 80; // two entries of 3 + 32 bytes
-    let mut member = Member::lone_of(config, 1, &[1; 5]);
+    let mut member = Member::lone_with(config, 1, &[1; 5]);
     member.raft.step(n(2), heartbeat(1, 5, 1));
-    let portions: Vec<usize> =
+    let batches: Vec<usize> =
         std::iter::from_fn(|| member.raft.ready()).map(|ready| ready.events.len()).collect();
-    assert_eq!(portions, [3, 2, 1], "the first with the news of the leader");
+    assert_eq!(batches, [3, 2, 1], "the first batch includes the role event");
 }
 
-/// E10: a `previous` that was cut is matching; nothing committed is ever cut off.
+/// E10: a compacted `previous` entry matches, and committed entries are never truncated.
 #[test]
-fn a_previous_that_was_cut_matches() {
+fn a_compacted_previous_entry_matches() {
     let mut config = crate::member::config(1, 3);
     config.trailing_entries = 1;
-    let mut member = Member::lone_of(config, 1, &[1; 6]);
+    let mut member = Member::lone_with(config, 1, &[1; 6]);
     member.step(n(2), heartbeat(1, 5, 1));
     member.compact();
     member.flush();
@@ -165,9 +168,10 @@ fn a_previous_that_was_cut_matches() {
     assert_eq!(member.status().last, id(8, 1));
 }
 
-/// Truncated entries that were never written do not reach the disk, those on their way do not count as durable (E18).
+/// Truncated entries that were never submitted do not reach the disk, and those in a pending write do not
+/// count as durable (E18).
 #[test]
-fn a_write_that_was_overtaken_by_a_truncation_counts_up_to_the_cut() {
+fn a_write_overtaken_by_a_truncation_counts_only_up_to_it() {
     let mut member = Member::lone(1, 1, &[1]);
     member.step(n(2), append(1, id(1, 1), vec![entry(2, 1), entry(3, 1)], 0));
     member.step(n(3), append(2, id(1, 1), vec![entry(2, 2)], 2));
@@ -178,21 +182,21 @@ fn a_write_that_was_overtaken_by_a_truncation_counts_up_to_the_cut() {
     assert_eq!((member.status().applied, member.machine.last), (2, id(2, 2)));
 }
 
-/// The same, when the entry comes back as it was: what is durable is decided by writes, not by names.
+/// The same holds if an identical entry is appended again: durability is tracked by write, not by entry id.
 #[test]
-fn an_entry_that_came_back_is_durable_with_its_own_write() {
+fn a_reappended_entry_waits_for_its_own_write() {
     let mut member = Member::lone(1, 1, &[1]);
     member.step(n(2), append(1, id(1, 1), vec![entry(2, 1)], 0));
     member.step(n(3), append(2, id(1, 1), vec![entry(2, 2)], 0));
     member.step(n(2), append(3, id(1, 1), vec![entry(2, 1)], 2));
     member.persist();
-    assert_eq!(member.status().applied, 1, "the next write takes 2@1 away again");
+    assert_eq!(member.status().applied, 1, "the next write truncates 2@1 again");
     member.persist();
     member.persist();
     assert_eq!(member.machine.last, id(2, 1));
 }
 
-/// A restart begins with what the disk remembers, and applies it again once it is known to be committed.
+/// A restarted member recovers its durable log and reapplies it once it learns the commit index.
 #[test]
 fn a_restarted_member_applies_from_the_start() {
     let mut member = Member::lone(1, 1, &[1, 1]);

@@ -6,7 +6,8 @@ use crate::member::{Member, config, id, n};
 use crate::messages::{append, matched};
 use crate::net::{Net, Packet};
 
-/// §5.3: "A log entry is committed once the leader that created the entry has replicated it on a majority of the servers."
+/// §5.3: "A log entry is committed once the leader that created the entry has replicated it on a majority of
+/// the servers."
 #[test]
 fn an_entry_is_committed_once_a_majority_holds_it() {
     for (voters, acks, own, committed) in [
@@ -23,7 +24,7 @@ fn an_entry_is_committed_once_a_majority_holds_it() {
         (5, 2, false, false),
         (5, 3, false, true),
     ] {
-        let mut leader = Member::lone_of(config(1, voters), 0, &[]);
+        let mut leader = Member::lone_with(config(1, voters), 0, &[]);
         leader.campaign();
         leader.grant_votes();
         (2..=voters).for_each(|other| leader.step(n(other), matched(1, 1)));
@@ -37,10 +38,10 @@ fn an_entry_is_committed_once_a_majority_holds_it() {
     }
 }
 
-/// E14: a member alone answers to its own disk, too: for its vote, and for each entry.
+/// E14: a single voter also waits for its disk, for its vote and for each entry.
 #[test]
 fn a_group_of_one_waits_for_its_disk() {
-    let mut member = Member::lone_of(config(1, 1), 0, &[]);
+    let mut member = Member::lone_with(config(1, 1), 0, &[]);
     member.campaign();
     assert_eq!(member.status().role, Role::Candidate, "its vote is not durable");
     member.persist();
@@ -53,8 +54,9 @@ fn a_group_of_one_waits_for_its_disk() {
     assert_eq!(member.status().applied, 2);
 }
 
-/// §5.4.2: "Only log entries from the leader's current term are committed by counting replicas; once an entry from the current term
-/// has been committed in this way, then all prior entries are committed indirectly because of the Log Matching Property."
+/// §5.4.2: "Only log entries from the leader's current term are committed by counting replicas; once an entry
+/// from the current term has been committed in this way, then all prior entries are committed indirectly
+/// because of the Log Matching Property."
 #[test]
 fn only_entries_of_the_current_term_are_committed_by_counting() {
     let mut leader = Member::lone_leader(1, 3, &[1, 2]);
@@ -66,9 +68,10 @@ fn only_entries_of_the_current_term_are_committed_by_counting() {
     assert_eq!(leader.applied().into_keys().collect::<Vec<_>>(), [1, 2, 3]);
 }
 
-/// §5.3: the commit "also commits all preceding entries in the leader's log, including entries created by previous leaders".
+/// §5.3: the commit "also commits all preceding entries in the leader's log, including entries created by
+/// previous leaders".
 #[test]
-fn a_commit_takes_everything_before_with_it() {
+fn a_commit_includes_all_preceding_entries() {
     let logs: [&[Term]; 4] = [&[], &[2], &[1, 2], &[1]];
     for log in logs {
         let mut leader = Member::lone_leader(1, 3, log);
@@ -78,11 +81,11 @@ fn a_commit_takes_everything_before_with_it() {
     }
 }
 
-/// Figure 8 (a)–(d): an old entry on a majority is no committed entry, and may be overwritten.
+/// Figure 8 (a)–(d): an entry of an earlier term on a majority is not committed, and may be overwritten.
 #[test]
 fn figure_8_an_old_entry_on_a_majority_may_be_overwritten() {
-    let mut net = Net::remembering(&[(3, &[1, 2]), (2, &[1, 2]), (1, &[1]), (1, &[1]), (3, &[1, 3])]);
-    // (c): S1 leads term 4 and gets 2@2 to S3, and nothing further: its no-op reaches nobody.
+    let mut net = Net::with_logs(&[(3, &[1, 2]), (2, &[1, 2]), (1, &[1]), (1, &[1]), (3, &[1, 3])]);
+    // (c): S1 leads term 4 and replicates 2@2 to S3, but its no-op reaches no follower.
     for member in net.members.values_mut() {
         member.config.append_bytes_max = 0;
         member.crash(0, None);
@@ -90,7 +93,7 @@ fn figure_8_an_old_entry_on_a_majority_may_be_overwritten() {
     net.isolate(4);
     net.isolate(5);
     net.member(1).campaign();
-    carry(&mut net, |net, packet| match &packet.message {
+    settle_filtered(&mut net, |net, packet| match &packet.message {
         Message::AppendEntries { previous, entries, .. } => {
             let has_noop = entries.iter().any(|entry| entry.id.term == 4);
             !has_noop || !net.members[&packet.to].view.holds(*previous)
@@ -116,8 +119,8 @@ fn figure_8_an_old_entry_on_a_majority_may_be_overwritten() {
 
 /// Figure 8 (e): with an entry of its own term on a majority, S5 cannot win.
 #[test]
-fn figure_8_an_entry_of_the_own_term_on_a_majority_stays() {
-    let mut net = Net::remembering(&[(3, &[1, 2]), (2, &[1, 2]), (1, &[1]), (1, &[1]), (3, &[1, 3])]);
+fn figure_8_a_current_term_entry_on_a_majority_survives() {
+    let mut net = Net::with_logs(&[(3, &[1, 2]), (2, &[1, 2]), (1, &[1]), (1, &[1]), (3, &[1, 3])]);
     net.isolate(5);
     net.elect(1);
     net.heal();
@@ -129,31 +132,31 @@ fn figure_8_an_entry_of_the_own_term_on_a_majority_stays() {
     assert!(net.members.values().all(|member| member.disk.id_at(2) == Some(id(2, 2))));
 }
 
-/// Delivers everything that passes the filter until all is quiet; the rest is lost.
-fn carry(net: &mut Net, pass: impl Fn(&Net, &Packet) -> bool) {
+/// Delivers the messages that pass the filter and drops the rest, until none are left.
+fn settle_filtered(net: &mut Net, pass: impl Fn(&Net, &Packet) -> bool) {
     loop {
         net.members.values_mut().for_each(Member::persist_all);
         net.collect();
-        let Some(packet) = net.wires.pop_front() else { return };
+        let Some(packet) = net.in_flight.pop_front() else { return };
         if pass(net, &packet) {
             net.deliver(packet);
         }
     }
 }
 
-/// E18: the disk acknowledges an entry that was replaced meanwhile; the new one at that index does not count for it.
+/// E18: the completed write of an entry that has since been replaced does not make its replacement durable.
 #[test]
-fn an_acknowledged_write_of_a_replaced_entry_counts_for_nothing() {
-    // n1 leads term 1 and writes 2@1, slowly.
+fn a_completed_write_of_a_replaced_entry_does_not_count() {
+    // n1 leads term 1, and its write of 2@1 is pending.
     let mut member = Member::lone_leader(1, 1, &[]);
     member.step(n(2), matched(1, 1));
     member.propose("old");
-    assert_eq!(member.held.len(), 1);
+    assert_eq!(member.pending.len(), 1);
     // n3 leads term 2 and replaces it; then n1 leads term 3, with 2@2 and 3@3.
     member.step(n(3), append(2, id(1, 1), vec![crate::member::entry(2, 2)], 1));
-    let mut writes = member.held.len();
+    let mut writes = member.pending.len();
     assert_eq!(writes, 2);
-    // The vote that makes it leader again needs a write behind both: so all that can be early is the first.
+    // Becoming leader again needs a vote write after both of these, so only the first can complete early.
     member.persist();
     assert_eq!(member.status().applied, 1);
     assert!(!member.disk.holds(id(2, 2)));
@@ -163,12 +166,12 @@ fn an_acknowledged_write_of_a_replaced_entry_counts_for_nothing() {
         writes += 1;
         assert!(writes < 10);
     }
-    assert!(member.disk.holds(id(2, 2)), "what it leads with is durable");
+    assert!(member.disk.holds(id(2, 2)), "the new leader's log is durable");
 }
 
-/// Entries that are committed but not durable here are not applied here: the leader, too, can be the slow one.
+/// The leader may be the slow replica. It does not apply committed entries until they are durable locally.
 #[test]
-fn a_leader_applies_what_its_own_disk_has() {
+fn a_leader_applies_only_locally_durable_entries() {
     let mut leader = Member::lone_leader(1, 1, &[]);
     leader.propose("a");
     leader.step(n(2), matched(1, 2));
@@ -178,7 +181,7 @@ fn a_leader_applies_what_its_own_disk_has() {
     assert_eq!(leader.status().applied, 2);
 }
 
-/// Leader Append-Only (§5.3), and a leader that lost its term gives up what it could not commit.
+/// Leader Append-Only (§5.3) ends with the term: a deposed leader's uncommitted entries are overwritten.
 #[test]
 fn a_deposed_leaders_uncommitted_entries_are_replaced() {
     let mut net = Net::new(3);

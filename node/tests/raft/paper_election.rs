@@ -7,8 +7,8 @@ use ordeal_node::raft::{Config, Event, HardState, LogId, Message, Role, Term};
 use crate::disk::Disk;
 use crate::member::{Member, config, entries, id, n, voters};
 use crate::messages::{
-    append, conflict, heartbeat, heartbeat_reply, matched, part, part_reply, pre_vote, pre_vote_reply, vote,
-    vote_reply,
+    append, chunk, chunk_reply, conflict, heartbeat, heartbeat_reply, matched, pre_vote, pre_vote_reply,
+    vote, vote_reply,
 };
 use crate::net::Net;
 
@@ -20,10 +20,11 @@ fn when_servers_start_up_they_begin_as_followers() {
     assert_eq!((status.commit, status.applied, status.last), (0, 0, id(2, 7)));
 }
 
-/// §5.1: "If one server's current term is smaller than the other's, then it updates its current term to the larger value. If a
-/// candidate or leader discovers that its term is out of date, it immediately reverts to follower state."
+/// §5.1: "If one server's current term is smaller than the other's, then it updates its current term to the
+/// larger value. If a candidate or leader discovers that its term is out of date, it immediately reverts to
+/// follower state."
 #[test]
-fn a_larger_term_makes_everybody_a_follower_of_that_term() {
+fn a_higher_term_turns_every_role_into_a_follower() {
     let follower = || Member::lone(1, 1, &[1]);
     let candidate = || {
         let mut member = Member::lone(1, 0, &[]);
@@ -39,7 +40,7 @@ fn a_larger_term_makes_everybody_a_follower_of_that_term() {
         for (message, leads) in [
             (append(9, LogId::ZERO, vec![], 0), true),
             (heartbeat(9, 0, 1), true),
-            (part(9, id(5, 3), 4, 0, "ab"), true),
+            (chunk(9, id(5, 3), 4, 0, "ab"), true),
             (vote_reply(9, false), false),
             (Message::RequestVoteReply { term: 9, asked: 2, pre: true, granted: false }, false),
             (heartbeat_reply(9, 0), false),
@@ -62,7 +63,7 @@ fn a_stale_request_is_rejected_with_the_term_of_the_receiver() {
         (append(4, LogId::ZERO, entries(&[4]), 1), conflict(5, 0, LogId::ZERO)),
         (append(4, id(7, 4), vec![], 1), conflict(5, 7, id(1, 1))),
         (heartbeat(4, 1, 3), heartbeat_reply(5, 0)),
-        (part(4, id(9, 4), 2, 0, "ab"), part_reply(5, id(9, 4), 0, false)),
+        (chunk(4, id(9, 4), 2, 0, "ab"), chunk_reply(5, id(9, 4), 0, false)),
     ] {
         let mut member = Member::lone(1, 5, &[1]);
         member.step(n(2), message.clone());
@@ -71,15 +72,14 @@ fn a_stale_request_is_rejected_with_the_term_of_the_receiver() {
     }
 }
 
-/// §5.2: "If a follower receives no communication over a period of time called the election timeout, then it … begins an
-/// election": after more than the election timeout, and at most a quarter as long again. "Raft uses randomized election
-/// timeouts."
+/// §5.2: "If a follower receives no communication over a period of time called the election timeout, then it
+/// … begins an election". "Raft uses randomized election timeouts": here between 1 and 1.25 times the base.
 #[test]
 fn election_timeouts_are_random() {
     for (election_ticks, expected) in [(5, 6..=7), (25, 26..=31)] {
         let mut seen = BTreeSet::new();
         for (seed, own) in (0..200).flat_map(|seed| (1..=3).map(move |own| (seed, own))) {
-            let mut member = Member::lone_of(Config { seed, election_ticks, ..config(own, 3) }, 0, &[]);
+            let mut member = Member::lone_with(Config { seed, election_ticks, ..config(own, 3) }, 0, &[]);
             let ticks = (1..).find(|_| {
                 member.tick();
                 member.status().role != Role::Follower
@@ -90,11 +90,11 @@ fn election_timeouts_are_random() {
     }
 }
 
-/// §5.2: "A server remains in follower state as long as it receives valid RPCs from a leader": whichever they are, a part of a
-/// snapshot that takes long among them.
+/// §5.2: "A server remains in follower state as long as it receives valid RPCs from a leader". This includes
+/// the chunks of a long snapshot transfer.
 #[test]
-fn every_message_of_the_leader_holds_off_an_election() {
-    for message in [append(1, id(1, 1), vec![], 0), heartbeat(1, 0, 1), part(1, id(9, 1), 40, 0, "ab")] {
+fn every_leader_message_resets_the_election_timer() {
+    for message in [append(1, id(1, 1), vec![], 0), heartbeat(1, 0, 1), chunk(1, id(9, 1), 40, 0, "ab")] {
         let mut member = Member::lone(1, 1, &[1]);
         for _ in 0..20 {
             member.step(n(2), message.clone());
@@ -107,12 +107,12 @@ fn every_message_of_the_leader_holds_off_an_election() {
     }
 }
 
-/// Members share the seed of their group, and still do not all time out at once.
+/// Members share their group's seed, but must not all time out at once.
 #[test]
 fn members_with_one_seed_draw_different_timeouts() {
     let timeouts: BTreeSet<Vec<Role>> = (1..=5)
         .map(|own| {
-            let mut member = Member::lone_of(config(own, 5), 0, &[]);
+            let mut member = Member::lone_with(config(own, 5), 0, &[]);
             let roles = (0..100).map(|_| {
                 member.tick();
                 member.status().role
@@ -123,23 +123,24 @@ fn members_with_one_seed_draw_different_timeouts() {
     assert!(timeouts.len() > 1);
 }
 
-/// §5.2: "To begin an election, a follower increments its current term and transitions to candidate state. It then votes for
-/// itself and issues RequestVote RPCs in parallel to each of the other servers": when its own vote is durable.
+/// §5.2: "To begin an election, a follower increments its current term and transitions to candidate state. It
+/// then votes for itself and issues RequestVote RPCs in parallel to each of the other servers". The requests
+/// wait until its own vote is durable.
 #[test]
 fn a_candidate_votes_for_itself_durably_and_asks_all_others() {
     let mut member = Member::lone(2, 3, &[1, 3]);
     member.campaign();
-    member.fetch();
+    member.take_sent();
     member.step(n(3), pre_vote_reply(4, true));
     assert_eq!((member.status().role, member.status().term), (Role::Candidate, 4));
-    assert_eq!(member.fetch(), [], "nothing leaves before the vote is durable");
+    assert_eq!(member.take_sent(), [], "nothing is sent before the vote is durable");
     member.persist_all();
     assert_eq!(member.disk.hard_state, HardState { term: 4, vote: Some(n(2)) });
-    assert_eq!(member.fetch(), [(n(1), vote(4, id(2, 3))), (n(3), vote(4, id(2, 3)))]);
+    assert_eq!(member.take_sent(), [(n(1), vote(4, id(2, 3))), (n(3), vote(4, id(2, 3)))]);
 }
 
-/// §5.2: "A candidate wins an election if it receives votes from a majority of the servers in the full cluster for the same
-/// term", its own included.
+/// §5.2: "A candidate wins an election if it receives votes from a majority of the servers in the full
+/// cluster for the same term", its own included.
 #[test]
 fn a_majority_of_the_full_cluster_elects() {
     for (voters, grants, denials, role) in [
@@ -156,7 +157,7 @@ fn a_majority_of_the_full_cluster_elects() {
         (5, 1, 2, Role::Candidate),
         (5, 1, 3, Role::Follower),
     ] {
-        let mut member = Member::lone_of(config(1, voters), 0, &[]);
+        let mut member = Member::lone_with(config(1, voters), 0, &[]);
         member.campaign();
         (2..=voters).for_each(|other| member.step(n(other), pre_vote_reply(1, true)));
         member.persist_all();
@@ -167,17 +168,17 @@ fn a_majority_of_the_full_cluster_elects() {
     }
 }
 
-/// A voter counts once, however often its answer comes; an answer counts only in the term that was asked for.
+/// Duplicate votes count once, and a vote counts only in the term that it was requested for.
 #[test]
-fn an_answer_counts_once_and_in_its_own_term() {
-    let mut member = Member::lone_of(config(1, 5), 1, &[]);
+fn a_vote_counts_once_and_only_in_its_term() {
+    let mut member = Member::lone_with(config(1, 5), 1, &[]);
     member.campaign();
     for other in [2, 2, 2] {
         member.step(n(other), pre_vote_reply(2, true));
     }
     assert_eq!(member.status().role, Role::PreCandidate);
     member.step(n(3), pre_vote_reply(3, true));
-    assert_eq!(member.status().role, Role::PreCandidate, "nobody was asked about term 3");
+    assert_eq!(member.status().role, Role::PreCandidate, "no pre-vote was requested for term 3");
     member.step(n(3), pre_vote_reply(2, true));
     member.persist_all();
     assert_eq!(member.status().role, Role::Candidate);
@@ -204,7 +205,8 @@ fn a_follower_does_not_count_votes() {
     assert_eq!((member.status().role, member.status().leader), (Role::Follower, Some(n(3))));
 }
 
-/// §5.2: "Each server will vote for at most one candidate in a given term, on a first-come-first-served basis."
+/// §5.2: "Each server will vote for at most one candidate in a given term, on a first-come-first-served
+/// basis."
 #[test]
 fn each_server_votes_for_at_most_one_candidate_in_a_term() {
     for (voted, candidate, granted) in [
@@ -221,9 +223,9 @@ fn each_server_votes_for_at_most_one_candidate_in_a_term() {
     }
 }
 
-/// §5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate. … If the logs have last
-/// entries with different terms, then the log with the later term is more up-to-date. If the logs end with the same term, then
-/// whichever log is longer is more up-to-date." E9: as (term, index).
+/// §5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate. … If the
+/// logs have last entries with different terms, then the log with the later term is more up-to-date. If the
+/// logs end with the same term, then whichever log is longer is more up-to-date." E9: as (term, index).
 #[test]
 fn the_voter_denies_its_vote_to_an_older_log() {
     for (own, last, granted) in [
@@ -256,17 +258,18 @@ fn the_voter_denies_its_vote_to_an_older_log() {
 
 /// Figure 2: "Updated on stable storage before responding to RPCs".
 #[test]
-fn a_vote_leaves_when_it_is_durable() {
+fn a_vote_is_sent_only_when_durable() {
     let mut member = Member::lone(1, 0, &[]);
     member.step(n(2), vote(1, LogId::ZERO));
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     member.step(n(2), vote(1, LogId::ZERO));
-    assert_eq!(member.fetch(), [], "asked again, and still not durable");
+    assert_eq!(member.take_sent(), [], "asked again, and still not durable");
     member.persist_all();
-    assert_eq!(member.fetch(), [(n(2), vote_reply(1, true)), (n(2), vote_reply(1, true))]);
+    assert_eq!(member.take_sent(), [(n(2), vote_reply(1, true)), (n(2), vote_reply(1, true))]);
 }
 
-/// E14: nobody leads before its own vote is durable, however many others voted: it could lead the term twice.
+/// E14: a candidate cannot lead before its own vote is durable, however many others voted for it. After a
+/// crash it could otherwise lead the same term twice.
 #[test]
 fn a_candidate_leads_when_its_own_vote_is_durable() {
     let mut member = Member::lone(1, 1, &[]);
@@ -275,9 +278,9 @@ fn a_candidate_leads_when_its_own_vote_is_durable() {
     member.step(n(2), pre_vote_reply(2, true));
     member.step(n(2), vote_reply(2, true));
     member.step(n(3), vote_reply(2, true));
-    assert_eq!((member.status().role, member.held.len()), (Role::Candidate, 2));
+    assert_eq!((member.status().role, member.pending.len()), (Role::Candidate, 2));
     member.persist();
-    assert_eq!(member.status().role, Role::Candidate, "that was the entry");
+    assert_eq!(member.status().role, Role::Candidate, "the first write was the entry, not the vote");
     member.persist();
     assert_eq!(member.status().role, Role::Leader);
 }
@@ -295,21 +298,21 @@ fn a_restarted_voter_remembers_its_vote() {
 
 /// The vote is cleared only when the term increases.
 #[test]
-fn a_heartbeat_does_not_free_the_vote() {
+fn a_heartbeat_does_not_clear_the_vote() {
     let mut member = Member::lone(1, 0, &[]);
     member.step(n(2), vote(1, LogId::ZERO));
     member.step(n(2), heartbeat(1, 0, 1));
     (0..5).for_each(|_| member.tick());
-    member.fetch();
+    member.take_sent();
     member.step(n(3), vote(1, LogId::ZERO));
     let sent = member.flush();
     assert!(sent.contains(&(n(3), vote_reply(1, false))), "{sent:?}");
     assert_eq!(member.vote(), Some(n(2)));
 }
 
-/// §5.2: "If the leader's term … is at least as large as the candidate's current term, then the candidate recognizes the leader as
-/// legitimate and returns to follower state. If the term in the RPC is smaller …, then the candidate rejects the RPC and continues
-/// in candidate state."
+/// §5.2: "If the leader's term … is at least as large as the candidate's current term, then the candidate
+/// recognizes the leader as legitimate and returns to follower state. If the term in the RPC is smaller …,
+/// then the candidate rejects the RPC and continues in candidate state."
 #[test]
 fn a_candidate_recognizes_a_leader_of_its_own_term() {
     for (term, role) in [(1, Role::Candidate), (2, Role::Follower), (3, Role::Follower)] {
@@ -339,9 +342,10 @@ fn a_candidate_times_out_and_starts_a_new_election() {
     }
 }
 
-/// A candidate's time begins when its own vote is durable, and so its requests leave: a slow disk takes nothing of it.
+/// A candidate's timeout starts when its vote is durable and its requests are sent, so a slow disk does not
+/// shorten it.
 #[test]
-fn a_candidate_waits_for_votes_from_when_it_asked() {
+fn a_candidates_timeout_starts_when_its_requests_are_sent() {
     for slow_ticks in [0, 4, 20] {
         let mut member = Member::lone(1, 0, &[]);
         member.campaign();
@@ -355,54 +359,55 @@ fn a_candidate_waits_for_votes_from_when_it_asked() {
     }
 }
 
-/// "Raft … retr[ies] indefinitely" (§5.5): whoever asks, before the term or in it, asks again with each heartbeat's time.
+/// "Raft … retr[ies] indefinitely" (§5.5): pre-vote and vote requests are resent every heartbeat interval.
 #[test]
-fn who_wants_votes_asks_again() {
+fn vote_requests_are_retransmitted() {
     let requests = |member: &mut Member, expected: &Message| {
         let sent = member.flush();
         sent.iter().filter(|(_, message)| message == expected).count()
     };
-    let mut member = Member::lone_of(Config::new(n(1), voters(3), 1), 0, &[]);
+    let mut member = Member::lone_with(Config::new(n(1), voters(3), 1), 0, &[]);
     member.campaign();
     assert_eq!(requests(&mut member, &pre_vote(1, LogId::ZERO)), 2);
     (0..20).for_each(|_| member.tick());
-    assert_eq!(requests(&mut member, &pre_vote(1, LogId::ZERO)), 8, "twice two in ten ticks");
+    assert_eq!(requests(&mut member, &pre_vote(1, LogId::ZERO)), 8, "two peers, twice per ten ticks");
     member.step(n(2), pre_vote_reply(1, true));
     assert_eq!(requests(&mut member, &vote(1, LogId::ZERO)), 2);
     (0..20).for_each(|_| member.tick());
     assert_eq!(requests(&mut member, &vote(1, LogId::ZERO)), 8);
     member.step(n(2), vote_reply(1, true));
-    assert_eq!(member.status().role, Role::Leader, "the answer to any of them");
+    assert_eq!(member.status().role, Role::Leader, "a reply to any copy counts");
     (0..20).for_each(|_| member.tick());
     assert_eq!(requests(&mut member, &vote(1, LogId::ZERO)), 0);
 }
 
-/// Nothing is asked that is not durable yet, and so nothing piles up behind a slow disk.
+/// Retransmission starts only once the vote is durable, so requests do not pile up behind a slow disk.
 #[test]
-fn a_candidate_asks_again_only_when_its_own_vote_is_durable() {
-    let mut member = Member::lone_of(Config::new(n(1), voters(3), 1), 0, &[]);
+fn a_candidate_retransmits_only_once_its_vote_is_durable() {
+    let mut member = Member::lone_with(Config::new(n(1), voters(3), 1), 0, &[]);
     member.campaign();
     member.step(n(2), pre_vote_reply(1, true));
-    member.fetch();
+    member.take_sent();
     (0..20).for_each(|_| member.tick());
-    assert_eq!(member.fetch(), []);
+    assert_eq!(member.take_sent(), []);
     member.persist_all();
-    assert_eq!(member.fetch(), [(n(2), vote(1, LogId::ZERO)), (n(3), vote(1, LogId::ZERO))]);
+    assert_eq!(member.take_sent(), [(n(2), vote(1, LogId::ZERO)), (n(3), vote(1, LogId::ZERO))]);
 }
 
-/// Who asks again and again for the vote that it has got does not hold off the next election.
+/// A candidate that keeps requesting a vote that it already has must not delay the next election.
 #[test]
-fn a_vote_given_again_is_no_new_patience() {
+fn a_repeated_vote_does_not_reset_the_election_timer() {
     let mut member = Member::lone(1, 0, &[]);
     let started = (1..=8).find(|_| {
         member.step(n(2), vote(1, LogId::ZERO));
         member.tick();
         member.status().role == Role::PreCandidate
     });
-    assert!(started.is_some(), "no election in spite of silence");
+    assert!(started.is_some(), "no election started despite the lack of a leader");
 }
 
-/// §5.2: "split votes are rare and … resolved quickly": a few timeouts, for any seed, when all start at once.
+/// §5.2: "split votes are rare and … resolved quickly". Even when all members start at once, every seed needs
+/// only a few terms.
 #[test]
 fn split_votes_are_resolved() {
     for seed in 0..50 {
@@ -423,7 +428,7 @@ fn a_quiet_group_keeps_its_leader() {
     assert_eq!(net.leaders(), [(n(leader), term)]);
 }
 
-/// Changes of role, term and leader come as events, each once.
+/// Each change of role, term or leader produces one event.
 #[test]
 fn role_changes_are_events() {
     let mut member = Member::lone(1, 0, &[]);

@@ -1,11 +1,11 @@
-//! §6 and thesis chapter 4: how the members of a group change.
+//! §6 and thesis chapter 4: membership changes.
 
 use ordeal_node::raft::{Change, ChangeError, Changing, Entry, Membership, Message, Payload, Role, Unfit};
 
 use crate::disk::Disk;
 use crate::member::{Member, config, entry, id, n, voters};
 use crate::messages::{
-    append, heartbeat, matched, part, part_reply, pre_vote, pre_vote_reply, vote, vote_reply,
+    append, chunk, chunk_reply, heartbeat, matched, pre_vote, pre_vote_reply, vote, vote_reply,
 };
 use crate::net::Net;
 
@@ -17,9 +17,9 @@ pub fn remove(number: u32) -> Change {
     Change::Remove { node: n(number) }
 }
 
-/// A leader of `count` voters in term 2 whose no-op at index 1 is committed, alone in the test.
+/// A lone leader of `count` voters in term 2, whose no-op at index 1 is committed.
 fn leader(count: u32) -> Member {
-    let mut member = Member::lone_of(config(1, count), 1, &[]);
+    let mut member = Member::lone_with(config(1, count), 1, &[]);
     member.campaign();
     member.grant_votes();
     (2..=count).for_each(|other| member.step(n(other), matched(2, 1)));
@@ -38,7 +38,8 @@ fn members(member: &Member) -> String {
     member.raft.membership().to_string()
 }
 
-/// §6: "a server always uses the latest configuration in its log, regardless of whether the entry is committed".
+/// §6: "a server always uses the latest configuration in its log, regardless of whether the entry is
+/// committed".
 #[test]
 fn the_latest_configuration_in_the_log_is_in_effect() {
     let mut member = leader(3);
@@ -53,7 +54,7 @@ fn the_latest_configuration_in_the_log_is_in_effect() {
 }
 
 /// §6: "Agreement (for elections and entry commitment) requires separate majorities from both the old and new
-/// configurations": here both of n1 and n2, and two of three.
+/// configurations". Here that is both of n1 and n2, and two of the three.
 #[test]
 fn entries_need_a_majority_of_both_halves() {
     let mut member = leader(2);
@@ -64,7 +65,7 @@ fn entries_need_a_majority_of_both_halves() {
     member.flush();
     assert_eq!(members(&member), "n1 n2 n3 (from n1 n2)");
     member.step(n(3), matched(2, 3));
-    assert_eq!(member.status().commit, 2, "a majority of the new half alone");
+    assert_eq!(member.status().commit, 2, "only the new half has a majority");
     member.step(n(2), matched(2, 3));
     assert_eq!(member.status().commit, 3);
 }
@@ -82,8 +83,8 @@ fn leaders_need_a_majority_of_both_halves() {
         let mut member = Member::new(config(1, 2), disk());
         assert_eq!(members(&member), "n1 n2 n3 (from n1 n2)");
         member.campaign();
-        let asked: Vec<u32> = member.fetch().iter().map(|(to, _)| to.0).collect();
-        assert_eq!(asked, [2, 3], "everybody who votes is asked");
+        let asked: Vec<u32> = member.take_sent().iter().map(|(to, _)| to.0).collect();
+        assert_eq!(asked, [2, 3], "all voters are asked");
         [2, 3].into_iter().for_each(|other| member.step(n(other), pre_vote_reply(3, true)));
         member.persist_all();
         votes.iter().for_each(|&voter| member.step(n(voter), vote_reply(3, true)));
@@ -91,7 +92,7 @@ fn leaders_need_a_majority_of_both_halves() {
     }
 }
 
-/// §6: reads and CheckQuorum count as elections do.
+/// §6: reads and CheckQuorum use the same joint quorum as elections.
 #[test]
 fn a_leader_that_hears_only_one_half_steps_down_and_confirms_no_read() {
     let mut member = leader(2);
@@ -110,8 +111,8 @@ fn a_leader_that_hears_only_one_half_steps_down_and_confirms_no_read() {
     assert_eq!((member.status().role, member.answered.len()), (Role::Follower, 0));
 }
 
-/// §6: "Once C_old,new has been committed … it is now safe for the leader to create a log entry describing C_new and replicate
-/// it to the cluster": by itself.
+/// §6: "Once C_old,new has been committed … it is now safe for the leader to create a log entry describing
+/// C_new and replicate it to the cluster". The leader does so automatically.
 #[test]
 fn the_leader_leaves_the_joint_configuration_when_it_is_committed() {
     let mut net = Net::new(3);
@@ -126,16 +127,16 @@ fn the_leader_leaves_the_joint_configuration_when_it_is_committed() {
     assert_eq!(net.member(1).status().commit, commit + 1);
 }
 
-/// "Either … leader can complete": one that finds a joint configuration in its log ends it.
+/// A new leader that finds a joint configuration in its log completes the change.
 #[test]
-fn a_new_leader_ends_what_an_old_one_began() {
+fn a_new_leader_completes_its_predecessors_change() {
     let mut net = Net::new(3);
     net.elect(1);
     change(net.member(1), &remove(3)).expect("a change");
     net.member(1).persist_all();
     net.collect();
-    while let Some(packet) = net.wires.pop_front() {
-        net.deliver(packet); // to the others, whose answers are lost
+    while let Some(packet) = net.in_flight.pop_front() {
+        net.deliver(packet); // The followers' replies are lost.
     }
     net.member(1).crash(0, None);
     assert_eq!(members(net.member(2)), "n1 n2 (from n1 n2 n3)");
@@ -144,8 +145,9 @@ fn a_new_leader_ends_what_an_old_one_began() {
     assert_eq!((members(net.member(1)), members(net.member(2))), ("n1 n2".to_owned(), "n1 n2".to_owned()));
 }
 
-/// Thesis §4.2.1: new servers join "as non-voting members": entries are replicated to them, "but they are not yet counted
-/// towards majorities for voting or commitment purposes", until they have "caught up with the rest of the cluster".
+/// Thesis §4.2.1: new servers join "as non-voting members": entries are replicated to them, "but they are not
+/// yet counted towards majorities for voting or commitment purposes", until they have "caught up with the
+/// rest of the cluster".
 #[test]
 fn a_new_server_votes_when_it_has_caught_up() {
     let mut net = Net::with(3, |config| config.promotion_lag_entries = 2);
@@ -158,7 +160,7 @@ fn a_new_server_votes_when_it_has_caught_up() {
     net.isolate(4);
     change(net.member(1), &add(4)).expect("a change");
     net.ticks(50);
-    assert_eq!(members(net.member(1)), "n1 n2 n3, learners n4", "it answers nothing");
+    assert_eq!(members(net.member(1)), "n1 n2 n3, learners n4", "n4 has not replied");
     assert_eq!(change(net.member(1), &add(4)), Ok(Changing::UnderWay));
     net.isolate(3);
     net.member(1).propose("y");
@@ -175,12 +177,13 @@ fn a_new_server_votes_when_it_has_caught_up() {
     assert_eq!(machine, net.member(1).machine);
 }
 
-/// The same, where what it lacks is in a snapshot by now: the group would wait for the whole of that, however few entries it are.
+/// A learner that needs a snapshot is not promoted, however few entries it lacks. The group would have to
+/// wait for the whole transfer.
 #[test]
-fn who_needs_a_snapshot_has_not_caught_up() {
+fn a_learner_that_needs_a_snapshot_is_not_promoted() {
     let mut config = config(1, 1);
     (config.promotion_lag_entries, config.trailing_entries) = (100, 0);
-    let mut member = Member::lone_of(config, 1, &[]);
+    let mut member = Member::lone_with(config, 1, &[]);
     member.campaign();
     member.persist_all();
     change(&mut member, &add(2)).expect("a change");
@@ -194,11 +197,11 @@ fn who_needs_a_snapshot_has_not_caught_up() {
     assert_eq!(member.status().first, last.index + 1, "the log is in the snapshot");
     member.step(n(2), matched(2, 5));
     assert_eq!(members(&member), "n1, learners n2");
-    member.step(n(2), part_reply(2, last, 0, true));
+    member.step(n(2), chunk_reply(2, last, 0, true));
     assert_eq!(members(&member), "n1 n2 (from n1)", "the snapshot is installed");
 }
 
-/// A learner that is to stay one, and a second thought.
+/// A permanent learner is promoted only on request.
 #[test]
 fn a_learner_stays_one_until_it_is_added_as_a_voter() {
     let mut net = Net::new(1);
@@ -217,9 +220,9 @@ fn a_learner_stays_one_until_it_is_added_as_a_voter() {
     assert_eq!(change(net.member(1), &learner), Err(ChangeError::Unfit(Unfit::IsVoter(n(2)))));
 }
 
-/// An acknowledgement counts if it is a voter's.
+/// Only voters' acknowledgements and votes count.
 #[test]
-fn answers_of_learners_and_strangers_count_for_nothing() {
+fn replies_from_learners_and_non_members_do_not_count() {
     let mut member = leader(3);
     change(&mut member, &add(4)).expect("a change");
     member.flush();
@@ -236,29 +239,33 @@ fn answers_of_learners_and_strangers_count_for_nothing() {
     assert_eq!(candidate.status().role, Role::Candidate);
 }
 
-/// §6: "the leader steps down (returns to follower state) once it has committed the C_new log entry. This means that there will be
-/// a period of time … when it is managing a cluster that does not include itself; it replicates log entries but does not count
-/// itself in majorities."
+/// §6: "the leader steps down (returns to follower state) once it has committed the C_new log entry. This
+/// means that there will be a period of time … when it is managing a cluster that does not include itself; it
+/// replicates log entries but does not count itself in majorities."
 #[test]
 fn a_leader_that_is_not_in_c_new_steps_down_when_it_is_committed() {
     let mut member = leader(3);
     change(&mut member, &remove(1)).expect("a change");
     member.flush();
     member.step(n(2), matched(2, 2));
-    assert_eq!(member.status().commit, 1, "one of two is no majority of the new half");
+    assert_eq!(member.status().commit, 1, "one of two is not a majority of the new half");
     member.step(n(3), matched(2, 2));
     member.flush();
     assert_eq!((members(&member).as_str(), member.status().commit), ("n2 n3", 2));
     member.step(n(2), matched(2, 3));
-    assert_eq!((member.status().commit, member.status().role), (2, Role::Leader), "itself does not count");
-    member.fetch();
+    assert_eq!(
+        (member.status().commit, member.status().role),
+        (2, Role::Leader),
+        "the leader does not count itself"
+    );
+    member.take_sent();
     member.step(n(3), matched(2, 3));
     assert_eq!((member.status().commit, member.status().role), (3, Role::Follower));
     let asked =
-        member.fetch().into_iter().filter(|(_, message)| matches!(message, Message::TimeoutNow { .. }));
-    assert_eq!(asked.count(), 1, "and asks somebody to campaign at once");
+        member.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::TimeoutNow { .. }));
+    assert_eq!(asked.count(), 1, "it sends TimeoutNow to one follower");
     (0..100).for_each(|_| member.tick());
-    assert_eq!(member.status().role, Role::Follower, "it is no voter any more");
+    assert_eq!(member.status().role, Role::Follower, "it is no longer a voter");
 }
 
 /// The others do not wait for an election timeout.
@@ -271,12 +278,12 @@ fn after_the_leader_is_removed_another_leads_at_once() {
     let leaders = net.leaders();
     assert!(leaders.len() == 1 && leaders[0].0 != n(1), "{leaders:?}");
     net.ticks(100);
-    assert_eq!(net.leaders(), leaders, "and nobody disturbs it");
+    assert_eq!(net.leaders(), leaders, "the new leader is not disrupted");
 }
 
 /// §6: "removed servers (those not in C_new) can disrupt the cluster": not with pre-vote and stickiness (E3).
 #[test]
-fn a_removed_server_disrupts_nobody() {
+fn a_removed_server_does_not_disrupt_the_group() {
     let mut net = Net::new(3);
     net.elect(1);
     net.isolate(3);
@@ -289,12 +296,12 @@ fn a_removed_server_disrupts_nobody() {
     net.member(3).crash(0, None);
     net.ticks(200);
     assert_eq!(net.leaders(), [(n(1), 1)]);
-    assert_eq!(net.member(3).status().term, 1, "it asked in vain");
+    assert_eq!(net.member(3).status().term, 1, "its pre-votes failed");
 }
 
 /// E2 (Ongaro, raft-dev 2015-07-10): no change before an entry of the leader's own term is committed.
 #[test]
-fn no_change_before_an_entry_of_the_own_term_is_committed() {
+fn no_change_before_a_current_term_entry_is_committed() {
     let mut member = Member::lone_leader(1, 2, &[1]);
     assert_eq!(change(&mut member, &remove(3)), Err(ChangeError::Busy));
     member.step(n(2), matched(2, 1));
@@ -303,7 +310,7 @@ fn no_change_before_an_entry_of_the_own_term_is_committed() {
     assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay));
 }
 
-/// Thesis §4.1, and §6 here: one at a time. The same wish again is harmless.
+/// Thesis §4.1 and §6: one change at a time. Repeating a request is idempotent.
 #[test]
 fn one_change_at_a_time() {
     let mut member = leader(3);
@@ -318,15 +325,15 @@ fn one_change_at_a_time() {
     member.flush();
     member.step(n(2), matched(2, 3));
     assert_eq!(change(&mut member, &remove(3)), Ok(Changing::Done));
-    assert_eq!(change(&mut member, &remove(9)), Ok(Changing::Done), "nobody is there to be removed");
+    assert_eq!(change(&mut member, &remove(9)), Ok(Changing::Done), "removing a non-member is a no-op");
     assert_eq!(change(&mut member, &add(4)), Ok(Changing::UnderWay));
     assert_eq!(member.terms().len(), 4);
     let mut follower = Member::lone(1, 1, &[]);
     assert_eq!(change(&mut follower, &add(4)), Err(ChangeError::NotLeader { leader: None }));
 }
 
-/// Thesis §4.1: "a log entry … can be removed … in this case a server must be prepared to fall back to the previous
-/// configuration in its log" (E10).
+/// Thesis §4.1: "a log entry … can be removed … in this case a server must be prepared to fall back to the
+/// previous configuration in its log" (E10).
 #[test]
 fn a_truncated_configuration_is_rolled_back() {
     let mut net = Net::new(3);
@@ -342,15 +349,16 @@ fn a_truncated_configuration_is_rolled_back() {
     assert_eq!(net.member(1).status().leader, Some(n(2)));
 }
 
-/// Thesis §4.1: servers "process incoming RPC requests without consulting their current configurations": "a server accepts
-/// AppendEntries requests from a leader that is not part of the server's latest configuration", and "grants its vote to a candidate
-/// that is not part of the server's latest configuration".
+/// Thesis §4.1: servers "process incoming RPC requests without consulting their current configurations": "a
+/// server accepts AppendEntries requests from a leader that is not part of the server's latest
+/// configuration", and "grants its vote to a candidate that is not part of the server's latest
+/// configuration".
 #[test]
-fn requests_of_those_who_are_no_members_are_answered() {
+fn requests_from_non_members_are_answered() {
     for bootstrap in [voters(3), Membership::default()] {
         let mut config = config(1, 3);
         config.bootstrap = bootstrap.into();
-        let mut member = Member::lone_of(config, 1, &[]);
+        let mut member = Member::lone_with(config, 1, &[]);
         member.step(n(7), pre_vote(2, id(0, 0)));
         member.step(n(7), vote(2, id(0, 0)));
         assert_eq!(member.flush(), [(n(7), pre_vote_reply(2, true)), (n(7), vote_reply(2, true))]);
@@ -360,9 +368,9 @@ fn requests_of_those_who_are_no_members_are_answered() {
     }
 }
 
-/// E17 (hashicorp/raft #398, etcd db54973): who does not vote does not campaign, also when told to.
+/// E17 (hashicorp/raft #398, etcd db54973): a non-voter never campaigns, even on TimeoutNow.
 #[test]
-fn learners_and_those_who_know_no_group_never_campaign() {
+fn learners_and_unconfigured_nodes_never_campaign() {
     let mut net = Net::new(1);
     net.elect(1);
     net.join(2);
@@ -381,10 +389,11 @@ fn learners_and_those_who_know_no_group_never_campaign() {
     }
 }
 
-/// Thesis §4.2.2: "a server that is not part of its own latest configuration should still start new elections, as it might still
-/// be needed until the C_new entry is committed … It does not count its own vote".
+/// Thesis §4.2.2: "a server that is not part of its own latest configuration should still start new
+/// elections, as it might still be needed until the C_new entry is committed … It does not count its own
+/// vote".
 #[test]
-fn a_removed_server_campaigns_until_it_knows_that_it_is_over() {
+fn a_removed_server_campaigns_until_its_removal_is_committed() {
     let mut leader = leader(2);
     change(&mut leader, &remove(1)).expect("a change");
     leader.flush();
@@ -393,7 +402,7 @@ fn a_removed_server_campaigns_until_it_knows_that_it_is_over() {
     assert_eq!((members(&leader).as_str(), leader.status().commit), ("n2", 2));
     leader.crash(0, None);
     leader.campaign();
-    assert_eq!(leader.status().role, Role::PreCandidate, "alone its vote is none");
+    assert_eq!(leader.status().role, Role::PreCandidate, "its own vote does not count");
     leader.step(n(2), pre_vote_reply(3, true));
     leader.persist_all();
     leader.step(n(2), vote_reply(3, true));
@@ -405,7 +414,8 @@ fn a_removed_server_campaigns_until_it_knows_that_it_is_over() {
     assert_eq!(leader.status().role, Role::Follower);
 }
 
-/// §7: a snapshot holds "the latest configuration in the log as of last included index", and so does what is sent of it.
+/// §7: a snapshot holds "the latest configuration in the log as of last included index", and so does
+/// InstallSnapshot.
 #[test]
 fn a_snapshot_carries_the_configuration() {
     let mut net = Net::with(2, |config| config.trailing_entries = 0);
@@ -432,12 +442,13 @@ fn a_snapshot_carries_the_configuration() {
     }
 }
 
-/// A node that joins knows its group from the log, and takes no snapshot before: it would say that nobody belongs to it.
+/// A joining node learns the configuration from the log. A snapshot taken before then would record an empty
+/// one.
 #[test]
-fn who_knows_no_group_takes_no_snapshot() {
+fn an_unconfigured_node_takes_no_snapshot() {
     let mut config = config(4, 3);
     config.bootstrap = Membership::default().into();
-    let mut member = Member::lone_of(config, 1, &[1, 1]);
+    let mut member = Member::lone_with(config, 1, &[1, 1]);
     member.step(n(1), heartbeat(1, 2, 1));
     member.flush();
     assert_eq!(member.status().applied, 2);
@@ -451,32 +462,32 @@ fn who_knows_no_group_takes_no_snapshot() {
     assert_eq!(member.status().snapshot, id(3, 1));
 }
 
-/// A membership that cannot be is no reason to believe the rest.
+/// A message with an invalid configuration is ignored entirely.
 #[test]
-fn an_unsound_configuration_is_not_taken() {
+fn an_invalid_configuration_is_rejected() {
     let mut member = Member::lone(1, 1, &[]);
-    let nobody = Entry { id: id(1, 1), payload: Payload::Membership(Membership::default().into()) };
-    member.step(n(2), append(1, id(0, 0), vec![nobody], 1));
+    let empty = Entry { id: id(1, 1), payload: Payload::Membership(Membership::default().into()) };
+    member.step(n(2), append(1, id(0, 0), vec![empty], 1));
     let Message::InstallSnapshot { term, last, total_bytes, offset, data, .. } =
-        part(1, id(5, 1), 2, 0, "ab")
+        chunk(1, id(5, 1), 2, 0, "ab")
     else {
-        panic!("a part")
+        panic!("expected InstallSnapshot")
     };
     let membership = voters(16).into();
     member.step(n(2), Message::InstallSnapshot { term, last, membership, total_bytes, offset, data });
     assert_eq!((member.flush().len(), member.terms().len()), (0, 0));
 }
 
-/// With one of three gone another was removed: what was left had no majority, and no way back.
+/// With one of three voters down, removing another would leave the group without a majority for good.
 #[test]
-fn nobody_is_removed_without_whom_nothing_could_be_decided() {
+fn a_removal_that_would_lose_the_quorum_is_refused() {
     let mut net = Net::new(3);
     net.elect(1);
     net.isolate(3);
     net.ticks(6);
     assert_eq!(net.member(1).raft.change_members(&remove(2)), Err(ChangeError::Busy));
     assert_eq!(net.member(1).raft.change_members(&remove(3)), Ok(Changing::UnderWay));
-    // Nor is one whose connection was closed a moment ago waited for.
+    // A voter whose connection has just closed also counts as down.
     let mut net = Net::new(3);
     net.elect(1);
     net.member(1).raft.leader_unreachable(n(3));

@@ -6,44 +6,44 @@ use crate::member::{Member, id, n};
 use crate::messages::{append, heartbeat, heartbeat_reply, pre_vote, pre_vote_reply, vote, vote_reply};
 use crate::net::Net;
 
-/// Thesis §9.6: "a candidate only increments its term if it first learns from a majority of the cluster that they would be
-/// willing to grant the candidate their votes".
+/// Thesis §9.6: "a candidate only increments its term if it first learns from a majority of the cluster that
+/// they would be willing to grant the candidate their votes".
 #[test]
 fn a_member_alone_never_raises_its_term() {
     let mut member = Member::lone(1, 3, &[3]);
     (0..1_000).for_each(|_| member.tick());
     assert_eq!((member.status().role, member.status().term), (Role::PreCandidate, 3));
-    assert_eq!(member.held.len(), 0, "nothing was worth a write");
+    assert_eq!(member.pending.len(), 0, "nothing was written");
 }
 
-/// A pre-vote changes nothing at the voter, and is given to as many as ask.
+/// A pre-vote changes no state on the voter, and can be granted to several candidates.
 #[test]
-fn a_pre_vote_promises_nothing() {
+fn a_pre_vote_is_not_binding() {
     let mut member = Member::lone(1, 3, &[3]);
     for candidate in [2, 3] {
         member.step(n(candidate), pre_vote(4, id(1, 3)));
-        assert_eq!(member.fetch(), [(n(candidate), pre_vote_reply(4, true))]);
+        assert_eq!(member.take_sent(), [(n(candidate), pre_vote_reply(4, true))]);
     }
-    assert_eq!((member.status().term, member.vote(), member.held.len()), (3, None, 0));
+    assert_eq!((member.status().term, member.vote(), member.pending.len()), (3, None, 0));
 }
 
-/// A pre-candidate behind in its term learns so from the answer.
+/// A pre-candidate with a stale term learns the current one from the reply.
 #[test]
 fn a_pre_vote_in_an_old_term_is_answered_with_the_new_one() {
     let mut member = Member::lone(1, 7, &[]);
     member.step(n(2), pre_vote(4, id(9, 3)));
     let reply = Message::RequestVoteReply { term: 7, asked: 4, pre: true, granted: false };
-    assert_eq!(member.fetch(), [(n(2), reply.clone())]);
+    assert_eq!(member.take_sent(), [(n(2), reply.clone())]);
     let mut candidate = Member::lone(2, 3, &[]);
     candidate.campaign();
     candidate.step(n(1), reply);
     assert_eq!((candidate.status().role, candidate.status().term), (Role::Follower, 7));
 }
 
-/// Thesis §4.2.3: "if a server receives a RequestVote request within the minimum election timeout of hearing from a current
-/// leader, it does not update its term or grant its vote".
+/// Thesis §4.2.3: "if a server receives a RequestVote request within the minimum election timeout of hearing
+/// from a current leader, it does not update its term or grant its vote".
 #[test]
-fn who_hears_a_leader_ignores_votes() {
+fn a_replica_with_a_live_leader_ignores_vote_requests() {
     for ticks in 0..=5 {
         let mut member = Member::lone(1, 1, &[]);
         member.step(n(3), heartbeat(1, 0, 1));
@@ -56,12 +56,12 @@ fn who_hears_a_leader_ignores_votes() {
     }
     let mut leader = Member::lone_leader(1, 2, &[]);
     leader.step(n(2), vote(3, id(9, 2)));
-    assert_eq!((leader.status().role, leader.status().term, leader.fetch().len()), (Role::Leader, 2, 0));
+    assert_eq!((leader.status().role, leader.status().term, leader.take_sent().len()), (Role::Leader, 2, 0));
 }
 
 /// Only the current leader or a granted vote resets the election timer.
 #[test]
-fn an_old_leader_does_not_hold_off_an_election() {
+fn a_stale_leader_does_not_delay_an_election() {
     let mut member = Member::lone(1, 5, &[5]);
     let started = (1..=10).any(|_| {
         member.step(n(2), heartbeat(4, 0, 1));
@@ -73,8 +73,8 @@ fn an_old_leader_does_not_hold_off_an_election() {
     assert!(started, "no election in twice the election timeout");
 }
 
-/// Thesis §6.2: "a leader in Raft steps down if an election timeout elapses without a successful round of heartbeats to a
-/// majority of its cluster".
+/// Thesis §6.2: "a leader in Raft steps down if an election timeout elapses without a successful round of
+/// heartbeats to a majority of its cluster".
 #[test]
 fn a_leader_that_hears_no_majority_steps_down() {
     let mut net = Net::new(5);
@@ -85,13 +85,13 @@ fn a_leader_that_hears_no_majority_steps_down() {
     assert!(net.leads(1), "three of five are a majority");
     net.isolate(3);
     net.ticks(5);
-    assert!(!net.leads(1), "two of five are none");
-    assert_eq!(net.member(1).status().term, 1, "and it gave up without a new term");
+    assert!(!net.leads(1), "two of five are not a majority");
+    assert_eq!(net.member(1).status().term, 1, "it steps down without raising the term");
 }
 
-/// E5 (the Cloudflare outage): a leader whom nobody can answer steps down, and another one is elected.
+/// E5 (the Cloudflare outage): a leader that receives no replies steps down, and another is elected.
 #[test]
-fn a_leader_that_is_heard_but_does_not_hear_steps_down() {
+fn a_leader_that_can_send_but_not_receive_steps_down() {
     let mut net = Net::new(3);
     net.elect(1);
     net.cut_one_way(2, 1);
@@ -101,9 +101,9 @@ fn a_leader_that_is_heard_but_does_not_hear_steps_down() {
     assert_eq!(net.leaders().len(), 1, "{:?}", net.leaders());
 }
 
-/// E3, E5: a member that was cut off comes back without disturbing the leader, also when only one link is cut.
+/// E3, E5: a partitioned member does not disrupt the leader, on rejoining or while a single link is cut.
 #[test]
-fn a_member_that_was_cut_off_comes_back_quietly() {
+fn a_partitioned_member_rejoins_without_disruption() {
     let mut net = Net::new(3);
     net.elect(1);
     net.isolate(3);
@@ -117,12 +117,12 @@ fn a_member_that_was_cut_off_comes_back_quietly() {
     assert_eq!(net.leaders(), [(n(1), 1)], "the others hear the leader, and would not vote");
 }
 
-/// E4 (etcd 2017–18): one at a higher term, whom stickiness keeps from being elected, is not lost: its answers to the leader
-/// carry its term.
+/// E4 (etcd 2017–18): stickiness keeps a member with a higher term from being elected, but it can still
+/// rejoin, because its replies to the leader carry its term.
 #[test]
-fn a_member_at_a_higher_term_finds_its_way_back() {
+fn a_member_with_a_higher_term_rejoins() {
     let log: &[u64] = &[1];
-    let mut net = Net::remembering(&[(1, log), (1, log), (9, log)]);
+    let mut net = Net::with_logs(&[(1, log), (1, log), (9, log)]);
     net.isolate(3);
     net.elect(1);
     net.heal();
@@ -135,15 +135,15 @@ fn a_member_at_a_higher_term_finds_its_way_back() {
     assert_eq!(all, vec![(term, Some(n(leader))); 3]);
 }
 
-/// Both answers that E4 needs say the term, and confirm nothing.
+/// The reply that E4 needs carries the term, but confirms no heartbeat round.
 #[test]
-fn the_answer_to_an_old_leader_confirms_nothing() {
+fn a_reply_to_a_stale_leader_confirms_nothing() {
     let mut member = Member::lone(1, 9, &[1]);
     member.step(n(2), heartbeat(5, 0, 77));
-    assert_eq!(member.fetch(), [(n(2), heartbeat_reply(9, 0))]);
+    assert_eq!(member.take_sent(), [(n(2), heartbeat_reply(9, 0))]);
 }
 
-/// E19: who starts again campaigns in time, also as the only one left with the newest log.
+/// E19: a restarted member campaigns within a timeout, even if it is the only one with the newest log.
 #[test]
 fn a_restarted_group_elects_in_time() {
     let mut net = Net::new(3);
@@ -157,16 +157,15 @@ fn a_restarted_group_elects_in_time() {
     assert_eq!(net.leaders().len(), 1);
 }
 
-/// An election does not wait for unresponsive voters.
 #[test]
-fn an_election_does_not_wait_for_the_silent() {
+fn an_election_does_not_wait_for_unresponsive_voters() {
     let mut net = Net::new(3);
     net.isolate(3);
     net.ticks(40);
     assert_eq!(net.leaders().len(), 1);
 }
 
-/// A term has one leader: another who claims it is not believed.
+/// A term has one leader. Messages from another node that claims it are ignored.
 #[test]
 fn a_second_leader_of_a_term_is_ignored() {
     let mut member = Member::lone(1, 1, &[]);
@@ -179,7 +178,7 @@ fn a_second_leader_of_a_term_is_ignored() {
     assert_eq!(leader.status().role, Role::Leader);
 }
 
-/// A vote that was given holds the timer back, one that was refused does not.
+/// A granted vote resets the election timer. A denied one does not.
 #[test]
 fn granting_a_vote_resets_the_timer() {
     let mut member = Member::lone(1, 1, &[1]);

@@ -6,7 +6,7 @@ use ordeal_node::raft::{AppendResult, Entry, Event, Index, Message, Payload, Per
 use crate::member::Member;
 use crate::net::Packet;
 
-/// The first word of a message, by which scripts name it.
+/// The keyword that scripts use for a message.
 pub fn kind(message: &Message) -> &'static str {
     match message {
         Message::RequestVote { pre: true, .. } => "prevote",
@@ -71,7 +71,7 @@ pub fn packet(Packet { from, to, message }: &Packet) -> String {
     format!("{from} > {to}: {}{what}, term {}", kind(message), message.term())
 }
 
-/// Entries by their ids; of configurations also what they say.
+/// Formats entries by id, and configuration entries with their members.
 pub fn list<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     let words: Vec<String> = entries
         .into_iter()
@@ -83,7 +83,7 @@ pub fn list<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     if words.is_empty() { "nothing".to_owned() } else { words.join(" ") }
 }
 
-/// What a write holds.
+/// Formats the contents of a write.
 pub fn persist(persist: &Persist) -> String {
     let mut parts = Vec::new();
     if let Some(hard_state) = persist.hard_state {
@@ -120,7 +120,7 @@ pub fn role(role: Role, term: Term, leader: Option<NodeId>) -> String {
     }
 }
 
-/// What happened above, one line each; entries applied in a row are one line.
+/// Formats one event per line. Consecutive applied entries share a line.
 pub fn events(events: &[Event]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut applied: Vec<&Entry> = Vec::new();
@@ -146,8 +146,8 @@ pub fn events(events: &[Event]) -> Vec<String> {
     lines
 }
 
-/// A member in columns: who, role, vote, log, progress, members. Entries in brackets are not durable yet, those with an x are
-/// lost.
+/// Formats a member as columns: id, role, vote, log, commit and applied index, membership. Entries in
+/// parentheses are not durable yet, and those prefixed with `x` are corrupt.
 pub fn state(member: &Member, down: bool) -> [String; 6] {
     let status = member.status();
     let now = role(status.role, status.term, status.leader);
@@ -172,7 +172,7 @@ pub fn state(member: &Member, down: bool) -> [String; 6] {
     ]
 }
 
-/// Rows as a table; trailing spaces are cut.
+/// Aligns rows in columns, without trailing spaces.
 pub fn table(rows: &[Vec<String>]) -> Vec<String> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(String::len).max();
@@ -185,7 +185,7 @@ pub fn table(rows: &[Vec<String>]) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-/// Where a log entry stands in words of a script: `3@2`.
+/// Parses `3@2` as index 3, term 2.
 pub fn parse_id(text: &str) -> Option<(Index, Term)> {
     let (index, term) = text.split_once('@')?;
     Some((index.parse().ok()?, term.parse().ok()?))

@@ -10,7 +10,7 @@ use crate::member::n;
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// The rest of a line, while it is read.
+/// The unconsumed arguments of a script line.
 #[derive(Debug)]
 pub struct Request {
     words: std::vec::IntoIter<String>,
@@ -18,7 +18,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// The words of a line, its first included.
+    /// The command name counts as the first word.
     pub fn new(command: &Command) -> Request {
         let mut words = vec![command.name.clone()];
         let mut settings = BTreeMap::new();
@@ -46,21 +46,21 @@ impl Request {
         Ok(self.word(what)?.parse()?)
     }
 
-    /// `n3`.
+    /// Consumes a node id such as `n3`.
     pub fn node(&mut self, what: &str) -> Outcome<NodeId> {
         let word = self.word(what)?;
-        parse_node(&word).ok_or_else(|| format!("{word} is no node").into())
+        parse_node(&word).ok_or_else(|| format!("invalid node {word}").into())
     }
 
-    /// `n3`, or nothing.
+    /// Consumes a node id, if any word is left.
     pub fn node_if_any(&mut self) -> Outcome<Option<NodeId>> {
         match self.next() {
             None => Ok(None),
-            Some(word) => parse_node(&word).map(Some).ok_or_else(|| format!("{word} is no node").into()),
+            Some(word) => parse_node(&word).map(Some).ok_or_else(|| format!("invalid node {word}").into()),
         }
     }
 
-    /// A setting, taken out.
+    /// Consumes a `key=value` argument.
     pub fn setting(&mut self, key: &str) -> Option<String> {
         self.settings.remove(key)
     }
@@ -72,19 +72,19 @@ impl Request {
         Ok(self.setting(key).map(|text| text.parse()).transpose()?)
     }
 
-    /// Nothing may be left: a word that nobody reads would be a line that does not do what it says.
+    /// Rejects leftover arguments, which would otherwise be silently ignored.
     pub fn end(mut self) -> Outcome<()> {
         if let Some(word) = self.next() {
-            return Err(format!("nobody reads {word}").into());
+            return Err(format!("unexpected argument {word}").into());
         }
         match self.settings.pop_first() {
-            Some((key, _)) => Err(format!("nobody reads {key}=").into()),
+            Some((key, _)) => Err(format!("unexpected argument {key}=").into()),
             None => Ok(()),
         }
     }
 }
 
-/// `n3`.
+/// Parses a node id such as `n3`.
 pub fn parse_node(word: &str) -> Option<NodeId> {
     word.strip_prefix('n')?.parse().ok().map(n)
 }
