@@ -14,11 +14,11 @@
 
 use std::fmt::Debug;
 
-/// A hash for each way to name the members.
-pub type Faces = [u64; 6];
+/// One hash for each permutation of the member ids.
+pub type Fingerprint = [u64; 6];
 
-/// The ways: member `i` (from 0) is called `WAYS[way][i]`.
-pub const WAYS: [[u8; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+/// Permutation `p` maps the member with index `i` to `PERMUTATIONS[p][i]`.
+pub const PERMUTATIONS: [[u8; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 const IGNORED: [&[u8]; 13] = [
     b"config",
@@ -36,52 +36,54 @@ const IGNORED: [&[u8]; 13] = [
     b"idle_ticks",
 ];
 
-/// Faces of whatever can be shown. `patience` ticks after the last leader one may vote again.
-pub fn faces(thing: &impl Debug, patience: u64) -> Faces {
-    let text = format!("{thing:?}");
-    let mut reader = Reader { text: text.as_bytes(), at: 0, patience };
-    let faces = reader.value().unwrap_or_default();
-    assert!(reader.at == text.len(), "the text ends early, at {} of {text}", reader.at);
-    faces
+/// Hashes the `Debug` text of a value. Leader stickiness expires after `election_ticks`.
+pub fn fingerprint(value: &impl Debug, election_ticks: u64) -> Fingerprint {
+    let text = format!("{value:?}");
+    let mut reader = Reader { text: text.as_bytes(), at: 0, election_ticks };
+    let fingerprint = reader.value().unwrap_or_default();
+    assert!(reader.at == text.len(), "parsing stopped at byte {} of {text}", reader.at);
+    fingerprint
 }
 
-/// The number in a field of the text, if there is one.
+/// Extracts a numeric field from `Debug` text.
 pub fn field(text: &str, name: &str) -> Option<u64> {
     let rest = &text[text.find(name)? + name.len()..];
     rest.split([',', ' ', '}']).find(|word| !word.is_empty())?.parse().ok()
 }
 
-/// A sum: what is in it counts, its order does not.
-pub fn sum(parts: impl Iterator<Item = Faces>) -> Faces {
+/// Combines fingerprints regardless of their order.
+pub fn sum(parts: impl Iterator<Item = Fingerprint>) -> Fingerprint {
     parts.fold([0; 6], plus)
 }
 
-fn plus(sum: Faces, part: Faces) -> Faces {
-    std::array::from_fn(|way| sum[way].wrapping_add(spread(part[way])))
+fn plus(sum: Fingerprint, part: Fingerprint) -> Fingerprint {
+    std::array::from_fn(|permutation| sum[permutation].wrapping_add(spread(part[permutation])))
 }
 
-/// A sequence: the order counts.
-pub fn then(first: Faces, second: Faces) -> Faces {
-    // Written out, here and below: this is where the search spends its time, and tests are hardly optimised.
+/// Combines two fingerprints in order.
+pub fn sequence(first: Fingerprint, second: Fingerprint) -> Fingerprint {
+    // Unrolled, here and below, because the search spends its time here and tests are barely optimised.
     let ([a, b, c, d, e, f], [u, v, w, x, y, z]) = (first, second);
     [mix(a, u), mix(b, v), mix(c, w), mix(d, x), mix(e, y), mix(f, z)]
 }
 
-/// What belongs to member `index`.
-pub fn of_member(index: usize, faces: Faces) -> Faces {
-    std::array::from_fn(|way| mix(u64::from(WAYS[way][index]) + 1, faces[way]))
+/// Binds a fingerprint to the member with this index.
+pub fn of_member(index: usize, fingerprint: Fingerprint) -> Fingerprint {
+    std::array::from_fn(|permutation| {
+        mix(u64::from(PERMUTATIONS[permutation][index]) + 1, fingerprint[permutation])
+    })
 }
 
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
-    patience: u64,
+    election_ticks: u64,
 }
 
 impl Reader<'_> {
-    /// Everything up to the end of this value; nothing when it is an ignored field.
-    fn value(&mut self) -> Option<Faces> {
-        let mut faces = [0; 6];
+    /// Hashes the next value, or returns `None` for an ignored field.
+    fn value(&mut self) -> Option<Fingerprint> {
+        let mut fingerprint = [0; 6];
         let mut since_leader = false;
         while let Some(&byte) = self.text.get(self.at) {
             match byte {
@@ -89,49 +91,50 @@ impl Reader<'_> {
                 b' ' => self.at += 1,
                 b'(' | b'[' | b'{' => {
                     self.at += 1;
-                    faces = then(faces, self.group(byte));
+                    fingerprint = sequence(fingerprint, self.group(byte));
                 }
                 b':' => {
                     self.at += 1;
-                    faces = then(faces, [u64::from(byte); 6]);
+                    fingerprint = sequence(fingerprint, [u64::from(byte); 6]);
                 }
                 _ => {
                     let from = self.at;
-                    self.pass_word();
+                    self.skip_word();
                     let word = &self.text[from..self.at];
                     if self.text.get(self.at) == Some(&b':') && IGNORED.contains(&word) {
                         self.skip();
                         return None;
                     }
-                    let part = if since_leader { self.hears(word) } else { name(word) };
+                    let part = if since_leader { self.stickiness(word) } else { name(word) };
                     since_leader |= word == b"since_leader";
-                    faces = then(faces, part);
+                    fingerprint = sequence(fingerprint, part);
                 }
             }
         }
-        Some(faces)
+        Some(fingerprint)
     }
 
-    /// What is in brackets, which are open: in braces as a sum, in others as a sequence.
-    fn group(&mut self, open: u8) -> Faces {
-        let mut faces = [u64::from(open); 6];
+    /// Hashes up to the closing bracket: as a sum within braces, and as a sequence otherwise.
+    fn group(&mut self, open: u8) -> Fingerprint {
+        let mut fingerprint = [u64::from(open); 6];
         loop {
             match self.text.get(self.at) {
                 Some(b',' | b' ') => self.at += 1,
                 Some(b')' | b']' | b'}') => {
                     self.at += 1;
-                    return faces;
+                    return fingerprint;
                 }
                 Some(_) => {
                     let Some(part) = self.value() else { continue };
-                    faces = if open == b'{' { plus(faces, part) } else { then(faces, part) };
+                    fingerprint =
+                        if open == b'{' { plus(fingerprint, part) } else { sequence(fingerprint, part) };
                 }
-                None => panic!("a bracket stays open"),
+                None => panic!("unclosed bracket"),
             }
         }
     }
 
-    fn pass_word(&mut self) {
+    fn skip_word(&mut self) {
         while let Some(byte) = self.text.get(self.at) {
             if let b' ' | b',' | b':' | b'(' | b')' | b'[' | b']' | b'{' | b'}' = byte {
                 return;
@@ -140,13 +143,13 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether a leader was heard so lately that nobody else gets the vote.
-    fn hears(&self, ticks: &[u8]) -> Faces {
+    /// Reduces `since_leader` to whether leader stickiness applies.
+    fn stickiness(&self, ticks: &[u8]) -> Fingerprint {
         let ticks = std::str::from_utf8(ticks).ok().and_then(|ticks| ticks.parse::<u64>().ok());
-        [u64::from(ticks.expect("a number of ticks") < self.patience); 6]
+        [u64::from(ticks.expect("a number of ticks") < self.election_ticks); 6]
     }
 
-    /// Up to the end of this value, unread.
+    /// Skips the rest of the current value.
     fn skip(&mut self) {
         let mut depth = 0_u32;
         while let Some(byte) = self.text.get(self.at) {
@@ -161,8 +164,8 @@ impl Reader<'_> {
     }
 }
 
-/// A word; the name of a member is another one each way.
-fn name(word: &[u8]) -> Faces {
+/// Hashes a word. A member id hashes differently under each permutation.
+fn name(word: &[u8]) -> Fingerprint {
     if let [b'n', digit @ b'1'..=b'3'] = word {
         let index = usize::from(digit - b'1');
         return of_member(index, [0; 6]);
@@ -178,7 +181,7 @@ fn mix(hash: u64, more: u64) -> u64 {
     (hash.rotate_left(5) ^ more).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// So that sums of what is alike differ (the end of `splitmix64`).
+/// The `splitmix64` finalizer, which keeps sums of similar values from colliding.
 fn spread(hash: u64) -> u64 {
     let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -193,28 +196,28 @@ mod tests {
 
     #[derive(Debug)]
     #[expect(dead_code, reason = "read by Debug")]
-    struct Thing {
+    struct Sample {
         ticket: u64,
         since_leader: u32,
         peers: BTreeMap<&'static str, Vec<u8>>,
     }
 
-    /// Names without quotes, as ids show themselves.
-    fn least(ticket: u64, since_leader: u32, peers: [(&'static str, &[u8]); 2]) -> u64 {
+    /// Returns the canonical hash. Quotes are removed so that the names look like node ids.
+    fn canonical(ticket: u64, since_leader: u32, peers: [(&'static str, &[u8]); 2]) -> u64 {
         let peers = peers.into_iter().map(|(name, list)| (name, list.to_vec())).collect();
-        let text = format!("{:?}", Thing { ticket, since_leader, peers }).replace('"', "");
-        faces(&format_args!("{text}"), 10).into_iter().min().unwrap_or(0)
+        let text = format!("{:?}", Sample { ticket, since_leader, peers }).replace('"', "");
+        fingerprint(&format_args!("{text}"), 10).into_iter().min().unwrap_or(0)
     }
 
     #[test]
-    fn who_is_who_does_not_count_and_everything_else_does() {
-        let one = least(1, 3, [("n1", &[1, 2]), ("n2", &[])]);
-        assert_eq!(one, least(7, 9, [("n3", &[1, 2]), ("n1", &[])]), "other names, ticket and ticks");
+    fn the_hash_depends_on_everything_but_ids_and_ignored_fields() {
+        let one = canonical(1, 3, [("n1", &[1, 2]), ("n2", &[])]);
+        assert_eq!(one, canonical(7, 9, [("n3", &[1, 2]), ("n1", &[])]), "only ids, ticket and ticks differ");
         for other in [
-            least(1, 10, [("n1", &[1, 2]), ("n2", &[])]),
-            least(1, 3, [("n1", &[2, 1]), ("n2", &[])]),
-            least(1, 3, [("n1", &[1, 2]), ("n2", &[0])]),
-            least(1, 3, [("n1", &[]), ("n1", &[1, 2])]),
+            canonical(1, 10, [("n1", &[1, 2]), ("n2", &[])]),
+            canonical(1, 3, [("n1", &[2, 1]), ("n2", &[])]),
+            canonical(1, 3, [("n1", &[1, 2]), ("n2", &[0])]),
+            canonical(1, 3, [("n1", &[]), ("n1", &[1, 2])]),
         ] {
             assert_ne!(one, other);
         }

@@ -8,64 +8,64 @@ use ordeal_node::raft::{Entry, Index, Role, Term};
 use crate::member::Member;
 use crate::register::Register;
 
-/// What the search remembers.
+/// The history variables of one state.
 #[derive(Debug, Clone, Default)]
-pub struct Past {
-    /// Who led each term.
+pub struct History {
+    /// The leader of each term.
     pub leaders: BTreeMap<Term, NodeId>,
-    /// What anybody ever knew to be committed, and the term of the one who knew it first.
+    /// Every entry ever known to be committed, with the term of the first member that knew it.
     pub committed: BTreeMap<Index, (Entry, Term)>,
     pub campaigns: u8,
     pub commands: u8,
     pub crashes: u8,
-    pub beats: u8,
-    pub repeats: u8,
+    pub heartbeats: u8,
+    pub duplicates: u8,
     pub waits: u8,
-    /// Disks that lost an entry, and requests for it.
-    pub rots: u8,
-    pub asks: u8,
-    /// Whether a crash took a write that was under way.
+    /// The number of corrupted entries, and of requests for them.
+    pub corruptions: u8,
+    pub fetches: u8,
+    /// Whether a crash has lost a pending write.
     pub lost_writes: bool,
-    /// What clients saw, in worlds that have any.
+    /// The clients' history, in models that have clients.
     pub register: Option<Register>,
-    pub broken: Option<Broken>,
+    pub violation: Option<Violation>,
 }
 
-/// What can be seen only in the moment in which it happens.
+/// A violation that is visible only in the step in which it happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Broken {
+pub enum Violation {
     /// A second leader in one term.
     ElectionSafety,
-    /// Another entry where one is committed or applied already.
+    /// A different entry at an index that is already committed or applied.
     StateMachineSafety,
-    /// A read that no register would have answered so.
+    /// A read result that is not linearizable.
     Linearizability,
-    /// A member, or its disk, found itself wrong.
+    /// A failed assertion in a member or its disk.
     Assertion(String),
-    /// An acknowledgement of what the disk has lost.
-    Promise,
+    /// An acknowledgement of an entry that the disk has lost.
+    LostEntryAcknowledged,
 }
 
-impl Past {
-    /// A member did something; `before` was its commit index.
-    pub fn note(&mut self, member: &Member, before: Index) {
+impl History {
+    /// Records a member's step. `before` is its commit index before the step.
+    pub fn record(&mut self, member: &Member, before: Index) {
         let status = member.status();
         if status.role == Role::Leader && *self.leaders.entry(status.term).or_insert(member.id) != member.id {
-            self.broken = Some(Broken::ElectionSafety);
+            self.violation = Some(Violation::ElectionSafety);
         }
-        let news = (before + 1..=status.commit).filter_map(|index| member.view.entry(index));
-        for entry in news {
+        let newly_committed = (before + 1..=status.commit).filter_map(|index| member.view.entry(index));
+        for entry in newly_committed {
             let known = self.committed.entry(entry.id.index).or_insert((entry.clone(), status.term));
             if known.0 != *entry {
-                self.broken = Some(Broken::StateMachineSafety);
+                self.violation = Some(Violation::StateMachineSafety);
             }
         }
         let other = |entry: &Entry| self.committed.get(&entry.id.index).is_none_or(|known| known.0 != *entry);
         if member.applied.iter().any(other) {
-            self.broken = Some(Broken::StateMachineSafety);
+            self.violation = Some(Violation::StateMachineSafety);
         }
-        if self.register.as_mut().is_some_and(|register| !register.note(member)) {
-            self.broken = Some(Broken::Linearizability);
+        if self.register.as_mut().is_some_and(|register| !register.record(member)) {
+            self.violation = Some(Violation::Linearizability);
         }
     }
 }

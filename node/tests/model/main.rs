@@ -2,8 +2,8 @@
 //! explores every order of deliveries, losses, writes, timeouts and crashes against Figure 3.
 //!
 //! ```sh
-//! cargo test -p ordeal-node --test model -- --nocapture                                   # the small worlds
-//! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --nocapture      # larger ones
+//! cargo test -p ordeal-node --test model -- --nocapture                                   # small bounds
+//! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --nocapture      # larger bounds
 //! ```
 //!
 //! Not modelled: snapshots (except a corrupt one), membership changes, torn writes, and duplicates of a
@@ -20,23 +20,23 @@ mod scenarios;
 use stateright::report::WriteReporter;
 use stateright::{Checker, HasDiscoveries, Model};
 
-use model::World;
+use model::RaftModel;
 
-/// Searches the whole of a world, or until a rule is broken.
-fn search(name: &str, world: World) {
-    let world = match std::env::var("ORDEAL_MODEL").as_deref() {
-        Ok("large") => scenarios::large(world),
-        Ok("huge") => scenarios::huge(world),
-        Ok(_) | Err(_) => world,
+/// Searches a model exhaustively, or until a property is violated.
+fn search(name: &str, model: RaftModel) {
+    let model = match std::env::var("ORDEAL_MODEL").as_deref() {
+        Ok("large") => scenarios::large(model),
+        Ok("huge") => scenarios::huge(model),
+        Ok(_) | Err(_) => model,
     };
     let mut report = Vec::new();
-    let checker = world.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_bfs();
+    let checker = model.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_bfs();
     let checker = checker.join_and_report(&mut WriteReporter::new(&mut report));
     let report = String::from_utf8_lossy(&report);
     let done = report.lines().find(|line| line.starts_with("Done."));
-    println!("{name}: {}", done.unwrap_or("nothing done"));
+    println!("{name}: {}", done.unwrap_or("no result"));
     checker.assert_properties();
-    assert!(checker.is_done(), "{name}: given up before the end");
+    assert!(checker.is_done(), "{name}: the search did not finish");
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn one_disk_loses_its_snapshot() {
 }
 
 #[test]
-fn two_disks_lose_what_was_never_committed() {
-    search("two disks lose what was never committed", scenarios::two_disks_lose_what_was_never_committed());
+fn two_disks_lose_uncommitted_entries() {
+    search("two disks lose uncommitted entries", scenarios::two_disks_lose_uncommitted_entries());
 }
 
 #[test]

@@ -10,27 +10,28 @@ use ordeal_node::raft::{
     Recovered, Role, Status,
 };
 
-use crate::fingerprint::{Faces, faces, field, sum, then};
+use crate::fingerprint::{Fingerprint, field, fingerprint, sequence, sum};
 
-/// Ticks of the minimum election timeout: 3 × heartbeat, the least that is allowed.
+/// The minimum election timeout. Three heartbeat intervals is the lowest value allowed.
 const ELECTION_TICKS: u32 = 24;
 const HEARTBEAT_TICKS: u32 = 8;
 
-/// What is drawn plays no part: a campaign may come at any time, and no timeout is as short as the minimum.
+/// The random timeouts do not affect the search, as a campaign may start at any time. With this seed, none is
+/// as short as the minimum.
 const SEED: u64 = 42;
 
-/// Addressee and message.
+/// A recipient and a message.
 pub type Sent = (NodeId, Message);
 
-/// Term, vote and log, on the disk or on the way there. All of the log is kept, so that one can look at it, though a snapshot may have
-/// taken the place of its begin.
+/// Term, vote and log, durable or pending. The whole log is kept for the properties to inspect, even where a
+/// snapshot has replaced a prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Disk {
     pub hard_state: HardState,
     pub entries: Vec<Entry>,
-    /// Those of which a restart finds the ids alone.
+    /// Corrupt entries, of which a restart recovers only the ids.
     pub lost: BTreeSet<Index>,
-    /// The last entry of a snapshot that is damaged: a restart finds what stands behind it.
+    /// The last entry of a corrupt snapshot. A restart recovers the entries after it.
     pub state_lost: Option<LogId>,
 }
 
@@ -38,14 +39,14 @@ impl Disk {
     fn write(&mut self, persist: &Persist) {
         if let Some(hard_state) = persist.hard_state {
             let old = self.hard_state;
-            assert!(hard_state.term >= old.term, "the term falls on the disk");
+            assert!(hard_state.term >= old.term, "the durable term decreased");
             let replaced = old.vote.is_some() && hard_state.vote != old.vote;
             assert!(hard_state.term > old.term || !replaced, "a second vote in one term");
             self.hard_state = hard_state;
         }
         if let Some(snapshot) = &persist.snapshot {
             if self.entry(snapshot.last.index).is_none_or(|entry| entry.id != snapshot.last) {
-                self.entries = written(snapshot.state());
+                self.entries = from_bytes(snapshot.state());
             }
             self.state_lost = None;
         }
@@ -58,7 +59,7 @@ impl Disk {
             self.entries.push(entry.clone());
         }
         for entry in &persist.repairs {
-            assert!(self.holds(entry), "{} is repaired with something else", entry.id);
+            assert!(self.holds(entry), "{} is repaired with a different payload", entry.id);
             self.lost.remove(&entry.id.index);
         }
     }
@@ -76,9 +77,9 @@ impl Disk {
     }
 }
 
-/// A write on its way to the disk, and what leaves after it.
+/// A write that is not durable yet, and the messages to send once it is.
 #[derive(Debug, Clone)]
-struct Held {
+struct PendingWrite {
     persist: Persist,
     after: Vec<Sent>,
 }
@@ -89,27 +90,29 @@ pub struct Member {
     raft: Raft,
     pub id: NodeId,
     pub disk: Disk,
-    /// The disk as it will be when all held writes are durable: after a turn, the log in memory.
+    /// The disk as it will be once all pending writes are durable. After `turn`, it matches the in-memory
+    /// log.
     pub view: Disk,
-    held: VecDeque<Held>,
-    /// Left in the last turn.
+    pending: VecDeque<PendingWrite>,
+    /// Messages sent in the last turn.
     pub sent: Vec<Sent>,
-    /// Applied in the last turn.
+    /// Entries applied in the last turn.
     pub applied: Vec<Entry>,
-    /// The machine: all that was applied. A register holds the last command of it.
+    /// The state machine: all applied entries. The register's value is the last command.
     state: Vec<Entry>,
-    /// Reads answered in the last turn, each with what it saw.
+    /// Reads completed in the last turn: the token and the observed value.
     pub read: Vec<(u64, u8)>,
 }
 
 impl Member {
-    /// A member as its disk remembers it.
+    /// Recovers a member from its disk.
     pub fn new(id: NodeId, disk: Disk) -> Member {
         let mut config = Config::new(id, (1..=3).map(NodeId).collect(), SEED);
         config.heartbeat_ticks = HEARTBEAT_TICKS;
         config.election_ticks = ELECTION_TICKS;
-        config.stall_ticks = u32::MAX; // the search lets a write wait for ever
-        config.append_bytes_max = 1; // an entry a message, so that a majority may hold a part of what a leader has
+        config.stall_ticks = u32::MAX; // the search may delay a write indefinitely
+        // One entry per message, so that a majority can hold a prefix of the leader's log.
+        config.append_bytes_max = 1;
         let is_lost = |entry: &&Entry| disk.lost.contains(&entry.id.index);
         let covered = disk.state_lost.map_or(0, |last| last.index);
         let lost = disk.entries.iter().filter(is_lost);
@@ -128,7 +131,7 @@ impl Member {
             id,
             view: disk.clone(),
             disk,
-            held: VecDeque::new(),
+            pending: VecDeque::new(),
             sent: Vec::new(),
             applied: Vec::new(),
             state: Vec::new(),
@@ -140,17 +143,18 @@ impl Member {
         self.raft.status()
     }
 
-    /// How many writes are under way.
+    /// The number of pending writes.
     pub fn writes(&self) -> usize {
-        self.held.len()
+        self.pending.len()
     }
 
-    /// Whether it is a candidate whose own vote is on its way to the disk: its timer starts no other campaign meanwhile.
+    /// Whether this is a candidate whose own vote is not durable yet. Its election timer is suspended until
+    /// then.
     pub fn is_voting(&self) -> bool {
         self.status().role == Role::Candidate && self.disk.hard_state != self.view.hard_state
     }
 
-    /// The election timer fires. What is asked for meanwhile is lost.
+    /// Fires the election timer. Fetch requests sent in the meantime are dropped.
     pub fn campaign(&mut self) {
         for _ in 0..=5 * ELECTION_TICKS {
             self.raft.tick();
@@ -163,7 +167,7 @@ impl Member {
         panic!("{} does not campaign within five election timeouts", self.id);
     }
 
-    /// Whether a leader was heard within the minimum election timeout, so that others do not get the vote.
+    /// Whether leader stickiness applies: it heard from a leader within the minimum election timeout.
     pub fn hears_a_leader(&self) -> bool {
         let status = self.status();
         status.role != Role::Leader
@@ -171,17 +175,17 @@ impl Member {
             && self.since_leader() < u64::from(ELECTION_TICKS)
     }
 
-    /// The minimum election timeout passes, but not the drawn one.
+    /// Advances to the minimum election timeout, which is before the randomized one.
     pub fn wait(&mut self) {
         for _ in self.since_leader()..u64::from(ELECTION_TICKS) {
             self.raft.tick();
             self.turn();
-            assert!(self.sent.is_empty(), "the seed was to draw longer timeouts: take another");
+            assert!(self.sent.is_empty(), "SEED produced the minimum timeout; choose another");
         }
     }
 
-    /// Whether a read waits here.
-    pub fn has_asked(&self) -> bool {
+    /// Whether a read is pending.
+    pub fn has_pending_read(&self) -> bool {
         let raft = format!("{:?}", self.raft);
         !raft.contains("early: [], waiting: []")
     }
@@ -190,21 +194,21 @@ impl Member {
         field(&format!("{:?}", self.raft), "since_leader: ").expect("a field of the timer")
     }
 
-    /// Asks another for what is lost here.
-    pub fn ask_for_lost(&mut self, other: NodeId) {
+    /// Asks `other` for the lost entries.
+    pub fn fetch_lost(&mut self, other: NodeId) {
         self.raft.peer_reachable(other);
         self.turn();
         self.sent.retain(|(_, message)| matches!(message, Message::Fetch { .. }));
     }
 
-    /// Its disk loses an entry's content, and it starts again from there.
-    pub fn rot(&mut self, index: Index) {
+    /// Corrupts an entry and restarts.
+    pub fn corrupt(&mut self, index: Index) {
         self.disk.lost.insert(index);
         self.crash();
     }
 
-    /// Whether it acknowledged in the last turn what its disk has lost.
-    pub fn promises_too_much(&self) -> bool {
+    /// Whether the last turn acknowledged an entry that the disk has lost.
+    pub fn acknowledges_lost_entry(&self) -> bool {
         let lost = self.disk.state_lost.map(|_| 1).or(self.disk.lost.first().copied());
         self.sent.iter().any(|(_, message)| match message {
             Message::AppendEntriesReply { result: AppendResult::Matched { upto }, .. } => {
@@ -214,27 +218,26 @@ impl Member {
         })
     }
 
-    /// A tick of time.
     pub fn tick(&mut self) {
         self.raft.tick();
         self.turn();
     }
 
-    /// The leader's heartbeat is due.
-    pub fn beat(&mut self) {
+    /// Advances by one heartbeat interval.
+    pub fn heartbeat(&mut self) {
         (0..HEARTBEAT_TICKS).for_each(|_| self.raft.tick());
         self.turn();
     }
 
     pub fn propose(&mut self, command: u8) -> LogId {
-        let id = self.raft.propose([command].into()).expect("a leader with room");
+        let id = self.raft.propose([command].into()).expect("the leader has capacity");
         self.turn();
         id
     }
 
-    /// A client reads.
-    pub fn ask(&mut self, token: u64) {
-        self.raft.read(token).expect("a leader with room");
+    /// Starts a client read.
+    pub fn start_read(&mut self, token: u64) {
+        self.raft.read(token).expect("the leader has capacity");
         self.turn();
     }
 
@@ -243,41 +246,41 @@ impl Member {
         self.turn();
     }
 
-    /// The oldest write becomes durable.
+    /// Completes the oldest pending write.
     pub fn persist(&mut self) {
-        let Some(held) = self.held.pop_front() else { return };
-        self.disk.write(&held.persist);
-        self.raft.persisted(held.persist.ticket);
+        let Some(pending) = self.pending.pop_front() else { return };
+        self.disk.write(&pending.persist);
+        self.raft.persisted(pending.persist.ticket);
         self.turn();
-        self.sent.extend(held.after);
+        self.sent.extend(pending.after);
     }
 
-    /// Loses everything but what is durable, and starts again.
+    /// Restarts from the durable state.
     pub fn crash(&mut self) {
         *self = Member::new(self.id, std::mem::take(&mut self.disk));
         self.turn();
     }
 
-    /// Does what the driver does with a `Ready`, but for the writes, which wait.
+    /// Processes every `Ready` as the engine does, but leaves writes pending.
     pub fn turn(&mut self) {
         self.sent.clear();
         self.applied.clear();
         self.read.clear();
-        self.do_all();
+        self.process_ready();
         if self.raft.needs_state() {
-            let last = self.state.last().expect("somebody waits for it").id;
+            let last = self.state.last().expect("a requested snapshot is not empty").id;
             self.raft.compact(last, Some(Arc::new(to_bytes(&self.state))));
-            self.do_all();
+            self.process_ready();
         }
     }
 
-    fn do_all(&mut self) {
+    fn process_ready(&mut self) {
         while let Some(ready) = self.raft.ready() {
             self.sent.extend(ready.send_now);
-            match (ready.persist, self.held.back_mut()) {
+            match (ready.persist, self.pending.back_mut()) {
                 (Some(persist), _) => {
                     self.view.write(&persist);
-                    self.held.push_back(Held { persist, after: ready.send_after_persist });
+                    self.pending.push_back(PendingWrite { persist, after: ready.send_after_persist });
                 }
                 (None, Some(last)) => last.after.extend(ready.send_after_persist),
                 (None, None) => self.sent.extend(ready.send_after_persist),
@@ -289,17 +292,17 @@ impl Member {
                         self.applied.push(entry);
                     }
                     Event::ReadReady { token } => self.read.push((token, self.register())),
-                    // Who is refused has seen nothing.
+                    // A failed read observes nothing.
                     Event::Role { .. } | Event::ReadFailed { .. } => {}
                     Event::Install(snapshot) => {
-                        self.state = written(snapshot.state());
+                        self.state = from_bytes(snapshot.state());
                         self.applied.clone_from(&self.state);
                         self.raft.installed(snapshot.last);
                     }
                 }
             }
         }
-        assert!(self.status().last == self.view.last(), "everything in the log is on its way to the disk");
+        assert!(self.status().last == self.view.last(), "every log entry has been submitted to the disk");
     }
 
     fn register(&self) -> u8 {
@@ -310,20 +313,20 @@ impl Member {
         self.state.iter().rev().find_map(command).unwrap_or(0)
     }
 
-    /// This member for the fingerprint. `view` follows from the rest, `sent`, `applied` and `read` are taken already.
-    pub fn faces(&self) -> Faces {
-        let patience = u64::from(ELECTION_TICKS);
-        let held = self.held.iter().map(|held| {
-            // In what order the others are written to says nothing: the network keeps none.
-            let after = sum(held.after.iter().map(|sent| faces(sent, patience)));
-            then(faces(&held.persist, patience), after)
+    /// `view` is derived from the other fields, and `sent`, `applied` and `read` have already been consumed.
+    pub fn fingerprint(&self) -> Fingerprint {
+        let election_ticks = u64::from(ELECTION_TICKS);
+        let pending = self.pending.iter().map(|pending| {
+            // The send order is irrelevant, because the network reorders messages.
+            let after = sum(pending.after.iter().map(|sent| fingerprint(sent, election_ticks)));
+            sequence(fingerprint(&pending.persist, election_ticks), after)
         });
-        let disk = then(faces(&self.raft, patience), faces(&self.disk, patience));
-        held.fold(disk, then)
+        let disk = sequence(fingerprint(&self.raft, election_ticks), fingerprint(&self.disk, election_ticks));
+        pending.fold(disk, sequence)
     }
 }
 
-/// A state in a snapshot: term and command of each entry, 0 for a no-op.
+/// Encodes a snapshot as the term and command of each entry, with command 0 for a no-op.
 fn to_bytes(state: &[Entry]) -> Vec<u8> {
     let command = |payload: &Payload| match payload {
         Payload::Command(command) => command[0],
@@ -333,7 +336,7 @@ fn to_bytes(state: &[Entry]) -> Vec<u8> {
     state.iter().flat_map(bytes).collect()
 }
 
-fn written(state: &[u8]) -> Vec<Entry> {
+fn from_bytes(state: &[u8]) -> Vec<Entry> {
     let entry = |(index, &[term, command]): (u64, &[u8; 2])| Entry {
         id: LogId::new(index, term.into()),
         payload: if command == 0 { Payload::Noop } else { Payload::Command([command].into()) },

@@ -12,107 +12,108 @@ use ordeal_client::wire::NodeId;
 use ordeal_node::raft::{Index, LogId, Message, Role, Term};
 use stateright::{Model, Property};
 
-use crate::fingerprint::{Faces, faces, of_member, sum, then};
-use crate::history::{Broken, Past};
+use crate::fingerprint::{Fingerprint, fingerprint, of_member, sequence, sum};
+use crate::history::{History, Violation};
 use crate::member::{Disk, Member};
 use crate::properties::properties;
 
-/// Twenty election timeouts: two who lack entries take turns, and each waits for three.
+/// Twenty election timeouts. Two members with lost entries may campaign in turn, each after three timeouts.
 const HEALING_TICKS: u32 = 480;
 
-/// How large a world is. Everything that is not bounded here is tried in every order.
+/// The bounds of a search. Within them, all actions are tried in every order.
 #[derive(Debug, Clone)]
 pub struct Bounds {
-    /// Nobody campaigns for a higher term. Bounds the log as well: a no-op a term, and the commands.
+    /// The highest term. It also bounds the log, which has one no-op per term plus the commands.
     pub term_max: Term,
-    /// Election timers that fire, of all members together.
+    /// Election timeouts, summed over all members.
     pub campaigns_max: u8,
     pub commands_max: u8,
     pub reads_max: u8,
     pub crashes_max: u8,
-    /// Heartbeats, of all leaders together.
-    pub beats_max: u8,
-    /// Messages that arrive and stay under way.
-    pub repeats_max: u8,
-    /// Minimum election timeouts that pass for somebody who hears a leader.
+    /// Heartbeats, summed over all leaders.
+    pub heartbeats_max: u8,
+    /// Deliveries that leave a duplicate in flight.
+    pub duplicates_max: u8,
+    /// How often a follower's leader stickiness may expire.
     pub waits_max: u8,
-    /// Crashes that cost the disk the content of an entry, one a member at most, and requests for what is lost.
-    pub rots_max: u8,
-    pub asks_max: u8,
+    /// Crashes that corrupt an entry (at most one per member), and requests for lost entries.
+    pub corruptions_max: u8,
+    pub fetches_max: u8,
     pub in_flight_max: usize,
-    /// Writes under way of one member: with more, only its disk goes on.
+    /// Pending writes per member. At the limit, the member waits for its disk.
     pub writes_max: usize,
 }
 
-/// What the world begins with, and how large it is.
+/// The initial state and the bounds.
 #[derive(Debug, Clone)]
-pub struct World {
+pub struct RaftModel {
     pub bounds: Bounds,
     pub disks: [Disk; 3],
-    pub past: Past,
-    /// Whether n1 leads term 1 before the search begins, and all have its first entry: what comes before is searched elsewhere.
-    pub led: bool,
-    /// Whether disks lose entries: where nothing is under way, it is looked whether all comes back.
+    pub history: History,
+    /// Whether n1 starts as leader of term 1 with its no-op on all members. Other scenarios cover the
+    /// election.
+    pub starts_with_leader: bool,
+    /// Whether disks lose entries. If so, every state with nothing in flight is checked for eventual repair.
     pub lossy: bool,
-    /// What must be reached somewhere in it, so that the search says something.
-    pub wanted: Vec<&'static str>,
+    /// The reachability properties that must hold, so that the search is not vacuous.
+    pub must_reach: Vec<&'static str>,
 }
 
-/// The whole world at one moment.
+/// One global state.
 #[derive(Clone)]
 pub struct State {
-    pub members: [Known; 3],
-    pub wires: Vec<Arc<Packet>>,
-    pub past: Past,
-    face: u64,
+    pub members: [HashedMember; 3],
+    pub in_flight: Vec<Arc<Packet>>,
+    pub history: History,
+    canonical_hash: u64,
 }
 
-/// A member with its faces, shared by all states in which it is the same.
+/// A member and its cached fingerprint, shared by all states in which it is the same.
 #[derive(Clone)]
-pub struct Known {
+pub struct HashedMember {
     pub member: Arc<Member>,
-    faces: Faces,
+    fingerprint: Fingerprint,
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone)]
 pub struct Packet {
     from: NodeId,
     to: NodeId,
     message: Message,
-    faces: Faces,
+    fingerprint: Fingerprint,
 }
 
-/// What may happen.
+/// A transition of the model.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// The election timer fires.
     Campaign(NodeId),
-    /// The minimum election timeout since the last leader's word passes.
+    /// The minimum election timeout since the leader's last message elapses.
     Wait(NodeId),
     /// The leader's heartbeat is due.
-    Beat(NodeId),
+    Heartbeat(NodeId),
     /// A client proposes.
     Propose(NodeId),
     /// A client reads.
     Read(NodeId),
-    /// The oldest write is durable.
+    /// The oldest pending write completes.
     Persist(NodeId),
-    /// The process dies, and starts again from its disk.
+    /// The process crashes and restarts from its disk.
     Crash(NodeId),
-    /// The same, and the content of an entry is gone.
-    Rot(NodeId, Index),
-    /// The first asks the second for what its disk lost.
-    Ask(NodeId, NodeId),
+    /// The same, and an entry is corrupted.
+    Corrupt(NodeId, Index),
+    /// The first member asks the second for its lost entries.
+    Fetch(NodeId, NodeId),
     /// A message arrives.
     Deliver(Arc<Packet>),
-    /// A message arrives, and will once more.
-    Repeat(Arc<Packet>),
-    /// A message is lost, as too many are under way.
+    /// A message arrives, and a duplicate stays in flight.
+    Duplicate(Arc<Packet>),
+    /// A message is dropped because too many are in flight.
     Lose(Arc<Packet>),
 }
 
-impl Model for World {
+impl Model for RaftModel {
     type State = State;
     type Action = Action;
 
@@ -121,70 +122,73 @@ impl Model for World {
             let disk = self.disks[number as usize - 1].clone();
             let mut member = Member::new(NodeId(number), disk);
             member.turn();
-            Known::new(member)
+            HashedMember::new(member)
         });
-        let mut state = State { members, wires: Vec::new(), past: self.past.clone(), face: 0 };
-        if self.led {
+        let mut state =
+            State { members, in_flight: Vec::new(), history: self.history.clone(), canonical_hash: 0 };
+        if self.starts_with_leader {
             state.elect(NodeId(1));
         }
-        state.look();
+        state.update_hash();
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let (bounds, past) = (&self.bounds, &state.past);
-        if past.broken.is_some() {
+        let (bounds, history) = (&self.bounds, &state.history);
+        if history.violation.is_some() {
             return;
         }
-        if state.wires.len() > bounds.in_flight_max {
-            return actions.extend(state.wires.iter().cloned().map(Action::Lose));
+        if state.in_flight.len() > bounds.in_flight_max {
+            return actions.extend(state.in_flight.iter().cloned().map(Action::Lose));
         }
-        let full = |who: NodeId| state.member(who).writes() >= bounds.writes_max;
-        for Known { member, .. } in &state.members {
+        let full = |node_id: NodeId| state.member(node_id).writes() >= bounds.writes_max;
+        for HashedMember { member, .. } in &state.members {
             let (id, status) = (member.id, member.status());
             if member.writes() > 0 {
                 actions.push(Action::Persist(id));
             }
-            if past.crashes < bounds.crashes_max {
+            if history.crashes < bounds.crashes_max {
                 actions.push(Action::Crash(id));
             }
-            if past.rots < bounds.rots_max && member.disk.lost.is_empty() && member.disk.state_lost.is_none()
+            if history.corruptions < bounds.corruptions_max
+                && member.disk.lost.is_empty()
+                && member.disk.state_lost.is_none()
             {
-                actions.extend(member.disk.entries.iter().map(|entry| Action::Rot(id, entry.id.index)));
+                actions.extend(member.disk.entries.iter().map(|entry| Action::Corrupt(id, entry.id.index)));
             }
             if full(id) {
                 continue;
             }
-            if status.lost > 0 && past.asks < bounds.asks_max {
+            if status.lost > 0 && history.fetches < bounds.fetches_max {
                 let others = (1..=3).map(NodeId).filter(|&other| other != id);
-                actions.extend(others.map(|other| Action::Ask(id, other)));
+                actions.extend(others.map(|other| Action::Fetch(id, other)));
             }
             if status.role == Role::Leader {
-                if past.beats < bounds.beats_max {
-                    actions.push(Action::Beat(id));
+                if history.heartbeats < bounds.heartbeats_max {
+                    actions.push(Action::Heartbeat(id));
                 }
-                if past.commands < bounds.commands_max && status.lost == 0 {
+                if history.commands < bounds.commands_max && status.lost == 0 {
                     actions.push(Action::Propose(id));
                 }
-                if past.register.as_ref().is_some_and(|register| register.reads < bounds.reads_max) {
+                if history.register.as_ref().is_some_and(|register| register.reads < bounds.reads_max) {
                     actions.push(Action::Read(id));
                 }
             } else {
-                // Who lacks its state does not campaign, however long one waits.
-                let may =
+                // A member with a corrupt snapshot never campaigns.
+                let may_campaign =
                     status.term < bounds.term_max && !member.is_voting() && member.view.state_lost.is_none();
-                if may && past.campaigns < bounds.campaigns_max {
+                if may_campaign && history.campaigns < bounds.campaigns_max {
                     actions.push(Action::Campaign(id));
                 }
-                if past.waits < bounds.waits_max && member.hears_a_leader() {
+                if history.waits < bounds.waits_max && member.hears_a_leader() {
                     actions.push(Action::Wait(id));
                 }
             }
         }
         let may_arrive = |packet: &&Arc<Packet>| !full(packet.to);
-        actions.extend(state.wires.iter().filter(may_arrive).cloned().map(Action::Deliver));
-        if past.repeats < bounds.repeats_max {
-            actions.extend(state.wires.iter().filter(may_arrive).cloned().map(Action::Repeat));
+        actions.extend(state.in_flight.iter().filter(may_arrive).cloned().map(Action::Deliver));
+        if history.duplicates < bounds.duplicates_max {
+            actions.extend(state.in_flight.iter().filter(may_arrive).cloned().map(Action::Duplicate));
         }
     }
 
@@ -192,40 +196,44 @@ impl Model for World {
         let mut next = state.clone();
         let act = AssertUnwindSafe(|| next.act(action));
         if let Err(panic) = catch_unwind(act) {
-            let words = panic.downcast_ref::<String>().cloned();
-            let words = words.or_else(|| panic.downcast_ref::<&str>().map(|words| (*words).to_owned()));
+            let message = panic.downcast_ref::<String>().cloned();
+            let message =
+                message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()));
             next = state.clone();
-            next.past.broken = Some(Broken::Assertion(words.unwrap_or_default()));
+            next.history.violation = Some(Violation::Assertion(message.unwrap_or_default()));
         }
-        next.look();
+        next.update_hash();
         Some(next)
     }
 
-    fn properties(&self) -> Vec<Property<World>> {
-        properties(&self.wanted)
+    fn properties(&self) -> Vec<Property<RaftModel>> {
+        properties(&self.must_reach)
     }
 }
 
 impl State {
-    pub fn member(&self, who: NodeId) -> &Member {
-        &self.members[index(who)].member
+    pub fn member(&self, node_id: NodeId) -> &Member {
+        &self.members[index(node_id)].member
     }
 
-    /// One campaigns, and is elected as nothing is lost.
-    fn elect(&mut self, who: NodeId) {
-        self.act(Action::Campaign(who));
-        self.calm();
-        assert!(self.member(who).status().role == Role::Leader, "{who} leads when nothing is lost");
-        self.past.campaigns = 0;
+    /// Runs an election for one member without message loss.
+    fn elect(&mut self, node_id: NodeId) {
+        self.act(Action::Campaign(node_id));
+        self.settle();
+        assert!(
+            self.member(node_id).status().role == Role::Leader,
+            "{node_id} wins an election without message loss"
+        );
+        self.history.campaigns = 0;
     }
 
-    /// Everything arrives and is written until nothing is left to do.
-    fn calm(&mut self) {
+    /// Delivers messages and completes writes until none are left.
+    fn settle(&mut self) {
         loop {
-            let writes = self.members.iter().find(|known| known.member.writes() > 0);
-            let next = match (self.wires.first(), writes) {
+            let writes = self.members.iter().find(|hashed| hashed.member.writes() > 0);
+            let next = match (self.in_flight.first(), writes) {
                 (Some(packet), _) => Action::Deliver(packet.clone()),
-                (None, Some(known)) => Action::Persist(known.member.id),
+                (None, Some(hashed)) => Action::Persist(hashed.member.id),
                 (None, None) => break,
             };
             self.act(next);
@@ -233,56 +241,56 @@ impl State {
     }
 
     fn act(&mut self, action: Action) {
-        let past = &mut self.past;
+        let history = &mut self.history;
         match action {
-            Action::Campaign(who) => {
-                past.campaigns += 1;
-                self.with(who, Member::campaign);
+            Action::Campaign(node_id) => {
+                history.campaigns += 1;
+                self.with(node_id, Member::campaign);
             }
-            Action::Wait(who) => {
-                past.waits += 1;
-                self.with(who, Member::wait);
+            Action::Wait(node_id) => {
+                history.waits += 1;
+                self.with(node_id, Member::wait);
             }
-            Action::Beat(who) => {
-                past.beats += 1;
-                self.with(who, Member::beat);
+            Action::Heartbeat(node_id) => {
+                history.heartbeats += 1;
+                self.with(node_id, Member::heartbeat);
             }
-            Action::Propose(who) => {
-                past.commands += 1;
-                let command = past.commands;
+            Action::Propose(node_id) => {
+                history.commands += 1;
+                let command = history.commands;
                 let mut id = LogId::ZERO;
-                self.with(who, |member| id = member.propose(command));
-                if let Some(register) = &mut self.past.register {
-                    register.writes(who, id, command);
+                self.with(node_id, |member| id = member.propose(command));
+                if let Some(register) = &mut self.history.register {
+                    register.invoke_write(node_id, id, command);
                 }
             }
-            Action::Read(who) => {
-                let token = past.register.as_mut().expect("a world with clients").asks();
-                self.with(who, |member| member.ask(token));
+            Action::Read(node_id) => {
+                let token = history.register.as_mut().expect("a model with clients").invoke_read();
+                self.with(node_id, |member| member.start_read(token));
             }
-            Action::Persist(who) => self.with(who, Member::persist),
-            Action::Crash(who) => {
-                past.crashes += 1;
-                past.lost_writes |= self.members[index(who)].member.writes() > 0;
-                if let Some(register) = &mut past.register {
-                    register.crashed(who);
+            Action::Persist(node_id) => self.with(node_id, Member::persist),
+            Action::Crash(node_id) => {
+                history.crashes += 1;
+                history.lost_writes |= self.members[index(node_id)].member.writes() > 0;
+                if let Some(register) = &mut history.register {
+                    register.crashed(node_id);
                 }
-                self.with(who, Member::crash);
+                self.with(node_id, Member::crash);
             }
-            Action::Rot(who, index) => {
-                past.rots += 1;
-                self.with(who, |member| member.rot(index));
+            Action::Corrupt(node_id, index) => {
+                history.corruptions += 1;
+                self.with(node_id, |member| member.corrupt(index));
             }
-            Action::Ask(who, other) => {
-                past.asks += 1;
-                self.with(who, |member| member.ask_for_lost(other));
+            Action::Fetch(node_id, other) => {
+                history.fetches += 1;
+                self.with(node_id, |member| member.fetch_lost(other));
             }
             Action::Deliver(packet) => {
                 self.lose(&packet);
                 self.deliver(&packet);
             }
-            Action::Repeat(packet) => {
-                past.repeats += 1;
+            Action::Duplicate(packet) => {
+                history.duplicates += 1;
                 self.deliver(&packet);
             }
             Action::Lose(packet) => self.lose(&packet),
@@ -294,94 +302,97 @@ impl State {
     }
 
     fn lose(&mut self, packet: &Packet) {
-        self.wires.retain(|other| other.faces != packet.faces);
+        self.in_flight.retain(|other| other.fingerprint != packet.fingerprint);
     }
 
-    /// One member does something: what it sends is under way, what it knows is noted.
-    fn with(&mut self, who: NodeId, does: impl FnOnce(&mut Member)) {
-        let mut member = Member::clone(&self.members[index(who)].member);
+    /// Runs one step of a member, sends its messages and updates the history.
+    fn with(&mut self, node_id: NodeId, step: impl FnOnce(&mut Member)) {
+        let mut member = Member::clone(&self.members[index(node_id)].member);
         let before = member.status().commit;
-        does(&mut member);
-        if member.promises_too_much() {
-            self.past.broken = Some(Broken::Promise);
+        step(&mut member);
+        if member.acknowledges_lost_entry() {
+            self.history.violation = Some(Violation::LostEntryAcknowledged);
         }
         for (to, message) in std::mem::take(&mut member.sent) {
-            let packet = Packet::new(who, to, message);
-            if self.wires.iter().all(|other| other.faces != packet.faces) {
-                self.wires.push(Arc::new(packet));
+            let packet = Packet::new(node_id, to, message);
+            if self.in_flight.iter().all(|other| other.fingerprint != packet.fingerprint) {
+                self.in_flight.push(Arc::new(packet));
             }
         }
-        self.past.note(&member, before);
+        self.history.record(&member, before);
         member.applied.clear();
-        self.members[index(who)] = Known::new(member);
+        self.members[index(node_id)] = HashedMember::new(member);
     }
 
-    /// Whether nothing is under way, to nobody and to no disk.
+    /// Whether no message or write is pending.
     pub fn is_quiet(&self) -> bool {
-        self.past.broken.is_none()
-            && self.wires.is_empty()
-            && self.members.iter().all(|known| known.member.writes() == 0)
+        self.history.violation.is_none()
+            && self.in_flight.is_empty()
+            && self.members.iter().all(|hashed| hashed.member.writes() == 0)
     }
 
-    /// Whether time alone, with whole links and disks, brings back what was lost.
+    /// Whether the group repairs all lost entries, given time and no further faults.
     pub fn heals(&self) -> bool {
         let mut healing = self.clone();
         for _ in 0..HEALING_TICKS {
-            for who in [1, 2, 3].map(NodeId) {
-                healing.with(who, Member::tick);
+            for node_id in [1, 2, 3].map(NodeId) {
+                healing.with(node_id, Member::tick);
             }
-            healing.calm();
-            let members = || healing.members.iter().map(|known| known.member.status());
+            healing.settle();
+            let members = || healing.members.iter().map(|hashed| hashed.member.status());
             let first = healing.members[0].member.status();
-            let level = members().all(|status| status.lost == 0 && status.commit == first.last.index);
-            if level && healing.past.broken.is_none() && members().any(|status| status.role == Role::Leader) {
+            let converged = members().all(|status| status.lost == 0 && status.commit == first.last.index);
+            if converged
+                && healing.history.violation.is_none()
+                && members().any(|status| status.role == Role::Leader)
+            {
                 return true;
             }
         }
         false
     }
 
-    /// Computes the fingerprint.
-    fn look(&mut self) {
-        let members = self.members.iter().enumerate().map(|(index, known)| of_member(index, known.faces));
-        let wires = sum(self.wires.iter().map(|packet| packet.faces));
-        let faces = then(then(sum(members), wires), faces(&self.past, 0));
-        self.face = faces.into_iter().min().unwrap_or(0);
+    fn update_hash(&mut self) {
+        let members =
+            self.members.iter().enumerate().map(|(index, hashed)| of_member(index, hashed.fingerprint));
+        let in_flight = sum(self.in_flight.iter().map(|packet| packet.fingerprint));
+        let fingerprint = sequence(sequence(sum(members), in_flight), fingerprint(&self.history, 0));
+        self.canonical_hash = fingerprint.into_iter().min().unwrap_or(0);
     }
 }
 
-impl Known {
-    fn new(member: Member) -> Known {
-        Known { faces: member.faces(), member: Arc::new(member) }
+impl HashedMember {
+    fn new(member: Member) -> HashedMember {
+        HashedMember { fingerprint: member.fingerprint(), member: Arc::new(member) }
     }
 }
 
 impl Packet {
     fn new(from: NodeId, to: NodeId, message: Message) -> Packet {
-        let faces = faces(&(from, to, &message), 0);
-        Packet { from, to, message, faces }
+        let fingerprint = fingerprint(&(from, to, &message), 0);
+        Packet { from, to, message, fingerprint }
     }
 }
 
-fn index(who: NodeId) -> usize {
-    who.0 as usize - 1
+fn index(node_id: NodeId) -> usize {
+    node_id.0 as usize - 1
 }
 
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.face.hash(hasher);
+        self.canonical_hash.hash(hasher);
     }
 }
 
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
-        self.face == other.face
+        self.canonical_hash == other.canonical_hash
     }
 }
 
 impl PartialEq for Packet {
     fn eq(&self, other: &Self) -> bool {
-        self.faces == other.faces
+        self.fingerprint == other.fingerprint
     }
 }
 
@@ -391,10 +402,10 @@ impl fmt::Debug for Packet {
     }
 }
 
-/// Short: what a person needs who follows a path.
+/// A summary for reading counterexample paths.
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Known { member, .. } in &self.members {
+        for HashedMember { member, .. } in &self.members {
             let (status, disk) = (member.status(), &member.disk);
             let log: Vec<_> = member.view.entries.iter().map(|entry| entry.id).collect();
             let durable: Vec<_> = disk.entries.iter().map(|entry| entry.id).collect();
@@ -405,6 +416,6 @@ impl fmt::Debug for State {
                 "{id} {role:?} term {term} commit {commit} log {log:?}, on disk {vote:?} {durable:?}"
             )?;
         }
-        writeln!(f, "{:?}\n{:?}", self.wires, self.past)
+        writeln!(f, "{:?}\n{:?}", self.in_flight, self.history)
     }
 }

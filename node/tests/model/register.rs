@@ -2,84 +2,90 @@
 
 use ordeal_client::wire::NodeId;
 use ordeal_node::raft::LogId;
-use stateright::semantics::register::{Register as Model, RegisterOp, RegisterRet};
+use stateright::semantics::register::{Register as Spec, RegisterOp, RegisterRet};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
 use crate::member::Member;
 
-/// The clients of one register, each with one operation.
+/// The history of one register. Each client performs one operation.
 #[derive(Debug, Clone, Default)]
 pub struct Register {
-    deeds: Vec<Deed>,
-    /// Who waits where for which entry.
+    events: Vec<ClientEvent>,
+    /// Pending writes: the member, the proposed entry and the command.
     awaited: Vec<(NodeId, LogId, u8)>,
     pub reads: u8,
 }
 
-/// What happened between a client and the members.
+/// An invocation or a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
-    /// A command is a write of its own number.
-    Writes(u8),
-    Wrote(u8),
-    Reads(u8),
-    /// 0: nothing was written before.
-    Read(u8, u8),
+pub enum ClientEvent {
+    /// Command `n` writes the value `n`.
+    WriteInvoked(u8),
+    WriteReturned(u8),
+    ReadInvoked(u8),
+    /// The read's number and its result, which is 0 if nothing has been written.
+    ReadReturned(u8, u8),
 }
 
 impl Register {
-    /// Clients that did this already.
-    pub fn after(deeds: &[Deed]) -> Register {
-        Register { deeds: deeds.to_vec(), ..Register::default() }
+    /// A register with this initial history.
+    pub fn after(events: &[ClientEvent]) -> Register {
+        Register { events: events.to_vec(), ..Register::default() }
     }
 
-    /// How many reads have begun and how many were answered.
+    /// The number of completed reads.
     pub fn answered(&self) -> usize {
-        self.deeds.iter().filter(|deed| matches!(deed, Deed::Read(..))).count()
+        self.events.iter().filter(|event| matches!(event, ClientEvent::ReadReturned(..))).count()
     }
 
-    /// A client proposes.
-    pub fn writes(&mut self, who: NodeId, id: LogId, command: u8) {
-        self.deeds.push(Deed::Writes(command));
-        self.awaited.push((who, id, command));
+    pub fn invoke_write(&mut self, node_id: NodeId, id: LogId, command: u8) {
+        self.events.push(ClientEvent::WriteInvoked(command));
+        self.awaited.push((node_id, id, command));
     }
 
-    /// A client reads; the number is its token.
-    pub fn asks(&mut self) -> u64 {
+    /// Returns the read's token.
+    pub fn invoke_read(&mut self) -> u64 {
         self.reads += 1;
-        self.deeds.push(Deed::Reads(self.reads));
+        self.events.push(ClientEvent::ReadInvoked(self.reads));
         u64::from(self.reads)
     }
 
-    /// Whoever waited there waits in vain.
-    pub fn crashed(&mut self, who: NodeId) {
-        self.awaited.retain(|(at, _, _)| *at != who);
+    /// Writes that were pending at this member never complete.
+    pub fn crashed(&mut self, node_id: NodeId) {
+        self.awaited.retain(|(at, _, _)| *at != node_id);
     }
 
-    /// A member applied and answered; false when no register answers like this.
-    pub fn note(&mut self, member: &Member) -> bool {
-        let before = self.deeds.len();
+    /// Records the writes and reads that a member completed. Returns whether the history is still
+    /// linearizable.
+    pub fn record(&mut self, member: &Member) -> bool {
+        let before = self.events.len();
         for entry in &member.applied {
             let done = self.awaited.iter().position(|(at, id, _)| (*at, *id) == (member.id, entry.id));
             if let Some(place) = done {
-                self.deeds.push(Deed::Wrote(self.awaited.remove(place).2));
+                self.events.push(ClientEvent::WriteReturned(self.awaited.remove(place).2));
             }
         }
         for &(token, seen) in &member.read {
             let number = u8::try_from(token).expect("reads are few");
-            self.deeds.push(Deed::Read(number, seen));
+            self.events.push(ClientEvent::ReadReturned(number, seen));
         }
-        self.deeds.len() == before || self.is_linearizable()
+        self.events.len() == before || self.is_linearizable()
     }
 
     fn is_linearizable(&self) -> bool {
-        let mut tester = LinearizabilityTester::new(Model(0));
-        for deed in &self.deeds {
-            let noted = match *deed {
-                Deed::Writes(command) => tester.on_invoke((true, command), RegisterOp::Write(command)),
-                Deed::Wrote(command) => tester.on_return((true, command), RegisterRet::WriteOk),
-                Deed::Reads(number) => tester.on_invoke((false, number), RegisterOp::Read),
-                Deed::Read(number, seen) => tester.on_return((false, number), RegisterRet::ReadOk(seen)),
+        let mut tester = LinearizabilityTester::new(Spec(0));
+        for event in &self.events {
+            let noted = match *event {
+                ClientEvent::WriteInvoked(command) => {
+                    tester.on_invoke((true, command), RegisterOp::Write(command))
+                }
+                ClientEvent::WriteReturned(command) => {
+                    tester.on_return((true, command), RegisterRet::WriteOk)
+                }
+                ClientEvent::ReadInvoked(number) => tester.on_invoke((false, number), RegisterOp::Read),
+                ClientEvent::ReadReturned(number, seen) => {
+                    tester.on_return((false, number), RegisterRet::ReadOk(seen))
+                }
             };
             assert!(noted.is_ok(), "a client has one operation");
         }
