@@ -1,30 +1,31 @@
-//! The test cases, for `cargo test`: a sample of seeds, and the simulator's own checks of itself.
+//! The test cases for `cargo test`: a sample of seeds, and tests of the simulator itself.
 
 use crate::args::{Args, SECONDS};
 use crate::plan::Plan;
-use crate::run::{SimResult, check_on_this_thread, play};
+use crate::run::{SimResult, check_on_this_thread, simulate};
 use crate::script::Script;
 use crate::script_file;
 use crate::shrink;
 use crate::sweep;
 
-/// Seeds of a plain `cargo test`, and their simulated seconds without optimisation: a few real ones.
+/// The number of seeds in `cargo test`, and their simulated seconds in a debug build. They take a few real
+/// seconds.
 const SEEDS: u64 = 20;
 const SECONDS_SLOW: u64 = 20;
 
-/// A case is its name and what it does.
+/// A test's name and body.
 type Case = (&'static str, fn(&Args));
 
 const CASES: [Case; 6] = [
-    ("every_seed_is_linearizable_and_breaks_no_promise", every_seed),
-    ("the_same_seed_gives_the_same_course", the_same_seed),
+    ("every_seed_is_linearizable_and_keeps_the_invariants", every_seed),
+    ("the_same_seed_gives_the_same_trace", determinism),
     ("stale_reads_are_found", stale_reads),
-    ("a_failing_seed_is_made_short", a_failing_seed),
-    ("a_script_reads_back_as_it_was_written", a_script_reads_back),
-    ("a_schedule_of_real_processes_is_played_here", a_schedule),
+    ("a_failing_seed_is_shrunk", shrinking),
+    ("a_script_round_trips", script_round_trip),
+    ("a_harness_schedule_runs_in_the_simulator", harness_schedule),
 ];
 
-/// Runs the cases that are asked for; says whether all passed.
+/// Runs the selected cases and returns whether all passed.
 pub fn run(args: &Args) -> bool {
     let chosen = |name: &str| {
         let fits = |filter: &String| if args.exact { name == filter } else { name.contains(filter.as_str()) };
@@ -58,93 +59,98 @@ fn seconds() -> u64 {
     if cfg!(debug_assertions) { SECONDS_SLOW } else { SECONDS }
 }
 
-fn play_seed(seed: u64) -> SimResult {
+fn simulate_seed(seed: u64) -> SimResult {
     let plan = Plan::new(seed, seconds());
-    play(&plan, &Script::new(&plan), false)
+    simulate(&plan, &Script::new(&plan), false)
 }
 
 fn every_seed(args: &Args) {
-    let sum = sweep::sweep(&Args { seconds: seconds(), ..args.clone() }, 0..SEEDS);
-    assert!(sum.failed == 0, "{} of {SEEDS} seeds failed, see above", sum.failed);
-    // What never happened was never tested.
+    let totals = sweep::sweep(&Args { seconds: seconds(), ..args.clone() }, 0..SEEDS);
+    assert!(totals.failed == 0, "{} of {SEEDS} seeds failed, see above", totals.failed);
+    // Guard against vacuous runs: each kind of event must have occurred.
     let rare = [
-        sum.operations,
-        sum.faults,
-        sum.elections,
-        sum.unknown,
-        sum.refused,
-        sum.parts,
-        sum.beats,
-        sum.rotted,
-        sum.filled,
-        sum.moved,
-        sum.told,
-        sum.compared,
+        totals.operations,
+        totals.faults,
+        totals.elections,
+        totals.unknown,
+        totals.refused,
+        totals.chunks,
+        totals.heartbeats,
+        totals.corrupted,
+        totals.filled,
+        totals.moved,
+        totals.watch_events,
+        totals.compared,
     ];
-    assert!(rare.iter().all(|&count| count > 20), "something never happens: {rare:?}");
+    assert!(rare.iter().all(|&count| count > 20), "some kind of event is too rare: {rare:?}");
 }
 
-fn the_same_seed(_: &Args) {
-    let [one, other] = [play_seed(3), play_seed(3)];
+fn determinism(_: &Args) {
+    let [one, other] = [simulate_seed(3), simulate_seed(3)];
     assert_eq!((one.hash, one.events), (other.hash, other.events));
-    assert_ne!(one.hash, play_seed(4).hash, "another seed takes another course");
+    assert_ne!(one.hash, simulate_seed(4).hash, "different seeds give different traces");
 }
 
-/// A world whose clients read whatever the nearest node has, and which is found out.
-fn stale_world() -> (Plan, Script, SimResult) {
+/// Finds a failing simulation whose clients read the nearest node's local state.
+fn failing_simulation() -> (Plan, Script, SimResult) {
     check_on_this_thread();
-    let worlds = (0..10).map(|seed| Plan { stale_reads: 1, ..Plan::new(seed, 20) });
-    let played = worlds.map(|plan| {
+    let plans = (0..10).map(|seed| Plan { stale_reads: 1, ..Plan::new(seed, 20) });
+    let runs = plans.map(|plan| {
         let script = Script::new(&plan);
-        let course = play(&plan, &script, false);
-        (plan, script, course)
+        let result = simulate(&plan, &script, false);
+        (plan, script, result)
     });
-    let found = played.into_iter().find(|(_, _, course)| course.failure.is_some());
-    found.expect("ten worlds with stale reads, and nobody noticed")
+    let found = runs.into_iter().find(|(_, _, result)| result.failure.is_some());
+    found.expect("one of ten simulations with stale reads fails")
 }
 
-/// The negative control: whoever answers reads from whatever it has is found out.
+/// Negative control: the checker detects stale reads.
 fn stale_reads(_: &Args) {
-    let failure = stale_world().2.failure.expect("it was found out");
-    assert!(failure.check == "history", "clients saw it: {failure:?}");
+    let failure = failing_simulation().2.failure.expect("the simulation failed");
+    assert!(failure.check == "history", "expected a history violation: {failure:?}");
 }
 
-fn a_failing_seed(_: &Args) {
-    let (plan, script, course) = stale_world();
-    let failure = course.failure.expect("it was found out");
-    let short = shrink::shrink(&plan, &script, &failure);
-    // A stale read takes a write and a read, and something that keeps a node behind.
-    let lines = short.script.0.len();
-    assert!(lines <= 12, "{lines} lines are not short:\n{}", script_file::print(&short.plan, &short.script));
+fn shrinking(_: &Args) {
+    let (plan, script, result) = failing_simulation();
+    let failure = result.failure.expect("the simulation failed");
+    let shrunk = shrink::shrink(&plan, &script, &failure);
+    // A stale read needs only a write, a read and a fault that makes a node lag.
+    let lines = shrunk.script.0.len();
+    assert!(
+        lines <= 12,
+        "the shrunk script still has {lines} lines:\n{}",
+        script_file::print(&shrunk.plan, &shrunk.script)
+    );
     let (plan, script) =
-        script_file::parse(&script_file::print(&short.plan, &short.script)).expect("a script");
-    let again = play(&plan, &script, false).failure.expect("the short one fails, too");
-    assert!(again == short.failure, "{again:?} is not {:?}", short.failure);
+        script_file::parse(&script_file::print(&shrunk.plan, &shrunk.script)).expect("a script");
+    let again = simulate(&plan, &script, false).failure.expect("the shrunk script fails too");
+    assert!(again == shrunk.failure, "{again:?} is not {:?}", shrunk.failure);
 }
 
-fn a_script_reads_back(_: &Args) {
+fn script_round_trip(_: &Args) {
     for seed in 0..50 {
         let plan = Plan::new(seed, 60);
         let script = Script::new(&plan);
         let text = script_file::print(&plan, &script);
         assert_eq!(script_file::parse(&text), Ok((plan, script)), "seed {seed}");
     }
-    for wrong in
+    for invalid in
         ["set nodes 3\nset x 1", "set nodes x", "1.0 crash", "1.0 crash n1", "1.0 cut n1 = rest", "x y z"]
     {
-        assert!(script_file::parse(wrong).is_err(), "{wrong}");
+        assert!(script_file::parse(invalid).is_err(), "{invalid}");
     }
 }
 
-/// `ordeal run --schedule` plays the same file in its own tests.
-fn a_schedule(_: &Args) {
+/// The tests of `ordeal run --schedule` use the same file.
+fn harness_schedule(_: &Args) {
     check_on_this_thread();
     let text = include_str!("../../../tests/both_worlds.schedule");
     let (plan, script) = script_file::parse(text).expect("a schedule");
     assert_eq!((plan.nodes, plan.clients, plan.seconds), (3, 4, 8));
-    let course = play(&plan, &script, false);
-    assert_eq!(course.failure, None);
-    assert_eq!(course.faults, 6, "each fault befell somebody");
-    let error = script_file::parse("1 partition ring n1 n2 n3 n4 for 1").expect_err("cannot be played here");
-    assert!(error.contains("`1.000 partition ring ") && error.contains("knows no ring"), "{error}");
+    let result = simulate(&plan, &script, false);
+    assert_eq!(result.failure, None);
+    assert_eq!(result.faults, 6, "each fault hit a node");
+    let error = script_file::parse("1 partition ring n1 n2 n3 n4 for 1")
+        .expect_err("the simulator lacks ring partitions");
+    assert!(error.contains("`1.000 partition ring ") && error.contains("does not support ring"), "{error}");
 }

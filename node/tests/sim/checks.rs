@@ -23,38 +23,38 @@ use crate::packet::NODES_MAX;
 use crate::plan::Plan;
 use crate::shards::Owners;
 
-/// What was seen so far.
+/// The history that the invariants are checked against.
 #[derive(Debug)]
 pub struct Checks {
-    groups: Vec<(GroupId, Seen)>,
+    groups: Vec<(GroupId, GroupHistory)>,
     pub owners: Owners,
-    /// Shards of the world, where they move.
+    /// The number of shards, or 0 if shards never migrate.
     moving: u64,
-    /// Number of comparisons of digests between different nodes, so that a check which never checks is seen.
+    /// The number of digest comparisons between different nodes, to detect a vacuous check.
     pub compared: u64,
     /// Terms that had a leader.
     pub elections: u64,
 }
 
-/// What was seen of a group.
+/// The history of one group.
 #[derive(Debug, Default)]
-struct Seen {
+struct GroupHistory {
     leaders: BTreeMap<Term, NodeId>,
-    /// By index: each entry that any disk ever held there, with what its id stands for.
+    /// By index: every entry that any disk has held there.
     written: Vec<Vec<Written>>,
-    /// By index: the entry that somebody called committed.
+    /// By index: the entry that a member reported as committed.
     committed: Vec<Option<LogId>>,
-    /// The last of them.
+    /// The last committed entry.
     newest: LogId,
-    /// By index: the digest of the state after it, and who had it first.
+    /// By index: the state digest after that entry, and the first node that reached it.
     digests: Vec<Option<(u64, NodeId)>>,
-    /// How each member was when it last changed, since it started; by the number of its node's id.
+    /// By node id: the member's status at its last change since it started.
     members: [Option<Status>; NODES_MAX],
-    /// Who belonged to the group then, as that member knew it.
+    /// By node id: the member's configuration at that time.
     memberships: [Option<Arc<Membership>>; NODES_MAX],
 }
 
-/// What the id of an entry stands for.
+/// The contents that an entry's id must determine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Written {
     term: Term,
@@ -66,7 +66,7 @@ struct Written {
 impl Checks {
     pub fn new(plan: &Plan) -> Self {
         Checks {
-            groups: plan.group_ids().map(|group| (group, Seen::default())).collect(),
+            groups: plan.group_ids().map(|group| (group, GroupHistory::default())).collect(),
             owners: Owners::default(),
             moving: if plan.reshape_ms > 0 { plan.shards } else { 0 },
             compared: 0,
@@ -74,28 +74,32 @@ impl Checks {
         }
     }
 
-    /// A node starts: its commit index begins anew, and so does a term that it had not made durable, for then it had
-    /// promised nothing in it.
+    /// Records a node's start. Its commit index resets, and so may a term that was not durable, because the
+    /// node has promised nothing in that term.
     pub fn started(&mut self, id: NodeId) {
-        for (_, seen) in &mut self.groups {
-            seen.members[id.0 as usize] = None;
+        for (_, history) in &mut self.groups {
+            history.members[id.0 as usize] = None;
         }
     }
 
-    /// A node is about to write.
+    /// Checks a batch that a node is about to write.
     pub fn before_write(&mut self, id: NodeId, engine: &Engine, disk: &Disk, batch: &Batch) {
         for (group, persist) in &batch.groups {
-            let (_, seen) = self.groups.iter_mut().find(|(of, _)| of == group).expect("a group of the plan");
-            if let (Some(from), Some(before)) = (persist.truncate_from, &seen.members[id.0 as usize]) {
+            let (_, history) =
+                self.groups.iter_mut().find(|(of, _)| of == group).expect("a group of the plan");
+            if let (Some(from), Some(before)) = (persist.truncate_from, &history.members[id.0 as usize]) {
                 let now = engine.member(*group).expect("a group of the plan");
                 let leads = |status: &Status| status.role == Role::Leader && status.term == now.term;
-                assert!(!leads(before) || !leads(&now), "leader append-only: {id} cuts {group} at {from}");
+                assert!(
+                    !leads(before) || !leads(&now),
+                    "leader append-only: {id} truncates {group} at {from}"
+                );
             }
             for entry in &persist.repairs {
                 let index = entry.id.index - 1;
                 let previous = if index == 0 { Some(0) } else { disk.term_at(*group, index) };
                 if let Some(previous) = previous {
-                    seen.written(id, *group, entry, previous);
+                    history.written(id, *group, entry, previous);
                 }
             }
             let Some(first) = persist.entries.first() else { continue };
@@ -107,25 +111,25 @@ impl Checks {
                 None => disk.term_at(*group, index),
             };
             for entry in &persist.entries {
-                seen.written(id, *group, entry, previous.unwrap_or(entry.id.term));
+                history.written(id, *group, entry, previous.unwrap_or(entry.id.term));
                 previous = Some(entry.id.term);
             }
         }
     }
 
-    /// All that can be said about a node that just took a turn.
+    /// Checks the invariants for a node that has just taken a turn.
     pub fn after_turn(&mut self, id: NodeId, nodes: &[Node]) {
         let engine = nodes[id.0 as usize].engine.as_ref().expect("it took a turn");
-        for (group, seen) in &mut self.groups {
+        for (group, history) in &mut self.groups {
             let group = *group;
-            let known = &mut seen.members[id.0 as usize];
+            let known = &mut history.members[id.0 as usize];
             let standing = |before: &Status| (before.term, before.role, before.commit, before.applied);
             if known.is_some() && known.as_ref().map(standing) == engine.standing(group) {
                 continue;
             }
-            // One that is made under way may not be there yet.
+            // A group that is created during the run may not exist yet.
             let Some(now) = engine.member(group) else {
-                assert!(known.is_none(), "groups: {id} has no member of {group} any more");
+                assert!(known.is_none(), "groups: {id} lost its replica of {group}");
                 continue;
             };
             let commit_before = known.map_or(0, |before| before.commit);
@@ -135,22 +139,23 @@ impl Checks {
                 assert!(now.applied >= before.applied, "applied: {id} in {group} went back");
             }
             *known = Some(now);
-            assert!(now.applied <= now.commit, "applied: {id} in {group} applied what is not committed");
+            assert!(now.applied <= now.commit, "applied: {id} in {group} applied an uncommitted entry");
             if now.role == Role::Leader {
-                self.elections += u64::from(seen.leads(id, group, now.term, nodes));
+                self.elections += u64::from(history.leads(id, group, now.term, nodes));
             }
             for index in now.first.max(commit_before + 1)..=now.commit {
-                seen.committed(id, (group, now.term, index), nodes);
+                history.committed(id, (group, now.term, index), nodes);
             }
             let membership = engine.membership(group).expect("a group of the plan");
-            let before = &mut seen.memberships[id.0 as usize];
+            let before = &mut history.memberships[id.0 as usize];
             if before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, membership)) {
                 *before = Some(Arc::clone(membership));
             }
             let digest = engine.digest(group).expect("a group of the plan");
-            let (known, first) = *place(&mut seen.digests, now.applied).get_or_insert_with(|| {
-                // Who owns what is part of the state: of equal ones the first says all.
-                self.owners.look(id, group, engine, self.moving);
+            let (known, first) = *slot(&mut history.digests, now.applied).get_or_insert_with(|| {
+                // Shard ownership is part of the state, so it suffices to check the first replica at each
+                // index.
+                self.owners.check(id, group, engine, self.moving);
                 (digest, id)
             });
             self.compared += u64::from(first != id);
@@ -163,8 +168,8 @@ impl Checks {
     }
 
     /// Whether all members are up and have applied the same entries of every group.
-    pub fn is_level(&self, nodes: &[Node]) -> bool {
-        self.groups.iter().filter(|(group, _)| is_there(*group, nodes)).all(|(group, _)| {
+    pub fn has_converged(&self, nodes: &[Node]) -> bool {
+        self.groups.iter().filter(|(group, _)| exists(*group, nodes)).all(|(group, _)| {
             let mut all = members(*group, nodes).into_iter().filter(|node| !node.dead).map(|node| {
                 let status = node.engine.as_ref()?.member(*group)?;
                 Some((status.applied, status.commit == status.last.index))
@@ -174,9 +179,9 @@ impl Checks {
         })
     }
 
-    /// At the end all members are level: their states must be equal in full.
-    pub fn agree_at_the_end(&self, nodes: &[Node]) {
-        for &(group, _) in self.groups.iter().filter(|(group, _)| is_there(*group, nodes)) {
+    /// Checks that the converged members have identical states.
+    pub fn check_final_state(&self, nodes: &[Node]) {
+        for &(group, _) in self.groups.iter().filter(|(group, _)| exists(*group, nodes)) {
             let state = |node: &Node| {
                 let groups = node.engine.as_ref().expect("all are up").status(0, 0).groups;
                 let found = groups.into_iter().find(|status| status.group == group);
@@ -184,18 +189,18 @@ impl Checks {
             };
             let states: Vec<_> =
                 members(group, nodes).into_iter().filter(|node| !node.dead).map(state).collect();
-            let level = states.windows(2).all(|pair| pair[0] == pair[1]);
-            assert!(level && !states.is_empty(), "state machine safety: level members of {group} differ");
+            let equal = states.windows(2).all(|pair| pair[0] == pair[1]);
+            assert!(equal && !states.is_empty(), "state machine safety: converged members of {group} differ");
         }
     }
 }
 
-/// Whether anybody has a member of a group: of one that is made under way, perhaps nobody.
-fn is_there(group: GroupId, nodes: &[Node]) -> bool {
+/// Whether any running node has a replica of the group, which may not have been created yet.
+fn exists(group: GroupId, nodes: &[Node]) -> bool {
     nodes[1..].iter().filter_map(|node| node.engine.as_ref()).any(|engine| engine.member(group).is_some())
 }
 
-/// Who belongs to a group, as its leader knows it; nobody when nobody leads.
+/// The members of a group according to its leader, or none if it has no leader.
 fn members(group: GroupId, nodes: &[Node]) -> Vec<&Node> {
     let up = nodes[1..].iter().filter_map(|node| node.engine.as_ref());
     let leading = up.filter_map(|engine| {
@@ -207,7 +212,7 @@ fn members(group: GroupId, nodes: &[Node]) -> Vec<&Node> {
     members.into_iter().flatten().collect()
 }
 
-impl Seen {
+impl GroupHistory {
     fn written(&mut self, id: NodeId, group: GroupId, entry: &Entry, previous: Term) {
         let payload = match &entry.payload {
             Payload::Noop => 0,
@@ -215,16 +220,16 @@ impl Seen {
             Payload::Membership(membership) => digest::checksum(2, membership.to_string().as_bytes()),
         };
         let written = Written { term: entry.id.term, previous, payload };
-        let known = place(&mut self.written, entry.id.index);
+        let known = slot(&mut self.written, entry.id.index);
         match known.iter().find(|known| known.term == entry.id.term) {
             Some(known) => {
-                assert!(*known == written, "log matching: {id} writes another {} of {group}", entry.id);
+                assert!(*known == written, "log matching: {id} writes a different {} in {group}", entry.id);
             }
             None => known.push(written),
         }
     }
 
-    /// A node leads: says whether that is new.
+    /// Checks a leader, and returns whether it is newly elected.
     fn leads(&mut self, id: NodeId, group: GroupId, term: Term, nodes: &[Node]) -> bool {
         let new = !self.leaders.contains_key(&term);
         let leader = *self.leaders.entry(term).or_insert(id);
@@ -236,15 +241,16 @@ impl Seen {
         new
     }
 
-    /// A node calls this entry committed: whoever did so before meant the same one, a majority has it durably, and so
-    /// have the leaders of later terms.
+    /// Checks an entry that a node reports as committed. It must equal earlier reports, be durable on a
+    /// majority, and be present on the leaders of later terms.
     fn committed(&mut self, id: NodeId, (group, term, index): (GroupId, Term, Index), nodes: &[Node]) {
         let engine = nodes[id.0 as usize].engine.as_ref().expect("it took a turn");
-        // What is covered by a snapshot already cannot be looked at; the digests speak for it. The disk is not asked: while a
-        // snapshot of the leader is being stored, it holds what that is to replace.
+        // Entries in a snapshot cannot be inspected, and the digests cover them. The disk is not consulted,
+        // because while it stores a snapshot from the leader it still holds the entries that the snapshot
+        // replaces.
         let Some(term_found) = engine.term_at(group, index) else { return };
         let found = LogId::new(index, term_found);
-        let known = place(&mut self.committed, index);
+        let known = slot(&mut self.committed, index);
         if let Some(before) = *known {
             assert!(before == found, "state machine safety: {id} committed {found} of {group}, not {before}");
             return;
@@ -254,8 +260,9 @@ impl Seen {
             self.newest = found;
         }
         let now = engine.membership(group).expect("a group of the plan");
-        // Followers may know less of who belongs to the group; and their leader knew before them. A leader may have begun
-        // a change later in the same turn: what it committed before, it counted as it knew the group before.
+        // Only leaders are checked: they learn of commits first, and a follower's configuration may lag. A
+        // leader may have started a membership change later in the same turn, so its previous configuration
+        // also counts.
         if engine.member(group).is_some_and(|status| status.role == Role::Leader) {
             let holds = |voter: &&NodeId| nodes[voter.0 as usize].disk.has_durably(group, found);
             let enough = |membership: &Membership| {
@@ -265,7 +272,7 @@ impl Seen {
                     .all(|half| half.is_empty() || half.iter().filter(holds).count() > half.len() / 2)
             };
             let known = enough(now) || self.memberships[id.0 as usize].as_deref().is_some_and(enough);
-            assert!(known, "durability: {id}: {found} of {group} is durable on no majority of {now}");
+            assert!(known, "durability: {id}: {found} of {group} is not durable on a majority of {now}");
         }
         for (later, leader) in self.leaders.range(term + 1..) {
             let leads = |status: &Status| status.role == Role::Leader && status.term == *later;
@@ -277,9 +284,9 @@ impl Seen {
     }
 }
 
-/// The place of an index in a table that grows.
-fn place<T: Default>(table: &mut Vec<T>, index: Index) -> &mut T {
-    let index = usize::try_from(index).expect("a log of a world is short");
+/// Returns the slot for an index, growing the table if needed.
+fn slot<T: Default>(table: &mut Vec<T>, index: Index) -> &mut T {
+    let index = usize::try_from(index).expect("a simulated log is short");
     if table.len() <= index {
         table.resize_with(index + 1, T::default);
     }

@@ -15,28 +15,41 @@ use rand_pcg::Pcg32;
 use crate::plan::{Plan, SECOND_US};
 use crate::script::CallKind;
 
-/// Time for one attempt at one node, pauses, and hints followed in a row, as in the library.
+/// The attempt timeout, backoff range and redirect limit, as in the client library.
 const ATTEMPT_US: u64 = SECOND_US / 2;
-const PAUSE_FIRST_US: u64 = 5_000;
-const PAUSE_MAX_US: u64 = 200_000;
+const BACKOFF_FIRST_US: u64 = 5_000;
+const BACKOFF_MAX_US: u64 = 200_000;
 const HOPS_MAX: u32 = 3;
 
-/// What a client wants done.
+/// A side effect that a client requests.
 #[derive(Debug)]
 pub enum Action {
-    /// Send this to that node.
-    Send { node: NodeId, connection: ClientKey, request: Request },
-    /// End this connection.
-    Hangup { node: NodeId, connection: ClientKey },
-    /// Wake me then, with this number.
-    Wake { at_us: u64, number: u64 },
-    /// The operation is over, answered or not; its slot, and which key of the slot it was on.
-    Finished { slot: Option<(usize, u64)>, answered: bool, unknown: bool },
+    Send {
+        node: NodeId,
+        connection: ClientKey,
+        request: Request,
+    },
+    /// Closes a connection.
+    Hangup {
+        node: NodeId,
+        connection: ClientKey,
+    },
+    /// Sets a timer for the attempt or backoff with this number.
+    Wake {
+        at_us: u64,
+        number: u64,
+    },
+    /// The operation has ended, with or without a reply. `slot` is its key slot and that slot's generation.
+    Finished {
+        slot: Option<(usize, u64)>,
+        answered: bool,
+        unknown: bool,
+    },
 }
 
-/// What a client may use while it acts.
+/// The environment of a client's step.
 #[derive(Debug)]
-pub struct Hands<'a> {
+pub struct Context<'a> {
     pub now_us: u64,
     pub plan: &'a Plan,
     pub rng: &'a mut Pcg32,
@@ -47,49 +60,48 @@ pub struct Hands<'a> {
     pub connections: &'a mut u64,
 }
 
-/// The sessions of clients that share them, a shard one.
+/// One session per shard, shared by a group of clients.
 #[derive(Debug, Clone, Default)]
-pub struct Sessions(BTreeMap<ShardId, Shared>);
+pub struct Sessions(BTreeMap<ShardId, SharedSession>);
 
 #[derive(Debug, Clone)]
-struct Shared {
+struct SharedSession {
     session: SessionId,
     next: u64,
-    /// Sequence numbers that somebody still asks for.
+    /// Sequence numbers that are still in use.
     open: BTreeSet<u64>,
 }
 
-/// A client.
 #[derive(Debug)]
 pub struct Client {
     id: ClientId,
     leaders: BTreeMap<GroupId, NodeId>,
-    /// Who owns what, where that was heard.
+    /// The known shard owners.
     owners: BTreeMap<ShardId, Owner>,
     connections: BTreeMap<NodeId, ClientKey>,
-    /// The next node to ask when nobody knows better.
-    turn: u32,
-    open: Option<Open>,
-    /// Number of the attempt or pause under way: what belongs to another is out of date.
+    /// The round-robin counter that picks a node when no leader is known.
+    round_robin: u32,
+    open: Option<Operation>,
+    /// The number of the current attempt or backoff. Events with another number are stale.
     number: u64,
-    /// Values seen last, for compare-and-sets that have a chance.
+    /// The last value seen for each key, so that compare-and-set operations can succeed.
     seen: BTreeMap<Arc<str>, Option<Value>>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Operation {
     op: OpId,
     key: Arc<str>,
     slot: Option<(usize, u64)>,
     shard: ShardId,
     call: Call,
     deadline_us: u64,
-    /// Session and sequence of a write, once they are there: the same on every retry.
-    turn: Option<(SessionId, u64)>,
+    /// A write's session and sequence number, once assigned. Retries reuse them.
+    session: Option<(SessionId, u64)>,
     asked: Option<NodeId>,
     may_be_received: bool,
     hops: u32,
-    pauses: u32,
+    backoffs: u32,
 }
 
 impl Client {
@@ -99,7 +111,7 @@ impl Client {
             leaders: BTreeMap::new(),
             owners: BTreeMap::new(),
             connections: BTreeMap::new(),
-            turn: id,
+            round_robin: id,
             open: None,
             number: 0,
             seen: BTreeMap::new(),
@@ -110,45 +122,47 @@ impl Client {
         self.open.is_none()
     }
 
-    /// Whether a wake-up of this number is of now.
+    /// Whether a timer with this number is still current.
     pub fn expects(&self, number: u64) -> bool {
         self.number == number
     }
 
-    /// Begins an operation that has so much time.
+    /// Starts an operation with a timeout of `time_us`.
     pub fn begin(
         &mut self,
-        hands: &mut Hands<'_>,
+        context: &mut Context<'_>,
         key: &str,
         slot: Option<(usize, u64)>,
         call: Call,
         time_us: u64,
     ) {
         assert!(self.open.is_none(), "one operation at a time");
-        *hands.operations += 1;
-        let op = OpId(*hands.operations);
+        *context.operations += 1;
+        let op = OpId(*context.operations);
         let key: Arc<str> = key.into();
-        let shard = shard_of(key.as_bytes(), u32::try_from(hands.plan.shards).expect("a world is small"));
-        // Behind the return before it, which may have come in this very microsecond: times that are the same count as overlapping.
-        let (client, time_ns) = (self.id, hands.now_us * 1_000 + 1);
-        hands.history.push(Event::Invoke { op, client, key: key.clone(), call: call.clone(), time_ns });
-        self.open = Some(Open {
+        let shard =
+            shard_of(key.as_bytes(), u32::try_from(context.plan.shards).expect("a simulation is small"));
+        // Add 1 ns to order this after the previous return, which may be in the same microsecond. Equal times
+        // count as concurrent.
+        let (client, time_ns) = (self.id, context.now_us * 1_000 + 1);
+        context.history.push(Event::Invoke { op, client, key: key.clone(), call: call.clone(), time_ns });
+        self.open = Some(Operation {
             op,
             key,
             slot,
             shard,
             call,
-            deadline_us: hands.now_us + time_us,
-            turn: None,
+            deadline_us: context.now_us + time_us,
+            session: None,
             asked: None,
             may_be_received: false,
             hops: 0,
-            pauses: 0,
+            backoffs: 0,
         });
-        self.attempt(hands);
+        self.attempt(context);
     }
 
-    /// The call of a kind that this client makes next on a key.
+    /// Builds this client's next call of the given kind on a key.
     pub fn call(&self, kind: CallKind, key: &str, number: u64) -> Call {
         let value = Value::from(format!("{}.{number};", self.id.0));
         match kind {
@@ -160,20 +174,20 @@ impl Client {
         }
     }
 
-    /// The time that was set is over: of an attempt, or of a pause.
-    pub fn wake(&mut self, hands: &mut Hands<'_>) {
+    /// Handles the end of an attempt's timeout or of a backoff.
+    pub fn wake(&mut self, context: &mut Context<'_>) {
         let Some(open) = &mut self.open else { return };
         match open.asked.take() {
             Some(node) => {
-                self.lost(hands, node);
-                self.pause(hands);
+                self.lost(context, node);
+                self.back_off(context);
             }
-            None => self.attempt(hands),
+            None => self.attempt(context),
         }
     }
 
-    /// The connection to a node broke.
-    pub fn broken(&mut self, hands: &mut Hands<'_>, node: NodeId, connection: ClientKey) {
+    /// Handles a broken connection.
+    pub fn broken(&mut self, context: &mut Context<'_>, node: NodeId, connection: ClientKey) {
         if self.connections.get(&node) != Some(&connection) {
             return;
         }
@@ -182,15 +196,15 @@ impl Client {
             && open.asked == Some(node)
         {
             open.asked = None;
-            self.lost(hands, node);
-            self.pause(hands);
+            self.lost(context, node);
+            self.back_off(context);
         }
     }
 
-    /// A node answered.
+    /// Handles a reply.
     pub fn answered(
         &mut self,
-        hands: &mut Hands<'_>,
+        context: &mut Context<'_>,
         node: NodeId,
         connection: ClientKey,
         id: u64,
@@ -201,35 +215,35 @@ impl Client {
             return;
         };
         open.asked = None;
-        let opening = open.turn.is_none() && open.call != Call::Read;
+        let opening = open.session.is_none() && open.call != Call::Read;
         match reply {
             Reply::SessionOpened(session) => {
-                assert!(opening, "a session is opened by who asked for one");
-                hands.sessions.opened(open.shard, session);
-                self.attempt(hands);
+                assert!(opening, "a session is opened only on request");
+                context.sessions.opened(open.shard, session);
+                self.attempt(context);
             }
-            Reply::Refused(reason) => self.refused(hands, node, reason),
+            Reply::Refused(reason) => self.refused(context, node, reason),
             Reply::Unknown => {
                 open.may_be_received |= !opening;
-                self.pause(hands);
+                self.back_off(context);
             }
             Reply::Value(found) => {
                 let seen = found.as_ref().map(|&(_, version)| history_version(version));
                 let value = found.map(|(value, _)| text(value));
                 self.seen.insert(open.key.clone(), value.clone());
-                self.finish(hands, Some(node), Outcome::Ok(Answer::Value(value), Claim::seen(seen)));
+                self.finish(context, Some(node), Outcome::Ok(Answer::Value(value), Claim::seen(seen)));
             }
             Reply::Written { made, replaced } => {
                 let done = if matches!(open.call, Call::Cas { .. }) { Answer::CasDone } else { Answer::Done };
                 let (made, replaced) = (Some(history_version(made)), replaced.map(history_version));
-                self.finish(hands, Some(node), Outcome::Ok(done, Claim::made(made, replaced)));
+                self.finish(context, Some(node), Outcome::Ok(done, Claim::made(made, replaced)));
             }
             Reply::CasFailed { found } => {
                 let seen = found.as_ref().map(|&(_, version)| history_version(version));
                 let value = found.map(|(value, _)| text(value));
                 self.seen.insert(open.key.clone(), value.clone());
                 let answer = value.map_or(Answer::CasFailedAbsent, |value| Answer::CasFailed(Some(value)));
-                self.finish(hands, Some(node), Outcome::Ok(answer, Claim::seen(seen)));
+                self.finish(context, Some(node), Outcome::Ok(answer, Claim::seen(seen)));
             }
             Reply::Status(_)
             | Reply::Members { .. }
@@ -239,15 +253,15 @@ impl Client {
             | Reply::Changes { .. }
             | Reply::Page(_)
             | Reply::Usage(_)
-            | Reply::Txn { .. } => panic!("nobody asked for that"),
+            | Reply::Txn { .. } => panic!("unexpected reply"),
         }
     }
 
-    fn refused(&mut self, hands: &mut Hands<'_>, node: NodeId, reason: RefusalReason) {
+    fn refused(&mut self, context: &mut Context<'_>, node: NodeId, reason: RefusalReason) {
         let open = self.open.as_mut().expect("an operation is open");
         match reason {
             RefusalReason::NotLeader { group, leader } => {
-                // A node that knows better, or worse: whoever is asked next says so.
+                // The node's view may be newer or older than ours. The next node will correct it.
                 let known = self.owners.get(&open.shard).map_or(1, |owner| owner.epoch);
                 self.owners.insert(open.shard, Owner { group, epoch: known });
                 let hint = leader.map(|(leader, _)| leader).filter(|&leader| leader != node);
@@ -257,9 +271,9 @@ impl Client {
                 };
                 if hint.is_some() && open.hops < HOPS_MAX {
                     open.hops += 1;
-                    self.attempt(hands);
+                    self.attempt(context);
                 } else {
-                    self.pause(hands);
+                    self.back_off(context);
                 }
             }
             RefusalReason::Moved { shard, epoch, group } => {
@@ -267,119 +281,120 @@ impl Client {
                 if known.epoch < epoch && open.hops < HOPS_MAX {
                     *known = Owner { group, epoch };
                     open.hops += 1;
-                    self.attempt(hands);
+                    self.attempt(context);
                 } else {
-                    self.pause(hands);
+                    self.back_off(context);
                 }
             }
             // Another node may know where the shard is.
             RefusalReason::WrongGroup { .. } => {
                 self.leaders.retain(|_, leader| *leader != node);
-                self.pause(hands);
+                self.back_off(context);
             }
             RefusalReason::Busy
             | RefusalReason::DiskFull
             | RefusalReason::Frozen { .. }
             | RefusalReason::WindowFull { .. } => {
-                self.pause(hands);
+                self.back_off(context);
             }
             RefusalReason::SessionUnknown | RefusalReason::SequencePast => {
-                if let Some((session, _)) = open.turn {
-                    hands.sessions.lost(open.shard, session);
+                if let Some((session, _)) = open.session {
+                    context.sessions.lost(open.shard, session);
                 }
                 if open.may_be_received {
-                    self.finish(hands, None, Outcome::Unknown(reason.to_string()));
+                    self.finish(context, None, Outcome::Unknown(reason.to_string()));
                 } else {
-                    open.turn = None;
-                    self.pause(hands);
+                    open.session = None;
+                    self.back_off(context);
                 }
             }
             RefusalReason::TooLong { .. }
             | RefusalReason::Stopping
             | RefusalReason::MembersBusy
             | RefusalReason::Compacted { .. }
-            | RefusalReason::Unfit(_) => panic!("nothing in this workload deserves `{reason}`"),
+            | RefusalReason::Unfit(_) => panic!("unexpected refusal `{reason}`"),
         }
     }
 
-    fn attempt(&mut self, hands: &mut Hands<'_>) {
+    fn attempt(&mut self, context: &mut Context<'_>) {
         let open = self.open.as_mut().expect("an operation is open");
-        if open.turn.is_none() && open.call != Call::Read {
-            open.turn = hands.sessions.take(open.shard);
+        if open.session.is_none() && open.call != Call::Read {
+            open.session = context.sessions.take(open.shard);
         }
         let key = open.key.as_bytes().to_vec();
-        let body = match (&open.call, open.turn) {
-            (Call::Read, _) => RequestBody::Read { key, level: hands.plan.read_level(self.id.0) },
+        let body = match (&open.call, open.session) {
+            (Call::Read, _) => RequestBody::Read { key, level: context.plan.read_level(self.id.0) },
             (_, None) => RequestBody::OpenSession { shard: open.shard },
             (call, Some((session, sequence))) => {
-                let settled = hands.sessions.settled(open.shard, session, sequence);
+                let settled = context.sessions.settled(open.shard, session, sequence);
                 RequestBody::Write { session, sequence, settled, key, op: op_of(call) }
             }
         };
-        let group = owner(&self.owners, hands.plan, open.shard);
-        let anyone = matches!(body, RequestBody::Read { level: ReadLevel::Stale | ReadLevel::Follower, .. });
-        let node = self.leaders.get(&group).copied().filter(|_| !anyone).unwrap_or_else(|| {
-            self.turn += 1;
-            NodeId(1 + self.turn % u32::try_from(hands.plan.nodes).expect("a world is small"))
+        let group = owner(&self.owners, context.plan, open.shard);
+        let any_node =
+            matches!(body, RequestBody::Read { level: ReadLevel::Stale | ReadLevel::Follower, .. });
+        let node = self.leaders.get(&group).copied().filter(|_| !any_node).unwrap_or_else(|| {
+            self.round_robin += 1;
+            NodeId(1 + self.round_robin % u32::try_from(context.plan.nodes).expect("a simulation is small"))
         });
         open.asked = Some(node);
         let connection = *self.connections.entry(node).or_insert_with(|| {
-            *hands.connections += 1;
-            ClientKey(*hands.connections)
+            *context.connections += 1;
+            ClientKey(*context.connections)
         });
-        let at_us = (hands.now_us + ATTEMPT_US).min(open.deadline_us.max(hands.now_us + 1));
+        let at_us = (context.now_us + ATTEMPT_US).min(open.deadline_us.max(context.now_us + 1));
         self.number += 1;
         let epoch = self.owners.get(&open.shard).map_or(1, |owner| owner.epoch);
         let request = Request { id: self.number, epoch, body };
-        hands.actions.push(Action::Send { node, connection, request });
-        hands.actions.push(Action::Wake { at_us, number: self.number });
+        context.actions.push(Action::Send { node, connection, request });
+        context.actions.push(Action::Wake { at_us, number: self.number });
     }
 
-    /// No answer came to an attempt, and none will: the connection is given up.
-    fn lost(&mut self, hands: &mut Hands<'_>, node: NodeId) {
+    /// Abandons an unanswered attempt and closes its connection.
+    fn lost(&mut self, context: &mut Context<'_>, node: NodeId) {
         let open = self.open.as_mut().expect("an operation is open");
-        open.may_be_received |= open.turn.is_some();
+        open.may_be_received |= open.session.is_some();
         self.leaders.retain(|_, leader| *leader != node);
         if let Some(connection) = self.connections.remove(&node) {
-            hands.actions.push(Action::Hangup { node, connection });
+            context.actions.push(Action::Hangup { node, connection });
         }
     }
 
-    fn pause(&mut self, hands: &mut Hands<'_>) {
+    fn back_off(&mut self, context: &mut Context<'_>) {
         let open = self.open.as_mut().expect("an operation is open");
-        let full = (PAUSE_FIRST_US << open.pauses.min(10)).min(PAUSE_MAX_US);
-        let at_us = hands.now_us + hands.rng.random_range(full / 2..=full);
-        open.pauses += 1;
+        let full = (BACKOFF_FIRST_US << open.backoffs.min(10)).min(BACKOFF_MAX_US);
+        let at_us = context.now_us + context.rng.random_range(full / 2..=full);
+        open.backoffs += 1;
         open.hops = 0;
         if at_us < open.deadline_us {
             self.number += 1;
-            hands.actions.push(Action::Wake { at_us, number: self.number });
+            context.actions.push(Action::Wake { at_us, number: self.number });
         } else if open.may_be_received {
-            self.finish(hands, None, Outcome::Unknown("no answer in time".to_owned()));
+            self.finish(context, None, Outcome::Unknown("timed out".to_owned()));
         } else {
-            self.finish(hands, None, Outcome::Failed("no node took it in time".to_owned()));
+            self.finish(context, None, Outcome::Failed("no node accepted the request in time".to_owned()));
         }
     }
 
-    fn finish(&mut self, hands: &mut Hands<'_>, node: Option<NodeId>, outcome: Outcome) {
+    fn finish(&mut self, context: &mut Context<'_>, node: Option<NodeId>, outcome: Outcome) {
         let open = self.open.take().expect("an operation is open");
-        if let Some((session, sequence)) = open.turn {
-            hands.sessions.over(open.shard, session, sequence);
+        if let Some((session, sequence)) = open.session {
+            context.sessions.release(open.shard, session, sequence);
         }
         let (answered, unknown) =
             (matches!(outcome, Outcome::Ok(..)), matches!(outcome, Outcome::Unknown(_)));
         if let (true, Some(node)) = (answered, node) {
-            self.leaders.insert(owner(&self.owners, hands.plan, open.shard), node);
+            self.leaders.insert(owner(&self.owners, context.plan, open.shard), node);
         }
-        let (time_ns, node) = (hands.now_us * 1_000, node.map(|node| node.to_string().into()));
-        hands.history.push(Event::Return { op: open.op, time_ns, outcome, node });
+        let (time_ns, node) = (context.now_us * 1_000, node.map(|node| node.to_string().into()));
+        context.history.push(Event::Return { op: open.op, time_ns, outcome, node });
         self.number += 1;
-        hands.actions.push(Action::Finished { slot: open.slot, answered, unknown });
+        context.actions.push(Action::Finished { slot: open.slot, answered, unknown });
     }
 }
 
 impl Sessions {
-    /// The next turn in the session of a shard, if there is one.
+    /// Assigns the next sequence number, if the shard has a session.
     fn take(&mut self, shard: ShardId) -> Option<(SessionId, u64)> {
         let shared = self.0.get_mut(&shard)?;
         let sequence = shared.next;
@@ -388,26 +403,26 @@ impl Sessions {
         Some((shared.session, sequence))
     }
 
-    /// Somebody opened one; another may have been faster.
+    /// Records a new session, unless another client was faster.
     fn opened(&mut self, shard: ShardId, session: SessionId) {
-        self.0.entry(shard).or_insert(Shared { session, next: 1, open: BTreeSet::new() });
+        self.0.entry(shard).or_insert(SharedSession { session, next: 1, open: BTreeSet::new() });
     }
 
-    /// The cluster does not know it any more.
+    /// Forgets a session that the cluster no longer knows.
     fn lost(&mut self, shard: ShardId, session: SessionId) {
         if self.0.get(&shard).is_some_and(|shared| shared.session == session) {
             self.0.remove(&shard);
         }
     }
 
-    /// Nobody will ask for this one again.
-    fn over(&mut self, shard: ShardId, session: SessionId, sequence: u64) {
+    /// Releases a sequence number that will not be retried.
+    fn release(&mut self, shard: ShardId, session: SessionId, sequence: u64) {
         if let Some(shared) = self.0.get_mut(&shard).filter(|shared| shared.session == session) {
             shared.open.remove(&sequence);
         }
     }
 
-    /// Up to here all are over, as far as who asks for this one knows.
+    /// The sequence number up to which all writes have ended, to send with the write `sequence`.
     fn settled(&self, shard: ShardId, session: SessionId, sequence: u64) -> u64 {
         let shared = self.0.get(&shard).filter(|shared| shared.session == session);
         shared.and_then(|shared| shared.open.first()).map_or(sequence - 1, |first| first - 1)
@@ -418,15 +433,15 @@ fn owner(known: &BTreeMap<ShardId, Owner>, plan: &Plan, shard: ShardId) -> Group
     if let Some(owner) = known.get(&shard) {
         return owner.group;
     }
-    let groups = u32::try_from(plan.groups_first()).expect("a world is small");
+    let groups = u32::try_from(plan.initial_groups()).expect("a simulation is small");
     GroupId(1 + shard.0 % groups)
 }
 
 fn op_of(call: &Call) -> WriteOp {
     let bytes = |value: &Value| value.as_str().as_bytes().to_vec();
     match call {
-        Call::Read => panic!("a read is no write"),
-        Call::Txn(_) => panic!("these clients ask for no transactions"),
+        Call::Read => panic!("a read is not a write"),
+        Call::Txn(_) => panic!("these clients send no transactions"),
         Call::Write(value) => WriteOp::Put(bytes(value)),
         Call::Append(value) => WriteOp::Append(bytes(value)),
         Call::Delete => WriteOp::Delete,

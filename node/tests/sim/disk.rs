@@ -13,15 +13,15 @@ use ordeal_wal::media::{Fault, Media, Memory, Tear};
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
-use crate::crashes::{Death, Power};
+use crate::crashes::{CrashMode, PowerLoss};
 use crate::shadow::Shadow;
-use crate::snapshots::Shelf;
+use crate::snapshots::SnapshotStore;
 
-/// Small, so that the log turns to a new segment often, frees old ones and moves what is live in them.
+/// Small, so that the log often rolls over, frees old segments and relocates their live entries.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;
 const SEGMENT_BYTES_MAX: u64 = 128 << 10;
 const SLACK_BYTES: u64 = 256 << 10;
-/// A disk sector and a block of the log.
+/// The sizes of a disk sector and of a WAL block.
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
 
@@ -29,33 +29,33 @@ const BLOCK: usize = 4096;
 #[derive(Debug)]
 pub struct Disk {
     memory: Memory,
-    shelf: Shelf,
+    snapshots: SnapshotStore,
     /// None while the node is down.
-    journal: Option<Journal<Shelf>>,
-    /// What was synced: nothing may take it away.
+    journal: Option<Journal<SnapshotStore>>,
+    /// The synced contents, which must survive any crash.
     synced: Shadow,
-    /// What a reader would see if all was written that was handed over.
+    /// The contents once all submitted batches are written.
     written: Shadow,
-    /// Handed over and not known to be synced, oldest first.
+    /// Submitted batches that are not known to be synced, oldest first.
     pending: VecDeque<Batch>,
-    /// The power fails again so far into the next start.
-    again: Option<(u64, Power)>,
+    /// A second power failure, after this many operations of the next start.
+    again: Option<(u64, PowerLoss)>,
     marked: bool,
-    /// Its node knows that there is no space for more entries.
+    /// Whether the node has been notified that the disk is full.
     lacks_space: bool,
-    /// One of its next operations is to fail.
+    /// Whether an upcoming operation is set to fail.
     failing: bool,
-    rotten: bool,
+    corrupt: bool,
     rng: Pcg32,
 }
 
 impl Disk {
-    /// An empty one.
+    /// An empty disk.
     pub fn new(seed: u64, node: u32) -> Self {
         let mut rng = Pcg32::new(seed, 3_000 + u64::from(node));
         Disk {
             memory: Memory::with_salts(u64::from(rng.random::<u32>())).preparing_ahead(),
-            shelf: Shelf::default(),
+            snapshots: SnapshotStore::default(),
             journal: None,
             synced: Shadow::default(),
             written: Shadow::default(),
@@ -64,12 +64,12 @@ impl Disk {
             marked: true,
             lacks_space: false,
             failing: false,
-            rotten: false,
+            corrupt: false,
             rng,
         }
     }
 
-    /// A node starts here: what it finds.
+    /// Recovers the node's state, and checks it against the model.
     pub fn start(&mut self) -> Result<BTreeMap<GroupId, Recovered>, StorageError> {
         if let Some((operations, power)) = self.again.take() {
             self.stop_after(operations);
@@ -81,17 +81,17 @@ impl Disk {
         let (found, mut kept) = (Shadow::of(&recovered, known), self.synced.clone());
         let mut lost: &[Batch] = self.pending.make_contiguous();
         while let Some((first, others)) = lost.split_first()
-            && !found.is(&kept, lost)
+            && !found.matches(&kept, lost)
         {
-            kept.take(first);
+            kept.apply(first);
             lost = others;
         }
         assert!(
-            found.is(&kept, lost),
-            "disk: {} is found where {} was synced and {} handed over",
-            found.words(),
-            self.synced.words(),
-            kept.words()
+            found.matches(&kept, lost),
+            "disk: recovered {}, but {} was synced and {} submitted",
+            found.summary(),
+            self.synced.summary(),
+            kept.summary()
         );
         self.pending.clear();
         (self.synced, self.written) = (found.clone(), found);
@@ -99,25 +99,25 @@ impl Disk {
         Ok(recovered)
     }
 
-    /// Takes a batch; nothing of it is durable yet.
+    /// Submits a batch without making it durable.
     pub fn write(&mut self, batch: Batch) {
-        self.written.take(&batch);
+        self.written.apply(&batch);
         self.pending.push_back(batch);
     }
 
-    /// This batch, and all before it, become durable with one sync, or the disk fails.
+    /// Makes this batch and all earlier ones durable with one sync.
     pub fn sync(&mut self, ticket: BatchTicket) -> Result<(), StorageError> {
         let count = self.pending.iter().take_while(|batch| batch.ticket <= ticket).count();
         if count > 0 {
             let journal = self.journal.as_mut().expect("it is up");
             journal.persist_all(&self.pending.make_contiguous()[..count])?;
-            self.pending.drain(..count).for_each(|batch| self.synced.take(&batch));
+            self.pending.drain(..count).for_each(|batch| self.synced.apply(&batch));
             self.marked = false;
         }
         Ok(())
     }
 
-    /// Nothing was to be written for a moment: the last frame is proved durable.
+    /// Called when the node is idle. Writes a marker that proves the last frame durable.
     pub fn idle(&mut self) -> Result<(), StorageError> {
         if !self.marked && self.pending.is_empty() {
             self.journal.as_mut().expect("it is up").mark()?;
@@ -126,73 +126,75 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether it became full, or has room again: news for its node.
-    pub fn space_news(&mut self) -> Result<Option<Input>, StorageError> {
+    /// Returns an input for the engine if the disk has become full or has free space again.
+    pub fn poll_space(&mut self) -> Result<Option<Input>, StorageError> {
         let lacks_space = !self.journal.as_mut().expect("it is up").make_room()?;
-        let news = lacks_space != self.lacks_space;
+        let changed = lacks_space != self.lacks_space;
         self.lacks_space = lacks_space;
-        Ok(news.then_some(if lacks_space { Input::DiskFull } else { Input::DiskHasRoom }))
+        Ok(changed.then_some(if lacks_space { Input::DiskFull } else { Input::DiskHasRoom }))
     }
 
-    /// Somebody else fills it, or makes space again.
+    /// Simulates another process that uses up all free space.
     pub fn fill(&mut self) {
         self.memory.fill();
     }
 
-    /// There is space again.
+    /// Removes the space limit.
     pub fn free(&mut self) {
         self.memory.limit(usize::MAX);
     }
 
-    /// Another thread wrote a snapshot aside.
+    /// Stores a snapshot on behalf of the background thread.
     pub fn store(&mut self, group: GroupId, snapshot: &Snapshot) -> Result<(), StorageError> {
-        self.shelf.write(group, snapshot)
+        self.snapshots.write(group, snapshot)
     }
 
-    /// The node dies, a while into the writes that it was about to do.
-    pub fn die(&mut self, death: Death) {
+    /// Crashes the node, possibly partway through its pending writes.
+    pub fn die(&mut self, mode: CrashMode) {
         if let Some(mut journal) = self.journal.take()
-            && death.after != Some(0)
+            && mode.after != Some(0)
             && !self.pending.is_empty()
         {
-            if let Some(operations) = death.after {
+            if let Some(operations) = mode.after {
                 self.stop_after(operations);
             }
-            // The first batch is under way already, the others share the next sync; which may be under way as well.
+            // The first batch is already being written. The others share the next sync, which may overlap
+            // with it.
             let (first, others) = self.pending.make_contiguous().split_at(1);
-            let written = if death.after.is_some_and(|operations| operations % 2 == 1) {
-                persist_beside(&mut journal, first, others)
+            let written = if mode.after.is_some_and(|operations| operations % 2 == 1) {
+                persist_overlapping(&mut journal, first, others)
             } else {
                 journal.persist_all(first).and_then(|()| journal.persist_all(others))
             };
             let _stopped = written.and_then(|()| journal.make_room());
         }
-        self.go_on();
-        if let Some(power) = death.power {
+        self.clear_faults();
+        if let Some(power) = mode.power {
             self.lose_power(power);
             self.again = Some((power.again, power)).filter(|&(operations, _)| operations > 0);
         }
     }
 
-    /// One of its operations to come fails.
+    /// Makes one operation fail, after `operations` more have succeeded.
     pub fn fail_after(&mut self, operations: u64) {
         self.memory.plan(Fault::Fail(self.memory.operations() + operations));
         self.failing = true;
     }
 
-    /// Bits of what was acknowledged change, unnoticed. Says whether there was anything to change; an error is one of the node's own, and
-    /// ends it.
+    /// Silently corrupts acknowledged data. Returns whether there was any to corrupt. An error comes from the
+    /// node's own I/O and crashes it.
     pub fn rot(&mut self) -> Result<bool, StorageError> {
         if self.journal.is_none() || !self.pending.is_empty() {
             return Ok(false);
         }
         if self.rng.random_range(0..4) == 0 {
             let rng = &mut self.rng;
-            let rotted = self.shelf.rot(|count| rng.random_range(0..count));
-            self.rotten |= rotted;
-            return Ok(rotted);
+            let corrupted = self.snapshots.rot(|count| rng.random_range(0..count));
+            self.corrupt |= corrupted;
+            return Ok(corrupted);
         }
-        // As an idle node's log: damage to a last frame that nothing proves durable is a torn one, for all that can be known.
+        // Write the idle marker first. Without it, a corrupt last frame is indistinguishable from a torn
+        // write.
         self.idle()?;
         let mut names = self.memory.list().unwrap_or_default();
         names.retain(|name| name.ends_with(".wal"));
@@ -216,31 +218,31 @@ impl Disk {
             }
             _ => self.wipe(&name, &bytes, at, BLOCK),
         }
-        self.rotten = true;
+        self.corrupt = true;
         Ok(true)
     }
 
-    /// Whether bits of it changed: then a start may be refused.
-    pub fn is_rotten(&self) -> bool {
-        self.rotten
+    /// Whether the disk has been corrupted, in which case the node may refuse to start.
+    pub fn is_corrupt(&self) -> bool {
+        self.corrupt
     }
 
-    /// Whether this entry is durable here, as itself or in a snapshot.
+    /// Whether the entry is durable, in the log or in a snapshot.
     pub fn has_durably(&self, group: GroupId, id: LogId) -> bool {
         self.synced.has(group, id)
     }
 
-    /// Whether this entry is written here, durably or not, as itself or in a snapshot.
+    /// Whether the entry has been submitted, durably or not, in the log or in a snapshot.
     pub fn has(&self, group: GroupId, id: LogId) -> bool {
         self.written.has(group, id)
     }
 
-    /// Term of what stands at this index, durable or not, also at the end of the snapshot.
+    /// The term of the entry at `index`, durable or not. This includes the snapshot's last entry.
     pub fn term_at(&self, group: GroupId, index: Index) -> Option<Term> {
         self.written.term_at(group, index)
     }
 
-    fn open(&self) -> Result<(Journal<Shelf>, BTreeMap<GroupId, Recovered>), StorageError> {
+    fn open(&self) -> Result<(Journal<SnapshotStore>, BTreeMap<GroupId, Recovered>), StorageError> {
         let options = ordeal_wal::Options {
             store_id: 7,
             segment_bytes_first: SEGMENT_BYTES_FIRST,
@@ -248,35 +250,35 @@ impl Disk {
             slack_bytes: SLACK_BYTES,
             ..ordeal_wal::Options::default()
         };
-        Journal::open(Arc::new(self.memory.clone()), options, self.shelf.clone(), false)
+        Journal::open(Arc::new(self.memory.clone()), options, self.snapshots.clone(), false)
     }
 
     fn stop_after(&mut self, operations: u64) {
         self.memory.plan(Fault::Stop(self.memory.operations() + operations));
-        // Of a snapshot's few steps each is as likely the last.
-        self.shelf.stop_after(Some(operations % 4));
+        // Each of the few steps of a snapshot write is equally likely to be the last.
+        self.snapshots.stop_after(Some(operations % 4));
     }
 
-    /// Whether an operation was to fail, which does not happen again.
+    /// Clears the injected faults, and returns whether an operation was set to fail.
     pub fn take_failure(&mut self) -> bool {
         let failing = self.failing;
-        self.go_on();
+        self.clear_faults();
         failing
     }
 
-    fn go_on(&mut self) {
+    fn clear_faults(&mut self) {
         self.failing = false;
         self.memory.repair();
-        self.shelf.stop_after(None);
+        self.snapshots.stop_after(None);
     }
 
-    fn lose_power(&mut self, power: Power) {
-        self.go_on();
+    fn lose_power(&mut self, power: PowerLoss) {
+        self.clear_faults();
         let tear = if power.torn_bytes < 4096 { Tear::Sector } else { Tear::Block };
         let rng = &mut self.rng;
         let mut keep = || rng.random_range(0..100) < power.keep_percent;
         self.memory = self.memory.lose_power(tear, &mut |_| keep());
-        self.shelf.lose_power(keep);
+        self.snapshots.lose_power(keep);
     }
 
     fn wipe(&self, name: &str, bytes: &[u8], at: usize, count: usize) {
@@ -286,9 +288,9 @@ impl Disk {
     }
 }
 
-/// Has both syncs under way at the same time, as nodes with slow disks do; the later one is done first.
-fn persist_beside(
-    journal: &mut Journal<Shelf>,
+/// Overlaps two syncs, as nodes with slow disks do. The later one completes first.
+fn persist_overlapping(
+    journal: &mut Journal<SnapshotStore>,
     first: &[Batch],
     others: &[Batch],
 ) -> Result<(), StorageError> {

@@ -41,7 +41,7 @@ use mimalloc::MiMalloc;
 use plan::Plan;
 use script::Script;
 
-/// As in the binary: a world is made of small things that come and go.
+/// The same allocator as in the binary. A simulation makes many small, short-lived allocations.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         (None, Some(mut seeds)) if args.shrink => seeds.all(|seed| {
             let plan = Plan::new(seed, args.seconds);
             let script = Script::new(&plan);
-            one(&args, &plan, &script)
+            run_one(&args, &plan, &script)
         }),
         (None, Some(seeds)) => sweep::sweep(&args, seeds).failed == 0,
         (None, None) => cases::run(&args),
@@ -67,27 +67,27 @@ fn main() -> ExitCode {
 fn from_file(args: &Args, path: &str) -> bool {
     let read = std::fs::read_to_string(path).map_err(|error| error.to_string());
     match read.and_then(|text| script_file::parse(&text)) {
-        Ok((plan, script)) => one(args, &plan, &script),
-        Err(words) => {
-            eprintln!("{path}: {words}");
+        Ok((plan, script)) => run_one(args, &plan, &script),
+        Err(message) => {
+            eprintln!("{path}: {message}");
             false
         }
     }
 }
 
-/// Plays one world, and makes it short when it fails and that is asked for.
-fn one(args: &Args, plan: &Plan, script: &Script) -> bool {
+/// Runs one simulation, and shrinks it if it fails and `--shrink` is set.
+fn run_one(args: &Args, plan: &Plan, script: &Script) -> bool {
     run::check_on_this_thread();
-    let course = run::play(plan, script, args.trace && !args.shrink);
-    let Some(failure) = &course.failure else {
-        println!("nothing failed in {} events; course {:016x}", course.events, course.hash);
+    let result = run::simulate(plan, script, args.trace && !args.shrink);
+    let Some(failure) = &result.failure else {
+        println!("passed after {} events; trace hash {:016x}", result.events, result.hash);
         return true;
     };
-    eprintln!("failed at {:.6} s: {}", failure.at_us as f64 / 1e6, failure.words);
+    eprintln!("failed at {:.6} s: {}", failure.at_us as f64 / 1e6, failure.message);
     if args.shrink {
-        let short = shrink::shrink(plan, script, failure);
-        eprintln!("{}", short.words());
-        print!("{}", script_file::print(&short.plan, &short.script));
+        let shrunk = shrink::shrink(plan, script, failure);
+        eprintln!("{}", shrunk.summary());
+        print!("{}", script_file::print(&shrunk.plan, &shrunk.script));
     }
     false
 }

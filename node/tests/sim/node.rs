@@ -11,53 +11,53 @@ use ordeal_node::storage::StorageError;
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
-use crate::crashes::Death;
+use crate::crashes::CrashMode;
 use crate::disk::Disk;
-use crate::packet::{Link, Parcel, at, extent};
+use crate::packet::{Link, Packet, discriminator, link_index};
 use crate::plan::Plan;
 use crate::script::When;
-use crate::world::{Event, Work, World};
+use crate::world::{Event, Job, World};
 
-/// A tick of a perfect clock.
+/// The tick length of a perfect clock.
 const TICK_US: u64 = 10_000;
-/// Ticks that were missed in a pause and come at once when the node goes on, at most: as in the server.
+/// The most ticks that a node makes up for after a pause, as in the server.
 const CATCH_UP_TICKS_MAX: u32 = 5;
-/// When a connection that broke is there again, as in the server.
+/// The delay before a broken connection is re-established, as in the server.
 pub const REDIAL_US: RangeInclusive<u64> = 50_000..=200_000;
-/// What finds no space is tried again after so long, as in the server.
-const FULL_REST_US: u64 = 200_000;
-/// What the buffers of a paused process hold: beyond it messages are lost, as when a peer gives up on a connection.
+/// The delay before a write to a full disk is retried, as in the server.
+const FULL_RETRY_US: u64 = 200_000;
+/// The most inputs that are buffered for a paused process. Further messages are lost, as when a peer drops
+/// the connection.
 const BACKLOG_MAX: usize = 2_000;
 
-/// A node.
 #[derive(Debug)]
 pub struct Node {
     /// None while it is down.
     pub engine: Option<Box<Engine>>,
     pub disk: Disk,
-    /// Counts its starts.
-    pub life: u64,
-    /// How many faults stop it at this moment, and its disk.
+    /// The number of times it has started.
+    pub incarnation: u64,
+    /// The number of active faults that pause the process, and that stall its disk.
     pub paused: u32,
     pub stalled: u32,
-    /// It dies then, in this way.
-    pub doomed: Option<(When, Death)>,
-    /// Its disk lost what it had promised: it does not start again.
+    /// A crash that waits for its trigger.
+    pub pending_crash: Option<(When, CrashMode)>,
+    /// Set if corruption prevents it from ever starting again.
     pub dead: bool,
-    /// What came while it was paused.
+    /// Inputs that arrived while it was paused.
     backlog: Vec<Input>,
     missed_ticks: u32,
-    /// Whether a turn is due already.
+    /// Whether a turn is already scheduled.
     turn_due: bool,
-    /// When the last sync under way will be done: later ones are later.
+    /// When the last pending sync completes. Syncs complete in order.
     sync_until_us: u64,
-    /// The newest write that is done as soon as the disk goes on.
+    /// The newest write that completes as soon as the disk stall ends.
     stalled_at: Option<BatchTicket>,
-    /// Whose connections these are.
+    /// The client of each connection.
     connections: BTreeMap<ClientKey, usize>,
-    /// Its clock's idea of a tick.
+    /// The tick length of its drifting clock.
     tick_us: u64,
-    /// Its own chance, so that what befalls one node changes little for the others.
+    /// A per-node random stream, so that a change to one node barely affects the others.
     rng: Pcg32,
 }
 
@@ -70,10 +70,10 @@ impl Node {
         Node {
             engine: None,
             disk: Disk::new(plan.seed, id.0),
-            life: 0,
+            incarnation: 0,
             paused: 0,
             stalled: 0,
-            doomed: None,
+            pending_crash: None,
             dead: false,
             backlog: Vec::new(),
             missed_ticks: 0,
@@ -93,32 +93,33 @@ impl Node {
 }
 
 impl World {
-    /// A node starts from its disk.
+    /// Starts a node from its disk.
     pub fn start(&mut self, id: NodeId) {
-        let life = self.node(id).life + 1;
-        let config = self.plan.engine(id, life);
+        let incarnation = self.node(id).incarnation + 1;
+        let config = self.plan.engine(id, incarnation);
         let node = self.node_mut(id);
-        assert!(node.engine.is_none(), "{id} is started while it is down");
+        assert!(node.engine.is_none(), "{id} is started only while it is down");
         let recovered = match node.disk.start() {
             Ok(recovered) => recovered,
             Err(error) if error.is_no_space() || node.disk.take_failure() => {
                 return self.disk_failed(id, &error);
             }
             Err(error) => {
-                assert!(node.disk.is_rotten(), "disk: {id} does not start: {error}");
+                assert!(node.disk.is_corrupt(), "disk: {id} does not start: {error}");
                 node.dead = true;
                 self.trace
-                    .note(self.now_us, &[15, u64::from(id.0)], || format!("{id} does not start: {error}"));
+                    .record(self.now_us, &[15, u64::from(id.0)], || format!("{id} does not start: {error}"));
                 return;
             }
         };
-        let engine = Engine::new(config, recovered).expect("a disk fits its node");
+        let engine = Engine::new(config, recovered).expect("the disk belongs to this node");
         node.engine = Some(Box::new(engine));
-        (node.life, node.turn_due, node.sync_until_us, node.stalled_at) = (life, false, 0, None);
+        (node.incarnation, node.turn_due, node.sync_until_us, node.stalled_at) =
+            (incarnation, false, 0, None);
         let delay_us = node.rng.random_range(0..=TICK_US);
         self.checks.started(id);
-        self.trace.note(self.now_us, &[3, u64::from(id.0)], || format!("{id} starts"));
-        self.later(delay_us, Event::Tick { node: id, life });
+        self.trace.record(self.now_us, &[3, u64::from(id.0)], || format!("{id} starts"));
+        self.schedule(delay_us, Event::Tick { node: id, incarnation });
         self.turn_soon(id);
         for other in self.plan.node_ids().filter(|&other| other != id) {
             self.connect(id, other, 300..=2_000);
@@ -126,54 +127,55 @@ impl World {
         }
     }
 
-    /// A node dies at once.
-    pub fn crash(&mut self, id: NodeId, death: Death) {
+    /// Crashes a node immediately.
+    pub fn crash(&mut self, id: NodeId, mode: CrashMode) {
         let node = self.node_mut(id);
-        node.doomed = None;
+        node.pending_crash = None;
         if node.engine.take().is_none() {
             return;
         }
-        node.disk.die(death);
+        node.disk.die(mode);
         node.backlog.clear();
         let broken = std::mem::take(&mut node.connections);
-        self.trace.note(self.now_us, &[4, u64::from(id.0)], || format!("{id} crashes"));
+        self.trace.record(self.now_us, &[4, u64::from(id.0)], || format!("{id} crashes"));
         for (connection, client) in broken {
             let delay_us = self.node_mut(id).rng.random_range(100..=2_000);
-            self.later(delay_us, Event::Broken { client, node: id, connection });
+            self.schedule(delay_us, Event::Broken { client, node: id, connection });
         }
         for other in self.plan.node_ids().filter(|&other| other != id) {
             self.close(id, other);
         }
     }
 
-    /// A connection of `id` to another node breaks, as the other one will see it, unless the way there is cut.
+    /// Closes the connection from `id` to `other`, which notices unless the link is cut.
     pub fn close(&mut self, id: NodeId, other: NodeId) {
-        let delay_us = self.links[at(id, other)].random_range(100..=2_000);
-        self.later(delay_us, Event::Closed { node: other, peer: id });
+        let delay_us = self.links[link_index(id, other)].random_range(100..=2_000);
+        self.schedule(delay_us, Event::Closed { node: other, peer: id });
     }
 
     pub fn closed(&mut self, node: NodeId, peer: NodeId) {
-        if self.cut[at(peer, node)] == 0 {
-            self.trace.note(self.now_us, &[11, u64::from(node.0)], || format!("{node}: {peer} closed"));
+        if self.cut[link_index(peer, node)] == 0 {
+            self.trace.record(self.now_us, &[11, u64::from(node.0)], || format!("{node}: {peer} closed"));
             self.input(node, Input::PeerClosed(peer));
         }
     }
 
-    /// A node dials another, and is connected after about this time.
+    /// Schedules a connection from `node` to `peer`.
     pub fn connect(&mut self, node: NodeId, peer: NodeId, after_us: RangeInclusive<u64>) {
-        let delay_us = self.links[at(node, peer)].random_range(after_us);
-        self.later(delay_us, Event::Connected { node, peer });
+        let delay_us = self.links[link_index(node, peer)].random_range(after_us);
+        self.schedule(delay_us, Event::Connected { node, peer });
     }
 
     pub fn connected(&mut self, node: NodeId, peer: NodeId) {
-        let cut = self.cut[at(node, peer)] + self.cut[at(peer, node)] > 0;
+        let cut = self.cut[link_index(node, peer)] + self.cut[link_index(peer, node)] > 0;
         if !cut && self.node(node).engine.is_some() && self.node(peer).is_awake() {
-            self.trace.note(self.now_us, &[14, u64::from(node.0)], || format!("{node}: connected to {peer}"));
+            self.trace
+                .record(self.now_us, &[14, u64::from(node.0)], || format!("{node}: connected to {peer}"));
             self.input(node, Input::PeerUp(peer));
         }
     }
 
-    /// A paused node goes on: what came meanwhile comes at once.
+    /// Resumes a paused node, which receives its buffered inputs at once.
     pub fn resume(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         let missed_ticks = std::mem::take(&mut node.missed_ticks);
@@ -186,48 +188,48 @@ impl World {
         self.turn_soon(id);
     }
 
-    /// A stalled disk goes on.
-    pub fn flow(&mut self, id: NodeId) {
+    /// Ends a disk stall.
+    pub fn end_stall(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         if let Some(ticket) = node.stalled_at.take() {
-            let life = node.life;
-            self.later(0, Event::Synced { node: id, life, ticket });
+            let incarnation = node.incarnation;
+            self.schedule(0, Event::Synced { node: id, incarnation, ticket });
         }
     }
 
-    /// A clock jumps ahead.
+    /// Makes a node's clock jump ahead.
     pub fn jump(&mut self, id: NodeId, ticks: u64) {
         if self.node(id).is_awake() {
             (0..ticks).for_each(|_| self.input(id, Input::Tick));
         }
     }
 
-    pub fn tick(&mut self, id: NodeId, life: u64) {
+    pub fn tick(&mut self, id: NodeId, incarnation: u64) {
         let node = self.node_mut(id);
-        if node.life != life || node.engine.is_none() {
+        if node.incarnation != incarnation || node.engine.is_none() {
             return;
         }
         let tick_us = node.tick_us;
         if node.paused > 0 {
             node.missed_ticks += 1;
         } else {
-            let space = match node.disk.idle().and_then(|()| node.disk.space_news()) {
+            let space = match node.disk.idle().and_then(|()| node.disk.poll_space()) {
                 Ok(space) => space,
                 Err(error) => return self.disk_failed(id, &error),
             };
             let engine = node.engine.as_mut().expect("it is up");
             let filled = space == Some(Input::DiskFull);
-            space.into_iter().for_each(|news| engine.handle(news));
+            space.into_iter().for_each(|input| engine.handle(input));
             engine.handle(Input::Tick);
             self.filled += u64::from(filled);
             self.take_turn(id);
         }
-        self.later(tick_us, Event::Tick { node: id, life });
+        self.schedule(tick_us, Event::Tick { node: id, incarnation });
     }
 
-    pub fn synced(&mut self, id: NodeId, life: u64, ticket: BatchTicket) {
+    pub fn synced(&mut self, id: NodeId, incarnation: u64, ticket: BatchTicket) {
         let node = self.node_mut(id);
-        if node.life != life || node.engine.is_none() {
+        if node.incarnation != incarnation || node.engine.is_none() {
             return;
         }
         if node.stalled > 0 {
@@ -237,71 +239,78 @@ impl World {
         match node.disk.sync(ticket) {
             Ok(()) => {}
             Err(error) if error.is_no_space() => {
-                self.later(FULL_REST_US, Event::Synced { node: id, life, ticket });
+                self.schedule(FULL_RETRY_US, Event::Synced { node: id, incarnation, ticket });
                 return;
             }
             Err(error) => return self.disk_failed(id, &error),
         }
-        self.trace.note(self.now_us, &[5, u64::from(id.0), ticket.0], || format!("{id} synced {}", ticket.0));
+        self.trace
+            .record(self.now_us, &[5, u64::from(id.0), ticket.0], || format!("{id} synced {}", ticket.0));
         self.input(id, Input::Persisted(ticket));
     }
 
-    /// A disk that failed is the end of the process. Somebody starts it again.
+    /// A disk error crashes the process, and a supervisor restarts it.
     pub fn disk_failed(&mut self, id: NodeId, error: &StorageError) {
-        self.trace.note(self.now_us, &[16, u64::from(id.0)], || format!("{id}: {error}"));
-        self.crash(id, Death::AT_ONCE);
+        self.trace.record(self.now_us, &[16, u64::from(id.0)], || format!("{id}: {error}"));
+        self.crash(id, CrashMode::AT_ONCE);
         let delay_us = self.node_mut(id).rng.random_range(1_000..=500_000);
-        self.later(delay_us, Event::Revive { node: id });
+        self.schedule(delay_us, Event::Restart { node: id });
     }
 
-    /// The work of another thread is done: a snapshot of a state, or a state of a snapshot.
-    pub fn worked(&mut self, id: NodeId, life: u64, Work { done, stored }: Work) {
-        if self.node(id).life == life && self.node(id).engine.is_some() {
+    /// Completes a background job that took, stored or restored a snapshot.
+    pub fn job_done(&mut self, id: NodeId, incarnation: u64, Job { done, stored }: Job) {
+        if self.node(id).incarnation == incarnation && self.node(id).engine.is_some() {
             if let Some((group, snapshot)) = &stored {
-                self.node_mut(id).disk.store(*group, snapshot).expect("nothing stops it before its node");
+                self.node_mut(id)
+                    .disk
+                    .store(*group, snapshot)
+                    .expect("the snapshot store fails only when its node crashes");
             }
             let (number, what) = match &done {
                 Input::SnapshotRestored(_) => (13, "restored"),
                 Input::SnapshotStored(_) => (14, "stored"),
                 _ => (12, "took"),
             };
-            self.trace.note(self.now_us, &[number, u64::from(id.0)], || format!("{id} {what} a snapshot"));
+            self.trace.record(self.now_us, &[number, u64::from(id.0)], || format!("{id} {what} a snapshot"));
             self.input(id, done);
         }
     }
 
-    pub fn deliver(&mut self, link: Link, parcel: Parcel) {
+    pub fn deliver(&mut self, link: Link, packet: Packet) {
         let Link { from, to, epoch } = link;
-        let dropped = self.cut[at(from, to)] > 0 || self.epochs[at(from, to)] != epoch;
+        let dropped = self.cut[link_index(from, to)] > 0 || self.epochs[link_index(from, to)] != epoch;
         if dropped || self.node(to).engine.is_none() {
             return;
         }
         let ids = u64::from(to.0) << 40 | u64::from(from.0) << 32;
-        match parcel {
-            Parcel::Message(group, message) => {
+        match packet {
+            Packet::Message(group, message) => {
                 let kind = message.kind();
                 let ids = ids | u64::from(group.0) << 8 | kind as u64;
-                self.trace.note(self.now_us, &[ids, message.term(), extent(&message)], || {
+                self.trace.record(self.now_us, &[ids, message.term(), discriminator(&message)], || {
                     format!("{to} <- {from} {group}: {message:?}")
                 });
-                self.parts += u64::from(kind == Kind::InstallSnapshot);
+                self.chunks += u64::from(kind == Kind::InstallSnapshot);
                 self.input(to, Input::Peer { from, group, message });
             }
-            Parcel::Letter(group, letter) => {
+            Packet::Migration(group, letter) => {
                 let ids = ids | u64::from(group.0) << 8 | Kind::Move as u64;
                 let about = letter.message.move_id().0;
-                self.trace.note(self.now_us, &[ids, about], || format!("{to} <- {from} {group}: {letter:?}"));
+                self.trace
+                    .record(self.now_us, &[ids, about], || format!("{to} <- {from} {group}: {letter:?}"));
                 self.input(to, Input::Letter { from, group, letter });
             }
-            Parcel::Control(command) => {
-                self.trace.note(self.now_us, &[ids | Kind::Control as u64], || {
+            Packet::Control(command) => {
+                self.trace.record(self.now_us, &[ids | Kind::Control as u64], || {
                     format!("{to} <- {from}: for the controller: {:?}", Command::decode(&command))
                 });
                 self.input(to, Input::Control(command));
             }
-            Parcel::Beat => {
-                self.trace.note(self.now_us, &[ids | Kind::Beat as u64], || format!("{to} <- {from}: beat"));
-                self.beats += 1;
+            Packet::NodeHeartbeat => {
+                self.trace.record(self.now_us, &[ids | Kind::Beat as u64], || {
+                    format!("{to} <- {from}: node heartbeat")
+                });
+                self.heartbeats += 1;
                 self.input(to, Input::Beat(from));
             }
         }
@@ -310,12 +319,12 @@ impl World {
     pub fn take_request(&mut self, id: NodeId, client: usize, connection: ClientKey, request: Request) {
         let node = self.node_mut(id);
         if node.engine.is_none() {
-            self.later(500, Event::Broken { client, node: id, connection });
+            self.schedule(500, Event::Broken { client, node: id, connection });
             return;
         }
         node.connections.insert(connection, client);
         let numbers = [7, u64::from(id.0), client as u64, request.id];
-        self.trace.note(self.now_us, &numbers, || format!("{id} <- c{client}: {request:?}"));
+        self.trace.record(self.now_us, &numbers, || format!("{id} <- c{client}: {request:?}"));
         self.input(id, Input::Request { from: connection, request });
     }
 
@@ -325,9 +334,9 @@ impl World {
         }
     }
 
-    pub fn turn(&mut self, id: NodeId, life: u64) {
+    pub fn turn(&mut self, id: NodeId, incarnation: u64) {
         let node = self.node_mut(id);
-        if node.life != life {
+        if node.incarnation != incarnation {
             return;
         }
         node.turn_due = false;
@@ -336,7 +345,7 @@ impl World {
         }
     }
 
-    /// The end of a node's turn: what its engine wants done is done, in order.
+    /// Ends a node's turn by executing its engine's outputs in order.
     fn take_turn(&mut self, id: NodeId) {
         let (mut wrote, mut voted) = (false, false);
         let mut engine = self.node_mut(id).engine.take().expect("it is awake");
@@ -354,12 +363,12 @@ impl World {
         if has_more {
             self.turn_soon(id);
         }
-        match self.node(id).doomed {
-            Some((When::Writing, death)) if wrote => self.crash(id, death),
-            Some((When::Voting, death)) if voted => {
-                self.crash(id, death);
+        match self.node(id).pending_crash {
+            Some((When::Writing, mode)) if wrote => self.crash(id, mode),
+            Some((When::Voting, mode)) if voted => {
+                self.crash(id, mode);
                 let delay_us = self.node_mut(id).rng.random_range(100..=10_000);
-                self.later(delay_us, Event::Revive { node: id });
+                self.schedule(delay_us, Event::Restart { node: id });
             }
             Some(_) | None => {}
         }
@@ -367,12 +376,12 @@ impl World {
 
     fn do_output(&mut self, id: NodeId, engine: &Engine, output: Output) {
         match output {
-            Output::Send { to, group, message } => self.send(id, to, Parcel::Message(group, message)),
+            Output::Send { to, group, message } => self.send(id, to, Packet::Message(group, message)),
             Output::Letter { to, group, letter } => {
-                self.send(id, to, Parcel::Letter(group, letter));
+                self.send(id, to, Packet::Migration(group, letter));
             }
-            Output::Control { to, command } => self.send(id, to, Parcel::Control(command)),
-            Output::Beat { to } => self.send(id, to, Parcel::Beat),
+            Output::Control { to, command } => self.send(id, to, Packet::Control(command)),
+            Output::Beat { to } => self.send(id, to, Packet::NodeHeartbeat),
             Output::Persist(batch) => {
                 let (slow_permille, now_us, ticket) =
                     (self.plan.slow_sync_permille, self.now_us, batch.ticket);
@@ -382,45 +391,53 @@ impl World {
                 let takes_us = node.rng.random_range(if slow { 50_000..=400_000 } else { 200..=3_000 });
                 node.disk.write(batch);
                 node.sync_until_us = node.sync_until_us.max(now_us + takes_us);
-                let (life, delay_us) = (node.life, node.sync_until_us - now_us);
-                self.later(delay_us, Event::Synced { node: id, life, ticket });
+                let (incarnation, delay_us) = (node.incarnation, node.sync_until_us - now_us);
+                self.schedule(delay_us, Event::Synced { node: id, incarnation, ticket });
             }
-            // The network carries everything to everybody.
+            // The simulated network connects all nodes regardless of membership.
             Output::Members(_) | Output::Welcome | Output::Discard(_) => {}
             Output::TakeSnapshot(job) => {
                 let whole = job.clone().run();
                 let stored = (whole.group, whole.snapshot.clone());
                 let taken = if job.is_long() { job.written(whole.bytes) } else { whole };
-                self.work_aside(id, Input::SnapshotTaken(taken), Some(stored));
+                self.run_in_background(id, Input::SnapshotTaken(taken), Some(stored));
             }
             Output::StoreSnapshot(job) => {
                 let done = Input::SnapshotStored(job.done());
-                self.work_aside(id, done, Some((job.group, job.snapshot)));
+                self.run_in_background(id, done, Some((job.group, job.snapshot)));
             }
-            Output::RestoreSnapshot(job) => self.work_aside(id, Input::SnapshotRestored(job.run()), None),
+            Output::RestoreSnapshot(job) => {
+                self.run_in_background(id, Input::SnapshotRestored(job.run()), None);
+            }
             Output::Reply { to, answer } => {
-                assert!(answer.node == id, "a node answers in its own name");
+                assert!(answer.node == id, "a reply names the node that sent it");
                 let node = self.node_mut(id);
                 let Some(&client) = node.connections.get(&to) else { return };
                 let delay_us = node.rng.random_range(100..=2_000);
                 let (id, reply) = (answer.id, answer.reply);
-                self.later(delay_us, Event::Answer { client, node: answer.node, connection: to, id, reply });
+                self.schedule(
+                    delay_us,
+                    Event::Answer { client, node: answer.node, connection: to, id, reply },
+                );
             }
         }
     }
 
-    /// Another thread's work: it takes its time, and the group goes on meanwhile.
-    fn work_aside(&mut self, id: NodeId, done: Input, stored: Option<(GroupId, Snapshot)>) {
+    /// Schedules the completion of a background job. The group keeps running in the meantime.
+    fn run_in_background(&mut self, id: NodeId, done: Input, stored: Option<(GroupId, Snapshot)>) {
         let node = self.node_mut(id);
-        let (life, delay_us) = (node.life, node.rng.random_range(100..=100_000));
-        self.later(delay_us, Event::Worked { node: id, life, work: Box::new(Work { done, stored }) });
+        let (incarnation, delay_us) = (node.incarnation, node.rng.random_range(100..=100_000));
+        self.schedule(
+            delay_us,
+            Event::JobDone { node: id, incarnation, work: Box::new(Job { done, stored }) },
+        );
     }
 
-    /// The network: most messages take a moment, some are late, some are doubled, some are lost.
-    fn send(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
-        let place = at(from, to);
-        let (plan, rng) = (&self.plan, &mut self.links[place]);
-        let link = Link { from, to, epoch: self.epochs[place] };
+    /// Sends a packet, which may be delayed, duplicated or lost.
+    fn send(&mut self, from: NodeId, to: NodeId, packet: Packet) {
+        let index = link_index(from, to);
+        let (plan, rng) = (&self.plan, &mut self.links[index]);
+        let link = Link { from, to, epoch: self.epochs[index] };
         let usual = plan.delay_us_min..=plan.delay_us_max;
         let delay = |rng: &mut Pcg32| {
             let late = rng.random_range(0..1_000) < plan.late_permille;
@@ -430,17 +447,17 @@ impl World {
         let lost = rng.random_range(0..1_000) < plan.lost_permille;
         let (one, other) = (delay(rng), if doubled { delay(rng) } else { 0 });
         if doubled {
-            self.later(other, Event::Deliver { link, parcel: parcel.clone() });
+            self.schedule(other, Event::Deliver { link, packet: packet.clone() });
         }
         if !lost {
-            self.later(one, Event::Deliver { link, parcel });
+            self.schedule(one, Event::Deliver { link, packet });
         }
     }
 
     pub fn input(&mut self, id: NodeId, input: Input) {
         let node = self.node_mut(id);
         if node.paused > 0 {
-            // A finished sync is not lost: it is a fact, which the process finds when it goes on.
+            // Local completions are never dropped. The process sees them when it resumes.
             if node.backlog.len() < BACKLOG_MAX
                 || matches!(
                     input,
@@ -461,13 +478,13 @@ impl World {
         self.turn_soon(id);
     }
 
-    /// A turn takes all inputs that come within a moment.
+    /// Schedules a turn, which batches all inputs that arrive until then.
     fn turn_soon(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         if !node.turn_due && node.is_awake() {
             node.turn_due = true;
-            let (life, delay_us) = (node.life, node.rng.random_range(0..=300));
-            self.later(delay_us, Event::Turn { node: id, life });
+            let (incarnation, delay_us) = (node.incarnation, node.rng.random_range(0..=300));
+            self.schedule(delay_us, Event::Turn { node: id, incarnation });
         }
     }
 }

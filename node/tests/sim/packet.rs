@@ -6,18 +6,18 @@ use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_node::mover::Letter;
 use ordeal_node::raft::Message;
 
-/// What nodes send to each other.
+/// A message between nodes.
 #[derive(Debug, Clone)]
-pub enum Parcel {
+pub enum Packet {
     Message(GroupId, Message),
-    /// Rare, and large.
-    Letter(GroupId, Box<Letter>),
+    /// A migration message. Boxed because it is rare and large.
+    Migration(GroupId, Box<Letter>),
     Control(Arc<[u8]>),
-    /// Of a whole node.
-    Beat,
+    /// A node-level heartbeat.
+    NodeHeartbeat,
 }
 
-/// The way from a node to another. A connection that breaks ends an epoch, and all that was under way on it.
+/// A directed link. A broken connection starts a new epoch, which drops all packets in flight.
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
     pub from: NodeId,
@@ -25,16 +25,16 @@ pub struct Link {
     pub epoch: u32,
 }
 
-/// Nodes of a world are fewer than this.
+/// An exclusive upper bound on node ids.
 pub const NODES_MAX: usize = 17;
 
-/// The place of a link in a table of all links.
-pub fn at(from: NodeId, to: NodeId) -> usize {
+/// The index of a link in a table of all links.
+pub fn link_index(from: NodeId, to: NodeId) -> usize {
     from.0 as usize * NODES_MAX + to.0 as usize
 }
 
-/// What tells messages of the same kind and term apart, nearly always.
-pub fn extent(message: &Message) -> u64 {
+/// A number that nearly always distinguishes messages of the same kind and term.
+pub fn discriminator(message: &Message) -> u64 {
     match message {
         Message::AppendEntries { previous, entries, commit, .. } => {
             (previous.index << 32 | entries.len() as u64) ^ commit.rotate_left(48)

@@ -12,7 +12,7 @@ use crate::script::Script;
 use crate::watcher::Watcher;
 use crate::world::World;
 
-/// What a world leaves behind.
+/// The outcome and statistics of one simulation.
 #[derive(Debug)]
 pub struct SimResult {
     pub hash: u64,
@@ -20,86 +20,88 @@ pub struct SimResult {
     pub operations: u64,
     pub faults: u64,
     pub elections: u64,
-    /// Comparisons of states between nodes, and parts of snapshots that arrived.
+    /// State comparisons between nodes, and delivered snapshot chunks.
     pub compared: u64,
-    pub parts: u64,
-    /// Beats of whole nodes that arrived, for groups at rest.
-    pub beats: u64,
-    /// Places where bits changed on disks, and nodes that did not start again for it.
-    pub rotted: u64,
+    pub chunks: u64,
+    /// Delivered node-level heartbeats, which stand in for quiesced groups.
+    pub heartbeats: u64,
+    /// Injected corruptions, and nodes that could not restart because of them.
+    pub corrupted: u64,
     pub dead: u64,
     pub filled: u64,
-    /// Shards that got another owner.
+    /// Completed shard migrations.
     pub moved: u64,
-    /// Groups that were made under way.
+    /// Groups created during the run.
     pub created: u64,
-    /// Changes that watchers were told.
-    pub told: u64,
+    /// Changes delivered to watchers.
+    pub watch_events: u64,
     pub counts: Counts,
-    /// Simulated time, and time of a processor that the play and the judge took.
+    /// The simulated time, and the CPU time of the simulation and the checker.
     pub simulated_us: u64,
     pub spent: Duration,
     pub failure: Option<Failure>,
 }
 
-/// A check that did not hold.
+/// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Which one: the same for the same fault, wherever and whenever it shows.
+    /// The name of the check. It is the same wherever and whenever a given bug shows.
     pub check: String,
-    /// All of it.
-    pub words: String,
+    /// The full message.
+    pub message: String,
     pub at_us: u64,
 }
 
 thread_local! {
-    /// Whether this thread plays: then a panic is a finding, and told as one.
-    static PLAYING: Cell<bool> = const { Cell::new(false) };
-    /// What it panicked with last: place and words.
+    /// Whether this thread is simulating, in which case a panic is reported as a failed check.
+    static SIMULATING: Cell<bool> = const { Cell::new(false) };
+    /// The location and message of this thread's last panic.
     static PANIC: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
 }
 
-/// Makes this thread the only one that the judge uses when it is asked from here: another world has the other core.
+/// Confines the checker to the calling thread, because other simulations use the other cores.
 pub fn check_on_this_thread() {
     thread_local! {
         static POOL: Option<rayon::ThreadPool> =
             rayon::ThreadPoolBuilder::new().num_threads(1).use_current_thread().build().ok();
     }
-    POOL.with(|pool| assert!(pool.is_some(), "a thread is made a pool of one once"));
+    POOL.with(|pool| assert!(pool.is_some(), "the thread becomes a single-thread pool once"));
 }
 
-/// From now on panics of a play are noted, not printed.
+/// Installs a hook that records panics, and prints only those outside a simulation.
 pub fn catch_panics() {
     std::panic::set_hook(Box::new(|info| {
-        let place = info.location().map_or_else(String::new, |at| format!("{}:{}", at.file(), at.line()));
-        let words = info.payload_as_str().unwrap_or("no reason given").to_owned();
-        if !PLAYING.get() {
-            eprintln!("{place}: {words}");
+        let location = info.location().map_or_else(String::new, |at| format!("{}:{}", at.file(), at.line()));
+        let message = info.payload_as_str().unwrap_or("no reason given").to_owned();
+        if !SIMULATING.get() {
+            eprintln!("{location}: {message}");
         }
-        PANIC.set(Some((place, words)));
+        PANIC.set(Some((location, message)));
     }));
 }
 
-/// What this thread panicked with last.
+/// Takes this thread's last panic message.
 pub fn last_panic() -> String {
-    PANIC.take().map_or_else(String::new, |(place, words)| format!("{place}: {words}"))
+    PANIC.take().map_or_else(String::new, |(location, message)| format!("{location}: {message}"))
 }
 
-/// Plays a world.
-pub fn play(plan: &Plan, script: &Script, print: bool) -> SimResult {
-    let begun = processor_time();
+/// Runs one simulation and checks its history.
+pub fn simulate(plan: &Plan, script: &Script, print: bool) -> SimResult {
+    let cpu_start = cpu_time();
     let mut world = World::new(plan, script, print);
-    PLAYING.set(true);
+    SIMULATING.set(true);
     let failure = catch_unwind(AssertUnwindSafe(|| world.run())).err().map(|_| {
-        let (place, words) = PANIC.take().unwrap_or_default();
-        // Where a sentence begins with the name of its check, that tells it; elsewhere the place does.
-        let named = words.split_once(": ").map(|(name, _)| name).filter(|_| place.contains("tests/sim/"));
-        Failure { check: named.map_or(place, str::to_owned), words, at_us: world.now_us }
+        let (location, message) = PANIC.take().unwrap_or_default();
+        // The simulator's own assertions start with the name of the check. Other panics are identified by
+        // location.
+        let named =
+            message.split_once(": ").map(|(name, _)| name).filter(|_| location.contains("tests/sim/"));
+        Failure { check: named.map_or(location, str::to_owned), message, at_us: world.now_us }
     });
-    PLAYING.set(false);
+    SIMULATING.set(false);
     let (failure, counts) = match failure {
         Some(failure) => (Some(failure), Counts::default()),
-        None => judge(&mut world),
+        None => check_history(&mut world),
     };
     SimResult {
         hash: world.trace.hash(),
@@ -108,27 +110,27 @@ pub fn play(plan: &Plan, script: &Script, print: bool) -> SimResult {
         faults: world.faults,
         elections: world.checks.elections,
         compared: world.checks.compared,
-        parts: world.parts,
-        beats: world.beats,
-        rotted: world.rotted,
+        chunks: world.chunks,
+        heartbeats: world.heartbeats,
+        corrupted: world.corrupted,
         filled: world.filled,
         moved: world.checks.owners.moves(),
         created: world.created(),
-        told: world.watchers.iter().map(Watcher::told).sum(),
+        watch_events: world.watchers.iter().map(Watcher::received).sum(),
         dead: world.nodes.iter().filter(|node| node.dead).count() as u64,
         counts,
         simulated_us: world.now_us,
-        spent: processor_time().saturating_sub(begun),
+        spent: cpu_time().saturating_sub(cpu_start),
         failure,
     }
 }
 
-fn judge(world: &mut World) -> (Option<Failure>, Counts) {
+fn check_history(world: &mut World) -> (Option<Failure>, Counts) {
     let history = match History::from_events(std::mem::take(&mut world.history)) {
         Ok(history) => history,
         Err(error) => {
-            let words = format!("history: {error}");
-            let failure = Failure { check: "history".to_owned(), words, at_us: world.now_us };
+            let message = format!("history: {error}");
+            let failure = Failure { check: "history".to_owned(), message, at_us: world.now_us };
             return (Some(failure), Counts::default());
         }
     };
@@ -141,18 +143,18 @@ fn judge(world: &mut World) -> (Option<Failure>, Counts) {
 fn failure_of(report: &Report, end_us: u64) -> Failure {
     match report.anomalies.first() {
         Some(anomaly) => {
-            let words = format!("history: {}: {}", anomaly.kind, anomaly.sentence);
-            Failure { check: "history".to_owned(), words, at_us: end_us }
+            let message = format!("history: {}: {}", anomaly.kind, anomaly.sentence);
+            Failure { check: "history".to_owned(), message, at_us: end_us }
         }
         None => {
-            let words = "the checker reached no verdict".to_owned();
-            Failure { check: "no verdict".to_owned(), words, at_us: end_us }
+            let message = "the checker reached no verdict".to_owned();
+            Failure { check: "no verdict".to_owned(), message, at_us: end_us }
         }
     }
 }
 
-/// Time of a processor that this thread has spent.
-fn processor_time() -> Duration {
+/// The CPU time that this thread has used.
+fn cpu_time() -> Duration {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_THREAD) else { return Duration::ZERO };
     [usage.user_time(), usage.system_time()]
         .iter()

@@ -1,14 +1,16 @@
 //! A simulation's faults and client operations, generated from a seed or read from a file.
 //!
 //! ```text
-//! 0.500 c3 write 1                      client 3 writes the key that is in use in slot 1
-//! 12.340 crash n2 after 3 for 0.800     n2 dies, 3 operations of its disk further on; more of its kind in `crashes.rs`
-//! 12.900 crash leader writing after 0 for 0.200     dies at its next write: what it says is said, what it writes is lost
-//! 12.950 crash n2 voting after all for 1.000        dies when it has voted, if it does within a second, and is back in a moment
-//! 13.000 cut n1 n2 > rest for 1.000     nothing from n1 and n2 reaches the others; `<`: the other way; `<>`: both
-//! 13.500 stall n3 for 2.000             its disk finishes nothing
-//! 14.000 transfer n3                    leaders are asked to hand over to it
-//! 14.500 remove n2                      leaders are asked for a member less, `add`: one more, `learn`: one that does not vote
+//! 0.500 c3 write 1                    client 3 writes the current key of slot 1
+//! 12.340 crash n2 after 3 for 0.800   n2 crashes after 3 more disk operations; see `crashes.rs`
+//! 12.900 crash leader writing after 0 for 0.200
+//!                                     at its next write: messages are sent, the write is lost
+//! 12.950 crash n2 voting after all for 1.000
+//!                                     after its next vote, if that is within a second; restarts at once
+//! 13.000 cut n1 n2 > rest for 1.000   drops messages from n1 and n2 to the others; `<`: inbound; `<>`: both
+//! 13.500 stall n3 for 2.000           its disk completes no writes
+//! 14.000 transfer n3                  asks all leaders to transfer leadership to n3
+//! 14.500 remove n2                    asks all leaders to remove n2; `add` adds a voter, `learn` a learner
 //! ```
 //!
 //! A fault and its end share a line, so that shrinking removes both.
@@ -20,33 +22,32 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg32;
 
-use crate::crashes::{Death, add_disk_faults, fill_disks};
-use crate::plan::{OPERATIONS_A_SECOND, Plan, SECOND_US};
-use crate::shards::{Reshape, reshapes};
+use crate::crashes::{CrashMode, add_disk_faults, fill_disks};
+use crate::plan::{OPERATIONS_PER_SECOND, Plan, SECOND_US};
+use crate::shards::{ShardCommand, shard_commands};
 
 /// All lines, by ascending time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Script(pub Vec<Line>);
 
-/// Something that happens at some time.
+/// A timed action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     pub at_us: u64,
     pub act: Act,
 }
 
-/// What happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Act {
-    /// A client begins an operation when it is free, on the key in use in a slot.
+    /// Once it is idle, a client starts an operation on the current key of a slot.
     Call { client: usize, call: CallKind, slot: usize },
-    /// A fault, which lasts so long.
+    /// A fault and its duration.
     Fault { fault: Fault, lasts_us: u64 },
-    /// An administrator wishes something of shards.
-    Reshape(Reshape),
+    /// An admin command that changes shard ownership.
+    ShardCommand(ShardCommand),
 }
 
-/// What a client does.
+/// The kind of a client operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
     Read,
@@ -56,73 +57,73 @@ pub enum CallKind {
     Delete,
 }
 
-/// Whom a fault befalls.
+/// The nodes that a fault targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Who {
+pub enum Target {
     Nodes(Vec<NodeId>),
-    /// Whoever leads the first group at that time, in the highest term; nobody when nobody does.
+    /// The current leader of the first data group, in the highest term. Without a leader, the fault is
+    /// skipped.
     Leader,
 }
 
-/// What befalls a world.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// Nodes die, the process alone or the power of the whole machine.
-    Crash { who: Who, when: When, death: Death },
-    /// A write or sync of the disk, so many from now on, fails.
-    FailDisk { who: Who, after: u64 },
-    /// Somebody else takes all space that disks have left.
-    Fill { who: Who },
-    /// Bits of what was acknowledged change.
-    Rot { who: Who },
-    /// Nodes stand still, then find everything at once that came meanwhile.
-    Pause { who: Who },
-    /// Links carry nothing.
-    Cut { who: Who, ways: Ways },
-    /// Disks finish nothing.
-    Stall { who: Who },
-    /// All connections of nodes that live break, and what was under way on them is lost.
-    Reset { who: Who },
-    /// Clocks jump ahead by so many ticks.
-    Jump { who: Who, ticks: u64 },
-    /// All leaders are asked to do this with it.
-    Ask { who: Who, what: Wish },
+    /// A process crash or a power failure.
+    Crash { target: Target, when: When, mode: CrashMode },
+    /// A disk write or sync fails, after `after` more operations.
+    FailDisk { target: Target, after: u64 },
+    /// Another process uses up all free disk space.
+    Fill { target: Target },
+    /// Acknowledged data is silently corrupted.
+    Rot { target: Target },
+    /// Processes are paused. On resuming, they receive all buffered inputs at once.
+    Pause { target: Target },
+    /// Links drop all messages.
+    Cut { target: Target, ways: Directions },
+    /// Disks complete no writes.
+    Stall { target: Target },
+    /// All connections of live nodes are reset, which drops the messages in flight.
+    Reset { target: Target },
+    /// Clocks jump ahead by `ticks`.
+    Jump { target: Target, ticks: u64 },
+    /// An admin request about the target is sent to all leaders.
+    Admin { target: Target, what: AdminRequest },
 }
 
-/// What an administrator wishes.
+/// An admin request about one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
-    /// Hand leadership over to it.
+pub enum AdminRequest {
+    /// Transfers leadership to the node.
     Transfer,
-    /// It is to be a voter, a learner, no member.
+    /// These three make the node a voter, a learner or a non-member.
     Add,
     Learn,
     Remove,
 }
 
-/// When a node dies.
+/// When a node crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     Now,
-    /// Right after its next write: what it says is said, what it writes is not synced.
+    /// Right after it submits its next write. Its messages are sent, but the write is not synced.
     Writing,
-    /// Right after it told somebody that it votes for them, to start again at once.
+    /// Right after it grants a vote. It restarts immediately.
     Voting,
 }
 
-/// Which ways are cut between some nodes and the rest.
+/// The directions that are cut between the target and the other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ways {
+pub enum Directions {
     Out,
     In,
     Both,
 }
 
-/// How much of each kind of fault befalls a world.
+/// The fault mix of one seed.
 struct Weights {
     kinds: Vec<Kind>,
     every_us: u64,
-    /// Of ten faults, so many are at the leader.
+    /// Faults per ten that target the leader.
     leader_of_ten: u32,
 }
 
@@ -142,13 +143,13 @@ enum Kind {
 }
 
 impl Script {
-    /// The script of a seed.
+    /// Generates the script for a plan.
     pub fn new(plan: &Plan) -> Self {
         let mut lines = faults(plan);
         add_disk_faults(plan, &mut lines);
         fill_disks(plan, &mut lines);
         lines.extend(calls(plan));
-        lines.extend(reshapes(plan));
+        lines.extend(shard_commands(plan));
         lines.sort_by_key(|line| line.at_us);
         Script(lines)
     }
@@ -185,7 +186,7 @@ fn faults(plan: &Plan) -> Vec<Line> {
         }
         let fault = draw(plan, &weights, &mut rng);
         let lasts_us = match fault {
-            Fault::Reset { .. } | Fault::Jump { .. } | Fault::Ask { .. } => 0,
+            Fault::Reset { .. } | Fault::Jump { .. } | Fault::Admin { .. } => 0,
             _ => [SECOND_US / 4, SECOND_US, 3 * SECOND_US][rng.random_range(0..3)],
         };
         let lasts_us = rng.random_range(lasts_us / 10..=lasts_us);
@@ -196,56 +197,64 @@ fn faults(plan: &Plan) -> Vec<Line> {
 fn draw(plan: &Plan, weights: &Weights, rng: &mut Pcg32) -> Fault {
     let mut nodes: Vec<NodeId> = plan.node_ids().collect();
     nodes.shuffle(rng);
-    // Mostly one node; now and then any number, up to all.
+    // Usually one node, and sometimes any number up to all.
     let few = if rng.random_range(0..4) > 0 { 1 } else { rng.random_range(1..=nodes.len()) };
     nodes.truncate(few);
     nodes.sort();
     let at_leader = rng.random_range(0..10) < weights.leader_of_ten;
-    let who = if at_leader { Who::Leader } else { Who::Nodes(nodes) };
+    let target = if at_leader { Target::Leader } else { Target::Nodes(nodes) };
     let after = match rng.random_range(0..4) {
         0 => None,
         1 => Some(rng.random_range(1..=6)),
         _ => Some(0),
     };
-    let death = Death { after, power: None };
+    let mode = CrashMode { after, power: None };
     match weights.kinds.choose(rng).expect("there is a kind") {
-        Kind::Crash => Fault::Crash { who, when: When::Now, death },
-        Kind::CrashWriting => Fault::Crash { who, when: When::Writing, death },
-        // Whoever may vote next: all but the leader.
+        Kind::Crash => Fault::Crash { target, when: When::Now, mode },
+        Kind::CrashWriting => Fault::Crash { target, when: When::Writing, mode },
+        // Targets all nodes, since any but the leader may vote next.
         Kind::CrashVoting => {
-            Fault::Crash { who: Who::Nodes(plan.node_ids().collect()), when: When::Voting, death }
+            Fault::Crash { target: Target::Nodes(plan.node_ids().collect()), when: When::Voting, mode }
         }
-        Kind::Pause => Fault::Pause { who },
-        Kind::Cut => Fault::Cut { who, ways: Ways::Both },
-        Kind::CutOneWay => {
-            Fault::Cut { who, ways: if rng.random_range(0..2) == 0 { Ways::Out } else { Ways::In } }
-        }
-        Kind::Stall => Fault::Stall { who },
-        Kind::Reset => Fault::Reset { who },
-        Kind::Jump => Fault::Jump { who, ticks: rng.random_range(1..=30) },
-        Kind::Transfer => Fault::Ask { who: one(plan, rng), what: Wish::Transfer },
+        Kind::Pause => Fault::Pause { target },
+        Kind::Cut => Fault::Cut { target, ways: Directions::Both },
+        Kind::CutOneWay => Fault::Cut {
+            target,
+            ways: if rng.random_range(0..2) == 0 { Directions::Out } else { Directions::In },
+        },
+        Kind::Stall => Fault::Stall { target },
+        Kind::Reset => Fault::Reset { target },
+        Kind::Jump => Fault::Jump { target, ticks: rng.random_range(1..=30) },
+        Kind::Transfer => Fault::Admin { target: one(plan, rng), what: AdminRequest::Transfer },
         Kind::Members => {
-            // Who is removed comes back sooner or later: groups stay about as large as they were.
-            let what = [Wish::Remove, Wish::Remove, Wish::Add, Wish::Add, Wish::Add, Wish::Learn];
-            Fault::Ask { who: one(plan, rng), what: what[rng.random_range(0..what.len())] }
+            // Additions outweigh removals, so that groups stay near their original size.
+            let what = [
+                AdminRequest::Remove,
+                AdminRequest::Remove,
+                AdminRequest::Add,
+                AdminRequest::Add,
+                AdminRequest::Add,
+                AdminRequest::Learn,
+            ];
+            Fault::Admin { target: one(plan, rng), what: what[rng.random_range(0..what.len())] }
         }
     }
 }
 
-fn one(plan: &Plan, rng: &mut Pcg32) -> Who {
+fn one(plan: &Plan, rng: &mut Pcg32) -> Target {
     let nodes: Vec<NodeId> = plan.node_ids().collect();
-    Who::Nodes(nodes.choose(rng).copied().into_iter().collect())
+    Target::Nodes(nodes.choose(rng).copied().into_iter().collect())
 }
 
-/// What clients ask in a world, if nothing else is written down.
+/// Generates the default client workload.
 pub fn calls(plan: &Plan) -> Vec<Line> {
     let mut rng = Pcg32::new(plan.seed, 13);
     let clients = usize::try_from(plan.clients).expect("clients are few");
     let slots = usize::try_from(plan.slots).expect("slots are few");
     let mut lines = Vec::new();
     for client in 0..clients {
-        // As many in all, whether or not there are lulls.
-        let mean_us = SECOND_US * plan.clients / OPERATIONS_A_SECOND * (10 - plan.lull_seconds) / 10;
+        // The total number of operations is the same with and without idle periods.
+        let mean_us = SECOND_US * plan.clients / OPERATIONS_PER_SECOND * (10 - plan.lull_seconds) / 10;
         let mut at_us = SECOND_US / 2 + rng.random_range(0..=mean_us);
         while at_us < plan.end_us() {
             let call = match rng.random_range(0..100) {
@@ -270,14 +279,14 @@ impl fmt::Display for Line {
         write!(f, "{} ", Seconds(self.at_us))?;
         match &self.act {
             Act::Call { client, call, slot } => write!(f, "c{client} {} {slot}", call.name()),
-            Act::Reshape(wish) => write!(f, "{wish}"),
+            Act::ShardCommand(command) => write!(f, "{command}"),
             Act::Fault { fault, lasts_us: 0 } => write!(f, "{fault}"),
             Act::Fault { fault, lasts_us } => write!(f, "{fault} for {}", Seconds(*lasts_us)),
         }
     }
 }
 
-/// Microseconds as seconds, exactly.
+/// Formats microseconds as exact seconds.
 struct Seconds(u64);
 
 impl fmt::Display for Seconds {
@@ -290,7 +299,7 @@ impl CallKind {
     pub const ALL: [CallKind; 5] =
         [CallKind::Read, CallKind::Write, CallKind::Append, CallKind::Cas, CallKind::Delete];
 
-    /// Its word in a script.
+    /// The script keyword.
     pub fn name(self) -> &'static str {
         match self {
             CallKind::Read => "read",
@@ -302,33 +311,33 @@ impl CallKind {
     }
 }
 
-impl Wish {
-    pub const ALL: [Wish; 4] = [Wish::Transfer, Wish::Add, Wish::Learn, Wish::Remove];
+impl AdminRequest {
+    pub const ALL: [AdminRequest; 4] =
+        [AdminRequest::Transfer, AdminRequest::Add, AdminRequest::Learn, AdminRequest::Remove];
 
-    /// Whether it changes who belongs to a group.
-    pub fn is_of_members(self) -> bool {
+    pub fn changes_membership(self) -> bool {
         match self {
-            Wish::Transfer => false,
-            Wish::Add | Wish::Learn | Wish::Remove => true,
+            AdminRequest::Transfer => false,
+            AdminRequest::Add | AdminRequest::Learn | AdminRequest::Remove => true,
         }
     }
 
-    /// Its word in a script.
+    /// The script keyword.
     pub fn name(self) -> &'static str {
         match self {
-            Wish::Transfer => "transfer",
-            Wish::Add => "add",
-            Wish::Learn => "learn",
-            Wish::Remove => "remove",
+            AdminRequest::Transfer => "transfer",
+            AdminRequest::Add => "add",
+            AdminRequest::Learn => "learn",
+            AdminRequest::Remove => "remove",
         }
     }
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Who::Leader => write!(f, "leader"),
-            Who::Nodes(nodes) => {
+            Target::Leader => write!(f, "leader"),
+            Target::Nodes(nodes) => {
                 write!(f, "{}", nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" "))
             }
         }
@@ -338,66 +347,64 @@ impl fmt::Display for Who {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Crash { who, when, death } => {
-                let what = if death.power.is_some() { "power" } else { "crash" };
+            Fault::Crash { target, when, mode } => {
+                let what = if mode.power.is_some() { "power" } else { "crash" };
                 let when = match when {
                     When::Now => "",
                     When::Writing => " writing",
                     When::Voting => " voting",
                 };
-                write!(f, "{what} {who}{when} {death}")
+                write!(f, "{what} {target}{when} {mode}")
             }
-            Fault::FailDisk { who, after } => write!(f, "fail {who} after {after}"),
-            Fault::Fill { who } => write!(f, "fill {who}"),
-            Fault::Rot { who } => write!(f, "rot {who}"),
-            Fault::Pause { who } => write!(f, "pause {who}"),
-            Fault::Cut { who, ways: Ways::Out } => write!(f, "cut {who} > rest"),
-            Fault::Cut { who, ways: Ways::In } => write!(f, "cut {who} < rest"),
-            Fault::Cut { who, ways: Ways::Both } => write!(f, "cut {who} <> rest"),
-            Fault::Stall { who } => write!(f, "stall {who}"),
-            Fault::Reset { who } => write!(f, "reset {who}"),
-            Fault::Jump { who, ticks } => write!(f, "jump {who} ticks {ticks}"),
-            Fault::Ask { who, what } => write!(f, "{} {who}", what.name()),
+            Fault::FailDisk { target, after } => write!(f, "fail {target} after {after}"),
+            Fault::Fill { target } => write!(f, "fill {target}"),
+            Fault::Rot { target } => write!(f, "rot {target}"),
+            Fault::Pause { target } => write!(f, "pause {target}"),
+            Fault::Cut { target, ways: Directions::Out } => write!(f, "cut {target} > rest"),
+            Fault::Cut { target, ways: Directions::In } => write!(f, "cut {target} < rest"),
+            Fault::Cut { target, ways: Directions::Both } => write!(f, "cut {target} <> rest"),
+            Fault::Stall { target } => write!(f, "stall {target}"),
+            Fault::Reset { target } => write!(f, "reset {target}"),
+            Fault::Jump { target, ticks } => write!(f, "jump {target} ticks {ticks}"),
+            Fault::Admin { target, what } => write!(f, "{} {target}", what.name()),
         }
     }
 }
 
 impl Fault {
-    /// Whom it befalls.
-    pub fn who(&self) -> &Who {
+    pub fn target(&self) -> &Target {
         match self {
-            Fault::Crash { who, .. }
-            | Fault::FailDisk { who, .. }
-            | Fault::Fill { who }
-            | Fault::Rot { who }
-            | Fault::Pause { who }
-            | Fault::Cut { who, .. }
-            | Fault::Stall { who }
-            | Fault::Reset { who }
-            | Fault::Jump { who, .. }
-            | Fault::Ask { who, .. } => who,
+            Fault::Crash { target, .. }
+            | Fault::FailDisk { target, .. }
+            | Fault::Fill { target }
+            | Fault::Rot { target }
+            | Fault::Pause { target }
+            | Fault::Cut { target, .. }
+            | Fault::Stall { target }
+            | Fault::Reset { target }
+            | Fault::Jump { target, .. }
+            | Fault::Admin { target, .. } => target,
         }
     }
 
-    /// Whom it befalls, to change it.
-    pub fn who_mut(&mut self) -> &mut Who {
+    pub fn target_mut(&mut self) -> &mut Target {
         match self {
-            Fault::Crash { who, .. }
-            | Fault::FailDisk { who, .. }
-            | Fault::Fill { who }
-            | Fault::Rot { who }
-            | Fault::Pause { who }
-            | Fault::Cut { who, .. }
-            | Fault::Stall { who }
-            | Fault::Reset { who }
-            | Fault::Jump { who, .. }
-            | Fault::Ask { who, .. } => who,
+            Fault::Crash { target, .. }
+            | Fault::FailDisk { target, .. }
+            | Fault::Fill { target }
+            | Fault::Rot { target }
+            | Fault::Pause { target }
+            | Fault::Cut { target, .. }
+            | Fault::Stall { target }
+            | Fault::Reset { target }
+            | Fault::Jump { target, .. }
+            | Fault::Admin { target, .. } => target,
         }
     }
 }
 
 impl Script {
-    /// What of it a smaller world can play: calls of clients that it has, on slots that it has, faults of its nodes.
+    /// Adapts the script to a smaller plan, by dropping missing clients and nodes and remapping slots.
     pub fn fit(&self, plan: &Plan) -> Script {
         let mut lines = self.0.clone();
         lines.retain_mut(|line| match &mut line.act {
@@ -405,10 +412,10 @@ impl Script {
                 *slot %= usize::try_from(plan.slots).expect("slots are few");
                 (*client as u64) < plan.clients
             }
-            Act::Reshape(wish) => wish.fits(plan),
-            Act::Fault { fault, .. } => match fault.who_mut() {
-                Who::Leader => true,
-                Who::Nodes(nodes) => {
+            Act::ShardCommand(command) => command.fits(plan),
+            Act::Fault { fault, .. } => match fault.target_mut() {
+                Target::Leader => true,
+                Target::Nodes(nodes) => {
                     nodes.retain(|node| u64::from(node.0) <= plan.nodes);
                     !nodes.is_empty()
                 }

@@ -1,9 +1,9 @@
 //! The text form of a plan and script, for `cargo sim --script=FILE`.
 //!
 //! ```text
-//! set nodes 3          the settings of the plan; those that are not named are 0
+//! set nodes 3          a setting of the plan; omitted ones are 0
 //! 0.500000 c3 write 1  the script
-//! # a remark
+//! # a comment
 //! ```
 //!
 //! Schedules of `ordeal run` are accepted too; see `schedule_file`.
@@ -13,13 +13,13 @@ use std::str::FromStr;
 use ordeal_client::wire::NodeId;
 use ordeal_harness::plan::Script as Schedule;
 
-use crate::crashes::Death;
+use crate::crashes::CrashMode;
 use crate::plan::{Plan, SECOND_US};
 use crate::schedule_file;
-use crate::script::{Act, CallKind, Fault, Line, Script, Ways, When, Who, Wish};
-use crate::shards::Reshape;
+use crate::script::{Act, AdminRequest, CallKind, Directions, Fault, Line, Script, Target, When};
+use crate::shards::ShardCommand;
 
-/// Writes a plan and its script.
+/// Formats a plan and its script.
 pub fn print(plan: &Plan, script: &Script) -> String {
     let mut plan = plan.clone();
     let mut text = String::new();
@@ -30,10 +30,10 @@ pub fn print(plan: &Plan, script: &Script) -> String {
     text
 }
 
-/// Reads what [`print`] wrote, or a schedule of `ordeal run`; the error names the line.
+/// Parses the output of [`print`], or a schedule of `ordeal run`. An error names the line.
 pub fn parse(text: &str) -> Result<(Plan, Script), String> {
     if let Ok(schedule) = text.parse::<Schedule>() {
-        return schedule_file::world(&schedule);
+        return schedule_file::convert(&schedule);
     }
     let (mut plan, mut script) = (Plan::default(), Script::default());
     for (number, line) in text.lines().enumerate() {
@@ -43,7 +43,7 @@ pub fn parse(text: &str) -> Result<(Plan, Script), String> {
             ["set", name, value] => set(&mut plan, name, value),
             [time, ref act @ ..] => line_of(time, act)
                 .map(|line| script.0.push(line))
-                .ok_or_else(|| "no line of a script".to_owned()),
+                .ok_or_else(|| "invalid script line".to_owned()),
         };
         read.map_err(|what| format!("line {}: {what}: {line}", number + 1))?;
     }
@@ -52,7 +52,7 @@ pub fn parse(text: &str) -> Result<(Plan, Script), String> {
     Ok((plan, script))
 }
 
-/// Whether it can be played at all.
+/// Checks that the script is valid for the plan.
 fn check(plan: &Plan, script: &Script) -> Result<(), String> {
     let sizes =
         [("nodes", plan.nodes), ("groups", plan.groups), ("shards", plan.shards), ("sharing", plan.sharing)];
@@ -63,22 +63,22 @@ fn check(plan: &Plan, script: &Script) -> Result<(), String> {
     }
     let known = |line: &Line| match &line.act {
         Act::Call { client, slot, .. } => (*client as u64) < plan.clients && (*slot as u64) < plan.slots,
-        Act::Reshape(wish) => wish.fits(plan),
-        Act::Fault { fault, .. } => match fault.who() {
-            Who::Leader => true,
-            Who::Nodes(nodes) => nodes.iter().all(|node| (1..=plan.nodes).contains(&u64::from(node.0))),
+        Act::ShardCommand(command) => command.fits(plan),
+        Act::Fault { fault, .. } => match fault.target() {
+            Target::Leader => true,
+            Target::Nodes(nodes) => nodes.iter().all(|node| (1..=plan.nodes).contains(&u64::from(node.0))),
         },
     };
     match script.0.iter().find(|line| !known(line)) {
-        Some(line) => Err(format!("of a node, a client or a slot that the plan has not: {line}")),
+        Some(line) => Err(format!("names a node, client or slot that is not in the plan: {line}")),
         None => Ok(()),
     }
 }
 
 fn set(plan: &mut Plan, name: &str, value: &str) -> Result<(), String> {
-    let value = value.parse().map_err(|_| "no number".to_owned())?;
+    let value = value.parse().map_err(|_| "invalid number".to_owned())?;
     let setting = plan.settings().into_iter().find(|(known, _)| *known == name);
-    *setting.ok_or_else(|| "no setting of a plan".to_owned())?.1 = value;
+    *setting.ok_or_else(|| "unknown setting".to_owned())?.1 = value;
     Ok(())
 }
 
@@ -94,7 +94,7 @@ fn line_of(time: &str, words: &[&str]) -> Option<Line> {
                 slot: slot.parse().ok()?,
             }
         }
-        wish if Reshape::parse(wish).is_some() => Act::Reshape(Reshape::parse(wish)?),
+        command if ShardCommand::parse(command).is_some() => Act::ShardCommand(ShardCommand::parse(command)?),
         [fault @ .., "for", lasts] => Act::Fault { fault: fault_of(fault)?, lasts_us: microseconds(lasts)? },
         fault => Act::Fault { fault: fault_of(fault)?, lasts_us: 0 },
     };
@@ -104,46 +104,50 @@ fn line_of(time: &str, words: &[&str]) -> Option<Line> {
 fn fault_of(words: &[&str]) -> Option<Fault> {
     Some(match words {
         ["crash" | "power", rest @ ..] => {
-            let (who, death) = rest.split_at(rest.iter().position(|word| *word == "after")?);
-            let (when, who) = match who {
-                [who @ .., "writing"] => (When::Writing, who),
-                [who @ .., "voting"] => (When::Voting, who),
-                who => (When::Now, who),
+            let (target, mode) = rest.split_at(rest.iter().position(|word| *word == "after")?);
+            let (when, target) = match target {
+                [target @ .., "writing"] => (When::Writing, target),
+                [target @ .., "voting"] => (When::Voting, target),
+                target => (When::Now, target),
             };
-            let death = Death::parse(death).filter(|death| death.power.is_some() == (words[0] == "power"))?;
-            Fault::Crash { who: who_of(who)?, when, death }
+            let mode = CrashMode::parse(mode).filter(|mode| mode.power.is_some() == (words[0] == "power"))?;
+            Fault::Crash { target: target_of(target)?, when, mode }
         }
-        ["fail", who @ .., "after", after] => {
-            Fault::FailDisk { who: who_of(who)?, after: after.parse().ok()? }
+        ["fail", target @ .., "after", after] => {
+            Fault::FailDisk { target: target_of(target)?, after: after.parse().ok()? }
         }
-        ["fill", who @ ..] => Fault::Fill { who: who_of(who)? },
-        ["rot", who @ ..] => Fault::Rot { who: who_of(who)? },
-        ["pause", who @ ..] => Fault::Pause { who: who_of(who)? },
-        ["cut", who @ .., way, "rest"] => {
+        ["fill", target @ ..] => Fault::Fill { target: target_of(target)? },
+        ["rot", target @ ..] => Fault::Rot { target: target_of(target)? },
+        ["pause", target @ ..] => Fault::Pause { target: target_of(target)? },
+        ["cut", target @ .., way, "rest"] => {
             let ways = match *way {
-                ">" => Ways::Out,
-                "<" => Ways::In,
-                "<>" => Ways::Both,
+                ">" => Directions::Out,
+                "<" => Directions::In,
+                "<>" => Directions::Both,
                 _ => return None,
             };
-            Fault::Cut { who: who_of(who)?, ways }
+            Fault::Cut { target: target_of(target)?, ways }
         }
-        ["stall", who @ ..] => Fault::Stall { who: who_of(who)? },
-        ["reset", who @ ..] => Fault::Reset { who: who_of(who)? },
-        ["jump", who @ .., "ticks", ticks] => Fault::Jump { who: who_of(who)?, ticks: ticks.parse().ok()? },
-        [wish, who @ ..] if Wish::ALL.iter().any(|known| known.name() == *wish) => {
-            let what = Wish::ALL.into_iter().find(|known| known.name() == *wish)?;
-            Fault::Ask { who: who_of(who)?, what }
+        ["stall", target @ ..] => Fault::Stall { target: target_of(target)? },
+        ["reset", target @ ..] => Fault::Reset { target: target_of(target)? },
+        ["jump", target @ .., "ticks", ticks] => {
+            Fault::Jump { target: target_of(target)?, ticks: ticks.parse().ok()? }
+        }
+        [command, target @ ..] if AdminRequest::ALL.iter().any(|known| known.name() == *command) => {
+            let what = AdminRequest::ALL.into_iter().find(|known| known.name() == *command)?;
+            Fault::Admin { target: target_of(target)?, what }
         }
         _ => return None,
     })
 }
 
-fn who_of(words: &[&str]) -> Option<Who> {
+fn target_of(words: &[&str]) -> Option<Target> {
     match words {
         [] => None,
-        ["leader"] => Some(Who::Leader),
-        nodes => nodes.iter().map(|node| NodeId::from_str(node).ok()).collect::<Option<_>>().map(Who::Nodes),
+        ["leader"] => Some(Target::Leader),
+        nodes => {
+            nodes.iter().map(|node| NodeId::from_str(node).ok()).collect::<Option<_>>().map(Target::Nodes)
+        }
     }
 }
 

@@ -5,68 +5,67 @@
 //! Each node, link and client has its own random stream, so a removal changes little else.
 
 use crate::plan::{Plan, SECOND_US};
-use crate::run::{Failure, play};
+use crate::run::{Failure, simulate};
 use crate::script::{Act, Line, Script};
 
-/// Worlds played, at most: some minutes for the longest.
-const PLAYS_MAX: u32 = 2_000;
+/// The most simulations to run. With the longest scripts, that takes a few minutes.
+const RUNS_MAX: u32 = 2_000;
 
-/// A short world that fails as the long one did.
+/// A minimized simulation that fails the same check as the original.
 #[derive(Debug)]
-pub struct Short {
+pub struct Shrunk {
     pub plan: Plan,
     pub script: Script,
     pub failure: Failure,
     lines_before: usize,
-    plays: u32,
+    runs: u32,
 }
 
-impl Short {
-    /// What was done, for a person.
-    pub fn words(&self) -> String {
+impl Shrunk {
+    pub fn summary(&self) -> String {
         format!(
-            "from {} lines to {} in {} plays; fails at {:.6} s: {}",
+            "shrunk from {} lines to {} in {} runs; fails at {:.6} s: {}",
             self.lines_before,
             self.script.0.len(),
-            self.plays,
+            self.runs,
             self.failure.at_us as f64 / 1e6,
-            self.failure.words
+            self.failure.message
         )
     }
 }
 
-/// Makes a failing world short.
-pub fn shrink(plan: &Plan, script: &Script, failure: &Failure) -> Short {
-    let mut short = Short {
+/// Minimizes a failing simulation.
+pub fn shrink(plan: &Plan, script: &Script, failure: &Failure) -> Shrunk {
+    let mut shrunk = Shrunk {
         plan: plan.clone(),
         script: script.clone(),
         failure: failure.clone(),
         lines_before: script.0.len(),
-        plays: 0,
+        runs: 0,
     };
     loop {
-        let before = (short.plan.clone(), short.script.0.len());
-        short.cut_the_end();
-        short.calm();
-        short.thin(|line| matches!(line.act, Act::Fault { .. }));
-        short.thin(|line| matches!(line.act, Act::Reshape(_)));
-        short.thin(|line| matches!(line.act, Act::Call { .. }));
-        short.soften();
-        if before == (short.plan.clone(), short.script.0.len()) || short.plays >= PLAYS_MAX {
-            return short;
+        let before = (shrunk.plan.clone(), shrunk.script.0.len());
+        shrunk.truncate();
+        shrunk.simplify_settings();
+        shrunk.remove_lines(|line| matches!(line.act, Act::Fault { .. }));
+        shrunk.remove_lines(|line| matches!(line.act, Act::ShardCommand(_)));
+        shrunk.remove_lines(|line| matches!(line.act, Act::Call { .. }));
+        shrunk.shorten_faults();
+        if before == (shrunk.plan.clone(), shrunk.script.0.len()) || shrunk.runs >= RUNS_MAX {
+            return shrunk;
         }
     }
 }
 
-impl Short {
-    /// Takes the other world in, if it fails the same check.
-    fn try_this(&mut self, plan: Plan, script: Script) -> bool {
-        if self.plays >= PLAYS_MAX {
+impl Shrunk {
+    /// Adopts the candidate if it fails the same check.
+    fn try_candidate(&mut self, plan: Plan, script: Script) -> bool {
+        if self.runs >= RUNS_MAX {
             return false;
         }
-        self.plays += 1;
-        let course = play(&plan, &script, false);
-        match course.failure {
+        self.runs += 1;
+        let result = simulate(&plan, &script, false);
+        match result.failure {
             Some(failure) if failure.check == self.failure.check => {
                 (self.plan, self.script, self.failure) = (plan, script, failure);
                 true
@@ -75,24 +74,25 @@ impl Short {
         }
     }
 
-    /// Nothing after the failure matters. A failure that shows at the end only may go with less time, too.
-    fn cut_the_end(&mut self) {
+    /// Drops everything after the failure. A failure that shows only at the end may also occur in a shorter
+    /// run.
+    fn truncate(&mut self) {
         let seconds = self.plan.seconds;
         let by_failure = self.failure.at_us / SECOND_US + 1;
         for seconds in [by_failure, seconds / 2, seconds * 3 / 4, seconds - 1] {
             if seconds < self.plan.seconds && seconds > 0 {
                 let end_us = seconds * SECOND_US;
                 let lines = self.script.0.iter().filter(|line| line.at_us < end_us).cloned().collect();
-                self.try_this(Plan { seconds, ..self.plan.clone() }, Script(lines));
+                self.try_candidate(Plan { seconds, ..self.plan.clone() }, Script(lines));
             }
         }
     }
 
-    /// Settings that may be calmer.
-    fn calm(&mut self) {
+    /// Tries simpler values for the settings.
+    fn simplify_settings(&mut self) {
         let names: Vec<&str> = self.plan.settings().into_iter().map(|(name, _)| name).collect();
         for name in names {
-            let calm: &[u64] = match name {
+            let simpler: &[u64] = match name {
                 "lost_permille" | "doubled_permille" | "late_permille" | "slow_sync_permille" => &[0],
                 "drift_permille" | "leases" | "follower_reads" | "replicas" | "late" => &[0],
                 "groups" | "shards" | "slots" | "sharing" => &[1],
@@ -101,35 +101,35 @@ impl Short {
                 "snapshot_entries" => &[1_000_000],
                 _ => &[],
             };
-            for &value in calm {
+            for &value in simpler {
                 let mut plan = self.plan.clone();
                 let setting = plan.settings().into_iter().find(|(known, _)| *known == name);
-                let setting = setting.expect("it was listed a moment ago").1;
+                let setting = setting.expect("the setting was just listed").1;
                 if *setting <= value && value < 1_000 || *setting == value {
                     continue;
                 }
                 *setting = value;
                 let script = self.script.fit(&plan);
-                if self.try_this(plan, script) {
+                if self.try_candidate(plan, script) {
                     break;
                 }
             }
         }
     }
 
-    /// Takes out as many of these lines as can go, in halves first, one by one last.
-    fn thin(&mut self, of: impl Fn(&Line) -> bool) {
+    /// Removes as many matching lines as possible, first in halves and finally one by one.
+    fn remove_lines(&mut self, of: impl Fn(&Line) -> bool) {
         let mut size = self.script.0.iter().filter(|line| of(line)).count().div_ceil(2);
         while size > 0 {
             let mut taken = 0;
             loop {
-                let places: Vec<usize> =
+                let indexes: Vec<usize> =
                     (0..self.script.0.len()).filter(|&at| of(&self.script.0[at])).collect();
-                let Some(chunk) = places.get(taken..).filter(|rest| !rest.is_empty()) else { break };
+                let Some(chunk) = indexes.get(taken..).filter(|rest| !rest.is_empty()) else { break };
                 let out = &chunk[..size.min(chunk.len())];
                 let lines = self.script.0.iter().enumerate();
                 let left = lines.filter(|(at, _)| !out.contains(at)).map(|(_, line)| line.clone()).collect();
-                if !self.try_this(self.plan.clone(), Script(left)) {
+                if !self.try_candidate(self.plan.clone(), Script(left)) {
                     taken += size;
                 }
             }
@@ -137,8 +137,8 @@ impl Short {
         }
     }
 
-    /// Faults that may be shorter.
-    fn soften(&mut self) {
+    /// Tries shorter fault durations.
+    fn shorten_faults(&mut self) {
         for at in 0..self.script.0.len() {
             let mut script = self.script.clone();
             let Act::Fault { lasts_us, .. } = &mut script.0[at].act else { continue };
@@ -147,7 +147,7 @@ impl Short {
                 continue;
             }
             *lasts_us = rounded;
-            self.try_this(self.plan.clone(), script);
+            self.try_candidate(self.plan.clone(), script);
         }
     }
 }

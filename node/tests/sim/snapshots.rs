@@ -9,37 +9,37 @@ use ordeal_client::wire::GroupId;
 use ordeal_node::raft::{LogId, Snapshot};
 use ordeal_node::storage::{SnapshotFiles, StorageError};
 
-/// The snapshots by their names.
+/// Snapshots by file name.
 type Names = BTreeMap<(GroupId, LogId), Snapshot>;
 
-/// All snapshots of a node. Clones are the same place.
+/// The snapshot directory of a node. Clones share their contents.
 #[derive(Debug, Clone, Default)]
-pub struct Shelf(Arc<Mutex<Content>>);
+pub struct SnapshotStore(Arc<Mutex<Content>>);
 
 #[derive(Debug, Default)]
 struct Content {
     seen: Names,
     durable: Names,
-    /// Bits of these have changed.
-    rotten: BTreeSet<(GroupId, LogId)>,
-    /// So many operations succeed from now on, and none after them.
+    /// The corrupt snapshots.
+    corrupt: BTreeSet<(GroupId, LogId)>,
+    /// The number of operations that still succeed. All later ones fail.
     left: Option<u64>,
 }
 
-impl Shelf {
-    /// From now on so many operations succeed; `None`: all.
+impl SnapshotStore {
+    /// Lets only this many more operations succeed, or all if `None`.
     pub fn stop_after(&self, operations: Option<u64>) {
         self.content().left = operations;
     }
 
-    /// Bits of one of its snapshots change, unnoticed, whichever `choose` names of so many. False when there is none.
+    /// Silently corrupts the snapshot that `choose` picks, given their count. Returns false if there is none.
     pub fn rot(&self, choose: impl FnOnce(usize) -> usize) -> bool {
         let mut content = self.content();
         let names: Vec<_> = content.seen.keys().copied().collect();
-        !names.is_empty() && content.rotten.insert(names[choose(names.len())])
+        !names.is_empty() && content.corrupt.insert(names[choose(names.len())])
     }
 
-    /// The power fails: of the names that were not durable, `keep` says which stay as they were seen.
+    /// Simulates a power failure. `keep` decides which unsynced directory changes survive.
     pub fn lose_power(&self, mut keep: impl FnMut() -> bool) {
         let mut content = self.content();
         let Content { seen, durable, .. } = &mut *content;
@@ -82,7 +82,7 @@ impl Content {
     }
 }
 
-impl SnapshotFiles for Shelf {
+impl SnapshotFiles for SnapshotStore {
     fn write(&self, group: GroupId, snapshot: &Snapshot) -> Result<(), StorageError> {
         let mut content = self.content();
         if content.seen.contains_key(&(group, snapshot.last)) {
@@ -92,7 +92,7 @@ impl SnapshotFiles for Shelf {
         content.operate("write")?;
         content.operate("rename")?;
         content.seen.insert((group, snapshot.last), snapshot.clone());
-        content.rotten.remove(&(group, snapshot.last));
+        content.corrupt.remove(&(group, snapshot.last));
         content.sync_names()
     }
 
@@ -102,8 +102,8 @@ impl SnapshotFiles for Shelf {
             what: "is missing, but the log refers to it".to_owned(),
         };
         let content = self.content();
-        if content.rotten.contains(&(group, last)) {
-            let (path, what) = (PathBuf::from(format!("memory/{group}-{last}")), "is rotten".to_owned());
+        if content.corrupt.contains(&(group, last)) {
+            let (path, what) = (PathBuf::from(format!("memory/{group}-{last}")), "is corrupt".to_owned());
             return Err(StorageError::Unreadable { path, what });
         }
         content.seen.get(&(group, last)).cloned().ok_or_else(gone)

@@ -1,6 +1,6 @@
 //! A hash of all events, which must be the same for the same seed. `--trace` also prints them.
 
-/// The course of a world.
+/// The event trace of one simulation.
 #[derive(Debug)]
 pub struct Trace {
     hash: u64,
@@ -9,33 +9,32 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// One that prints, or only counts.
+    /// Events are always hashed, and also printed if `print` is set.
     pub fn new(print: bool) -> Self {
         Trace { hash: 0, events: 0, print }
     }
 
-    /// Notes an event: numbers that tell it from all others, and words for a person.
-    pub fn note(&mut self, now_us: u64, numbers: &[u64], words: impl FnOnce() -> String) {
-        self.stir(now_us);
-        numbers.iter().for_each(|&number| self.stir(number));
+    /// Records an event. `numbers` identify it in the hash, and `message` describes it.
+    pub fn record(&mut self, now_us: u64, numbers: &[u64], message: impl FnOnce() -> String) {
+        self.mix(now_us);
+        numbers.iter().for_each(|&number| self.mix(number));
         self.events += 1;
         if self.print {
-            eprintln!("{:>12.6} {}", now_us as f64 / 1e6, words());
+            eprintln!("{:>12.6} {}", now_us as f64 / 1e6, message());
         }
     }
 
-    /// The number.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many events were noted.
+    /// The number of recorded events.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// As the hash of rustc does it: a word costs a multiplication, and nobody attacks us here.
-    fn stir(&mut self, word: u64) {
+    /// FxHash, as in rustc: one multiplication per word. It needs no collision resistance.
+    fn mix(&mut self, word: u64) {
         self.hash = (self.hash.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 }

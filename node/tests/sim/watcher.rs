@@ -9,32 +9,32 @@ use ordeal_history::{Call, Event, OpId, Outcome};
 use ordeal_node::engine::ClientKey;
 use rand::RngExt;
 
-use crate::client::{Action, Hands};
+use crate::client::{Action, Context};
 use crate::plan::SECOND_US;
 
-/// Time for an answer: a second in which nothing happens, and half of one.
+/// The attempt timeout: the server's one-second long poll, plus half a second.
 const ATTEMPT_US: u64 = SECOND_US * 3 / 2;
-/// Between a refusal and the next attempt.
+/// The delay between a refusal and the next attempt.
 const PAUSE_US: u64 = 20_000;
-/// And where it has other things to do: nodes die and shards move meanwhile.
+/// An occasional long delay, during which nodes crash and shards move.
 const LAG_US: u64 = 5 * SECOND_US;
-/// Hints followed in a row without a pause.
+/// The most consecutive redirects without a delay.
 const HOPS_MAX: u32 = 3;
 
 /// A client that watches a shard.
 #[derive(Debug)]
 pub struct Watcher {
     shard: ShardId,
-    behind: Mark,
-    /// From where on it was told everything.
+    position: Mark,
+    /// The position since which it has received every change.
     since: Mark,
-    told: Vec<Change>,
+    received: Vec<Change>,
     leader: Option<NodeId>,
     epoch: u64,
-    turn: u32,
+    round_robin: u32,
     hops: u32,
     asked: Option<(NodeId, ClientKey)>,
-    /// Of the attempt or pause under way.
+    /// The number of the current attempt or delay.
     number: u64,
 }
 
@@ -42,49 +42,49 @@ impl Watcher {
     pub fn new(shard: ShardId) -> Self {
         Watcher {
             shard,
-            behind: Mark::BEGINNING,
+            position: Mark::BEGINNING,
             since: Mark::BEGINNING,
-            told: Vec::new(),
+            received: Vec::new(),
             leader: None,
             epoch: 1,
-            turn: shard.0,
+            round_robin: shard.0,
             hops: 0,
             asked: None,
             number: 0,
         }
     }
 
-    /// How many changes it was told.
-    pub fn told(&self) -> u64 {
-        self.told.len() as u64
+    /// The number of changes received.
+    pub fn received(&self) -> u64 {
+        self.received.len() as u64
     }
 
     pub fn expects(&self, number: u64) -> bool {
         self.number == number
     }
 
-    /// The time that was set is over, of an attempt or of a pause; or the beginning.
-    pub fn wake(&mut self, hands: &mut Hands<'_>) {
+    /// Starts watching, or handles the end of an attempt's timeout or of a delay.
+    pub fn wake(&mut self, context: &mut Context<'_>) {
         if let Some((node, connection)) = self.asked.take() {
-            hands.actions.push(Action::Hangup { node, connection });
+            context.actions.push(Action::Hangup { node, connection });
             self.leader = None;
         }
-        self.attempt(hands);
+        self.attempt(context);
     }
 
-    /// The connection to a node broke.
-    pub fn broken(&mut self, hands: &mut Hands<'_>, connection: ClientKey) {
+    /// Handles a broken connection.
+    pub fn broken(&mut self, context: &mut Context<'_>, connection: ClientKey) {
         if self.asked.is_some_and(|(_, asked)| asked == connection) {
             self.asked = None;
             self.leader = None;
-            self.pause(hands, PAUSE_US);
+            self.pause(context, PAUSE_US);
         }
     }
 
-    /// A node answered.
+    /// Handles a reply.
     pub fn answered(
         &mut self,
-        hands: &mut Hands<'_>,
+        context: &mut Context<'_>,
         node: NodeId,
         connection: ClientKey,
         id: u64,
@@ -94,34 +94,35 @@ impl Watcher {
             return;
         }
         self.asked = None;
-        hands.actions.push(Action::Hangup { node, connection });
+        context.actions.push(Action::Hangup { node, connection });
         match reply {
             Reply::Changes { changes, upto } => {
                 for change in changes {
-                    let behind = self.told.last().map_or(Mark::BEGINNING, |last| last.mark).max(self.behind);
+                    let previous =
+                        self.received.last().map_or(Mark::BEGINNING, |last| last.mark).max(self.position);
                     assert!(
-                        change.mark > behind && change.mark <= upto,
-                        "watch: {node} tells {} of {} behind {behind}, up to {upto}",
+                        change.mark > previous && change.mark <= upto,
+                        "watch: {node} sent {} of {}, which is not after {previous} and up to {upto}",
                         change.mark,
                         self.shard
                     );
-                    self.told.push(change);
+                    self.received.push(change);
                 }
-                assert!(upto >= self.behind, "watch: {node} goes back from {} to {upto}", self.behind);
-                (self.behind, self.leader, self.hops) = (upto, Some(node), 0);
-                // At times it comes back only when much has happened.
-                if hands.rng.random_bool(0.1) {
-                    self.pause(hands, LAG_US);
+                assert!(upto >= self.position, "watch: {node} goes back from {} to {upto}", self.position);
+                (self.position, self.leader, self.hops) = (upto, Some(node), 0);
+                // Sometimes fall far behind before the next request.
+                if context.rng.random_bool(0.1) {
+                    self.pause(context, LAG_US);
                 } else {
-                    self.attempt(hands);
+                    self.attempt(context);
                 }
             }
-            Reply::Refused(reason) => self.refused(hands, node, &reason),
-            other => panic!("watch: {other:?} is no answer"),
+            Reply::Refused(reason) => self.refused(context, node, &reason),
+            other => panic!("watch: unexpected reply {other:?}"),
         }
     }
 
-    fn refused(&mut self, hands: &mut Hands<'_>, node: NodeId, reason: &RefusalReason) {
+    fn refused(&mut self, context: &mut Context<'_>, node: NodeId, reason: &RefusalReason) {
         self.leader = None;
         match reason {
             RefusalReason::NotLeader { leader, .. } => {
@@ -129,65 +130,69 @@ impl Watcher {
             }
             RefusalReason::Moved { epoch, .. } => self.epoch = self.epoch.max(*epoch),
             RefusalReason::Compacted { oldest, .. } => {
-                assert!(*oldest > self.behind, "watch: {node} keeps what is behind {}", self.behind);
-                (self.since, self.behind) = (*oldest, *oldest);
-                self.told.clear();
+                assert!(
+                    *oldest > self.position,
+                    "watch: {node} reports compaction but retains the changes after {}",
+                    self.position
+                );
+                (self.since, self.position) = (*oldest, *oldest);
+                self.received.clear();
                 self.leader = Some(node);
             }
             RefusalReason::Frozen { .. } | RefusalReason::WrongGroup { .. } | RefusalReason::Busy => {}
-            other => panic!("watch: nothing that happens here deserves `{other}`"),
+            other => panic!("watch: unexpected refusal `{other}`"),
         }
         if self.leader.is_some() && self.hops < HOPS_MAX {
             self.hops += 1;
-            self.attempt(hands);
+            self.attempt(context);
         } else {
-            self.pause(hands, PAUSE_US);
+            self.pause(context, PAUSE_US);
         }
     }
 
-    fn attempt(&mut self, hands: &mut Hands<'_>) {
+    fn attempt(&mut self, context: &mut Context<'_>) {
         let node = self.leader.unwrap_or_else(|| {
-            self.turn += 1;
-            NodeId(1 + self.turn % u32::try_from(hands.plan.nodes).expect("a world is small"))
+            self.round_robin += 1;
+            NodeId(1 + self.round_robin % u32::try_from(context.plan.nodes).expect("a simulation is small"))
         });
-        *hands.connections += 1;
-        let connection = ClientKey(*hands.connections);
+        *context.connections += 1;
+        let connection = ClientKey(*context.connections);
         self.number += 1;
         self.asked = Some((node, connection));
-        let (of, behind) = (Interest::Prefix(Vec::new()), Some(self.behind));
+        let (of, behind) = (Interest::Prefix(Vec::new()), Some(self.position));
         let body = RequestBody::Changes { shard: self.shard, of, behind };
         let request = Request { id: self.number, epoch: self.epoch, body };
-        hands.actions.push(Action::Send { node, connection, request });
-        hands.actions.push(Action::Wake { at_us: hands.now_us + ATTEMPT_US, number: self.number });
+        context.actions.push(Action::Send { node, connection, request });
+        context.actions.push(Action::Wake { at_us: context.now_us + ATTEMPT_US, number: self.number });
     }
 
-    fn pause(&mut self, hands: &mut Hands<'_>, pause_us: u64) {
+    fn pause(&mut self, context: &mut Context<'_>, pause_us: u64) {
         (self.hops, self.number) = (0, self.number + 1);
-        hands.actions.push(Action::Wake { at_us: hands.now_us + pause_us, number: self.number });
+        context.actions.push(Action::Wake { at_us: context.now_us + pause_us, number: self.number });
     }
 }
 
-/// A write that a client asked for.
+/// A write from the clients' history.
 struct Write<'a> {
     op: OpId,
     call: &'a Call,
-    /// What it made and what it replaced, where that was answered.
+    /// The versions that it created and replaced, if it was acknowledged.
     made: Option<(Version, Option<Version>)>,
 }
 
 impl Write<'_> {
-    /// What it makes of a value.
+    /// The value after applying this write to `before`.
     fn of(&self, before: Option<&[u8]>) -> Option<Vec<u8>> {
         let bytes = |value: &ordeal_history::Value| value.as_str().as_bytes().to_vec();
         match self.call {
             Call::Write(value) | Call::Cas { new: value, .. } => Some(bytes(value)),
             Call::Append(tail) => Some([before.unwrap_or_default(), &bytes(tail)].concat()),
             Call::Delete => None,
-            other => panic!("watch: {other:?} is no write"),
+            other => panic!("watch: {other:?} is not a write"),
         }
     }
 
-    /// Whether it may leave this value, whatever was there before.
+    /// Whether this write can produce `after` from some previous value.
     fn may_make(&self, after: Option<&[u8]>) -> bool {
         if let Call::Append(tail) = self.call {
             return after.is_some_and(|after| after.ends_with(tail.as_str().as_bytes()));
@@ -196,7 +201,7 @@ impl Write<'_> {
     }
 }
 
-/// The writes of each key, in the order in which they were asked for, but those that surely had no effect.
+/// The writes of each key in invocation order, except those that certainly had no effect.
 fn writes(history: &[Event]) -> BTreeMap<&str, Vec<Write<'_>>> {
     let mut calls: BTreeMap<OpId, (&str, Write<'_>)> = BTreeMap::new();
     for event in history {
@@ -225,9 +230,9 @@ fn writes(history: &[Event]) -> BTreeMap<&str, Vec<Write<'_>>> {
     writes
 }
 
-/// Where the newest write of each shard is that was answered, once there are no more.
+/// The position of each shard's last acknowledged write. Call it once all writes have ended.
 pub fn newest(watchers: &[Watcher], history: &[Event]) -> Vec<Mark> {
-    let shards = u32::try_from(watchers.len()).expect("a world is small");
+    let shards = u32::try_from(watchers.len()).expect("a simulation is small");
     let mut newest = vec![Mark::BEGINNING; watchers.len()];
     for (key, writes) in writes(history) {
         let of = &mut newest[shard_of(key.as_bytes(), shards).0 as usize];
@@ -240,45 +245,45 @@ pub fn newest(watchers: &[Watcher], history: &[Event]) -> Vec<Mark> {
     newest
 }
 
-/// Whether everybody was told up to there.
-pub fn are_level(watchers: &[Watcher], newest: &[Mark]) -> bool {
-    watchers.iter().zip(newest).all(|(watcher, newest)| watcher.behind >= *newest)
+/// Whether every watcher has reached its position in `newest`.
+pub fn have_caught_up(watchers: &[Watcher], newest: &[Mark]) -> bool {
+    watchers.iter().zip(newest).all(|(watcher, newest)| watcher.position >= *newest)
 }
 
-/// What was told is what was written, from where on nothing was missed: each write that was answered is there once, with its version, on
-/// top of the change whose version it says to have replaced; and each change is some client's write.
-pub fn agree(watchers: &[Watcher], history: &[Event]) {
-    let shards = u32::try_from(watchers.len()).expect("a world is small");
+/// Checks the received changes against the history, from each watcher's last gap on. Each acknowledged write
+/// appears once, with its version, after the change that it replaced. Each change is some client's write.
+pub fn check_changes(watchers: &[Watcher], history: &[Event]) {
+    let shards = u32::try_from(watchers.len()).expect("a simulation is small");
     let writes = writes(history);
-    let mut told: BTreeMap<&[u8], Vec<&Change>> = BTreeMap::new();
+    let mut received: BTreeMap<&[u8], Vec<&Change>> = BTreeMap::new();
     for watcher in watchers {
-        for change in &watcher.told {
+        for change in &watcher.received {
             assert!(shard_of(&change.key, shards) == watcher.shard, "watch: {change:?} of {}", watcher.shard);
-            told.entry(&change.key).or_default().push(change);
+            received.entry(&change.key).or_default().push(change);
         }
     }
     for (key, writes) in &writes {
         let since = watchers[shard_of(key.as_bytes(), shards).0 as usize].since;
-        of_key(key, writes, since, told.remove(key.as_bytes()).unwrap_or_default());
+        check_key(key, writes, since, received.remove(key.as_bytes()).unwrap_or_default());
     }
-    assert!(told.is_empty(), "watch: nobody has written {:?}", told.keys());
+    assert!(received.is_empty(), "watch: no client wrote {:?}", received.keys());
 }
 
-fn of_key(key: &str, writes: &[Write<'_>], since: Mark, told: Vec<&Change>) {
+fn check_key(key: &str, writes: &[Write<'_>], since: Mark, received: Vec<&Change>) {
     let mut missing: BTreeMap<Version, &Write<'_>> = BTreeMap::new();
     let later = |write: &&Write<'_>| write.made.is_none_or(|(made, _)| Mark::behind(made) > since);
     for write in writes.iter().filter(later) {
-        // A key that was absent is not changed by a removal.
-        let nothing = matches!((write.call, write.made), (Call::Delete, Some((_, None))));
-        if let (false, Some((made, _))) = (nothing, write.made) {
+        // Deleting an absent key is not a change.
+        let is_no_op = matches!((write.call, write.made), (Call::Delete, Some((_, None))));
+        if let (false, Some((made, _))) = (is_no_op, write.made) {
             missing.insert(made, write);
         }
     }
     let mut used: BTreeSet<OpId> = BTreeSet::new();
-    // What stood there, and its version; nobody knows where the first changes were missed.
+    // The previous value and version, which are unknown if the watcher missed earlier changes.
     let mut before: Option<(Option<&[u8]>, Option<Version>)> =
         (since == Mark::BEGINNING).then_some((None, None));
-    for change in told {
+    for change in received {
         let fits = |write: &Write<'_>| match before {
             Some((value, _)) => write.of(value) == change.value,
             None => write.may_make(change.value.as_deref()),
@@ -289,21 +294,21 @@ fn of_key(key: &str, writes: &[Write<'_>], since: Mark, told: Vec<&Change>) {
                 let replaced = write.made.and_then(|(_, replaced)| replaced);
                 assert!(
                     before.is_none_or(|(_, version)| replaced == version),
-                    "watch: {made} of {key} replaced {replaced:?}, what was told before it is {before:?}"
+                    "watch: {made} of {key} replaced {replaced:?}, but the previous change is {before:?}"
                 );
-                assert!(fits(write), "watch: {made} of {key} is told as {:?}", change.value);
+                assert!(fits(write), "watch: {made} of {key} has the wrong value {:?}", change.value);
                 write
             }
             None => {
                 let open = writes.iter().filter(|write| write.made.is_none() && !used.contains(&write.op));
                 let mut open = open.filter(|write| fits(write));
                 open.next()
-                    .unwrap_or_else(|| panic!("watch: nobody made {:?} of {key} at {made}", change.value))
+                    .unwrap_or_else(|| panic!("watch: no client wrote {:?} to {key} at {made}", change.value))
             }
         };
-        assert!(used.insert(write.op), "watch: {made} of {key} is told twice");
+        assert!(used.insert(write.op), "watch: {made} of {key} was delivered twice");
         let value = change.value.as_deref();
         before = Some((value, value.map(|_| made)));
     }
-    assert!(missing.is_empty(), "watch: of {key} was never told {:?}", missing.keys());
+    assert!(missing.is_empty(), "watch: changes of {key} were never delivered: {:?}", missing.keys());
 }

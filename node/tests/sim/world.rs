@@ -4,16 +4,16 @@ use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
 
 use ordeal_client::wire::{GroupId, Mark, NodeId, Reply, Request, ShardId};
-use ordeal_history::Event as Noted;
+use ordeal_history::Event as HistoryEvent;
 use ordeal_node::engine::{BatchTicket, ClientKey, Input};
 use ordeal_node::raft::Snapshot;
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
 use crate::checks::Checks;
-use crate::client::{Action, Client, Hands, Sessions};
+use crate::client::{Action, Client, Context, Sessions};
 use crate::node::Node;
-use crate::packet::{Link, NODES_MAX, Parcel};
+use crate::packet::{Link, NODES_MAX, Packet};
 use crate::plan::{Plan, SECOND_US};
 use crate::queue::Queue;
 use crate::script::{Act, CallKind, Fault, Line, Script};
@@ -21,41 +21,42 @@ use crate::shards::Owners;
 use crate::trace::Trace;
 use crate::watcher::{self, Watcher};
 
-/// After the last fault a cluster must answer everything, and be level, within this time: several elections, the longest
-/// pauses of clients, a snapshot for whoever fell behind.
+/// After the last fault, the cluster must answer all reads and converge within this time. It allows for
+/// several elections, the longest client backoff and a snapshot transfer.
 const SETTLE_US: u64 = 15 * SECOND_US;
-/// And it must answer something within this time: a few elections, and an attempt of a client at a node that is gone.
+/// The cluster must answer some request within this time. It allows for a few elections and one attempt at a
+/// dead node.
 const SERVE_US: u64 = 5 * SECOND_US;
-/// A key gets so many operations, and so many of them that have no answer, or none yet, then another takes its place: the
-/// judge decides each quickly. (What has no answer may have happened at any later time, or never.)
+/// A key is replaced after this many operations, or this many pending or unknown ones, to keep the checker
+/// fast. An operation with an unknown outcome may take effect at any later time, or never.
 const KEY_OPERATIONS: u64 = 60;
 const KEY_UNANSWERED: u64 = 6;
 
-/// What will happen at some time. `life` is the start of the node that it belongs to: a dead one's events are void.
+/// A scheduled event. Events of an earlier `incarnation` of a node are ignored.
 #[derive(Debug)]
 pub enum Event {
     Tick {
         node: NodeId,
-        life: u64,
+        incarnation: u64,
     },
     Turn {
         node: NodeId,
-        life: u64,
+        incarnation: u64,
     },
     Synced {
         node: NodeId,
-        life: u64,
+        incarnation: u64,
         ticket: BatchTicket,
     },
-    Worked {
+    JobDone {
         node: NodeId,
-        life: u64,
-        /// Rare, and large: it would make every event large.
-        work: Box<Work>,
+        incarnation: u64,
+        /// Boxed because it is rare and large.
+        work: Box<Job>,
     },
     Deliver {
         link: Link,
-        parcel: Parcel,
+        packet: Packet,
     },
     Request {
         node: NodeId,
@@ -91,86 +92,86 @@ pub enum Event {
         client: usize,
         number: u64,
     },
-    Revive {
+    Restart {
         node: NodeId,
     },
     /// The next line of the script.
     Script,
-    Undo {
+    Heal {
         fault: Fault,
-        who: Vec<NodeId>,
+        target: Vec<NodeId>,
     },
 }
 
-/// What another thread of a node has done.
+/// The result of a background job.
 #[derive(Debug)]
-pub struct Work {
+pub struct Job {
     pub done: Input,
-    /// What it wrote aside.
+    /// The snapshot that the job wrote.
     pub stored: Option<(GroupId, Snapshot)>,
 }
 
-/// A key in use.
+/// A slot that holds one active key at a time.
 #[derive(Debug, Default, Clone)]
 struct Slot {
-    /// How many keys stood here before.
-    turn: u64,
+    /// The number of earlier keys in this slot.
+    generation: u64,
     operations: u64,
-    /// Under way, or ended without an answer.
+    /// Operations that are pending or ended with an unknown outcome.
     unanswered: u64,
 }
 
-/// The world.
+/// The whole state of a simulation.
 #[derive(Debug)]
 pub struct World {
     pub plan: Plan,
     pub now_us: u64,
-    /// By the number of their ids; nobody has number 0.
+    /// Indexed by node id. Index 0 is unused.
     pub nodes: Vec<Node>,
-    /// Chance of each link, how many faults cut it, and how often its connection broke.
+    /// For each link: its random stream, the number of faults that cut it, and how often it was reset.
     pub links: Vec<Pcg32>,
     pub cut: Vec<u32>,
     pub epochs: Vec<u32>,
     pub checks: Checks,
     pub trace: Trace,
     pub faults: u64,
-    /// Wishes of administrators for shards.
-    pub reshapes: u64,
-    /// Parts of snapshots that arrived, and beats of whole nodes.
-    pub parts: u64,
-    pub beats: u64,
-    /// Places where bits changed on a disk.
-    pub rotted: u64,
+    /// The number of admin commands sent to the controller.
+    pub shard_commands: u64,
+    /// Delivered snapshot chunks and node-level heartbeats.
+    pub chunks: u64,
+    pub heartbeats: u64,
+    /// Injected corruptions.
+    pub corrupted: u64,
     /// How often a node found its disk full.
     pub filled: u64,
     queue: Queue,
-    /// What is left of the script.
+    /// The remaining script lines.
     script: VecDeque<Line>,
     clients: Vec<Client>,
-    /// One a shard; as clients they come behind the others.
+    /// One per shard. Their client indexes follow those of `clients`.
     pub watchers: Vec<Watcher>,
-    /// What they must have been told in the end, once that is known.
+    /// The positions that the watchers must reach, once all writes have ended.
     newest: OnceCell<Vec<Mark>>,
-    chances: Vec<Pcg32>,
-    /// Of those who share them.
+    client_rngs: Vec<Pcg32>,
+    /// One entry per group of clients that share sessions.
     sessions: Vec<Sessions>,
-    /// Calls of the script that wait until their client is free.
+    /// Scripted calls that wait for their client to become idle.
     calls: Vec<VecDeque<(CallKind, usize)>>,
-    pub history: Vec<Noted>,
+    pub history: Vec<HistoryEvent>,
     pub operations: u64,
     connections: u64,
     slots: Vec<Slot>,
     /// All keys, for the final reads.
     keys: BTreeSet<String>,
-    /// Final reads still to be begun, once there are any.
-    finals: Option<BTreeSet<String>>,
-    /// When everything was healed, and when something was first answered after that.
+    /// Keys whose final read has not started, or `None` before the final phase.
+    final_reads: Option<BTreeSet<String>>,
+    /// When all faults were healed, and whether any request has been answered since.
     healed_us: u64,
     served: bool,
 }
 
 impl World {
-    /// The world before anything happened.
+    /// Builds the initial state and starts all nodes.
     pub fn new(plan: &Plan, script: &Script, print: bool) -> Self {
         let streams =
             |from: u64, count: u64| (from..from + count).map(|stream| Pcg32::new(plan.seed, stream));
@@ -185,19 +186,19 @@ impl World {
             checks: Checks::new(plan),
             trace: Trace::new(print),
             faults: 0,
-            reshapes: 0,
-            parts: 0,
-            beats: 0,
-            rotted: 0,
+            shard_commands: 0,
+            chunks: 0,
+            heartbeats: 0,
+            corrupted: 0,
             filled: 0,
             queue: Queue::default(),
             script: script.0.iter().cloned().collect(),
             clients: (0..clients).map(Client::new).collect(),
-            watchers: (0..u32::try_from(plan.shards).expect("a world is small"))
+            watchers: (0..u32::try_from(plan.shards).expect("a simulation is small"))
                 .map(|shard| Watcher::new(ShardId(shard)))
                 .collect(),
             newest: OnceCell::new(),
-            chances: streams(200, plan.clients).chain(streams(400, plan.shards)).collect(),
+            client_rngs: streams(200, plan.clients).chain(streams(400, plan.shards)).collect(),
             sessions: vec![Sessions::default(); clients as usize],
             calls: vec![VecDeque::new(); clients as usize],
             history: Vec::new(),
@@ -205,101 +206,102 @@ impl World {
             connections: 0,
             slots: vec![Slot::default(); usize::try_from(plan.slots).expect("slots are few")],
             keys: BTreeSet::new(),
-            finals: None,
+            final_reads: None,
             healed_us: 0,
             served: false,
             plan: plan.clone(),
         };
         world.plan.node_ids().for_each(|node| world.start(node));
         for watcher in 0..world.watchers.len() {
-            world.later(1, Event::Wake { client: world.clients.len() + watcher, number: 0 });
+            world.schedule(1, Event::Wake { client: world.clients.len() + watcher, number: 0 });
         }
         world.await_script();
         world
     }
 
-    /// A node.
     pub fn node(&self, id: NodeId) -> &Node {
         &self.nodes[id.0 as usize]
     }
 
-    /// A node, to change it.
     pub fn node_mut(&mut self, id: NodeId) -> &mut Node {
         &mut self.nodes[id.0 as usize]
     }
 
-    /// Lets the world run to its end: the script, then healing, then a final read of every key.
+    /// Runs the script, heals all faults, and reads every key once more.
     pub fn run(&mut self) {
         while !self.is_settled() {
             let (at_us, event) = self.queue.pop().expect("ticks never end");
             self.now_us = at_us;
-            if self.finals.is_none() && at_us >= self.plan.end_us() {
+            if self.final_reads.is_none() && at_us >= self.plan.end_us() {
                 self.heal_all();
                 self.healed_us = at_us;
                 self.calls.iter_mut().for_each(VecDeque::clear);
-                self.finals = Some(self.keys.clone());
+                self.final_reads = Some(self.keys.clone());
                 (0..self.clients.len()).for_each(|client| self.next_call(client));
             }
-            if self.finals.is_some() {
+            if self.final_reads.is_some() {
                 let since_us = at_us - self.healed_us;
-                assert!(self.served || since_us < SERVE_US, "recovery: nothing is served again");
-                assert!(since_us < SETTLE_US, "recovery: the cluster does not settle");
+                assert!(
+                    self.served || since_us < SERVE_US,
+                    "recovery: the cluster serves no requests after healing"
+                );
+                assert!(since_us < SETTLE_US, "recovery: the cluster does not converge");
             }
-            self.happen(event);
+            self.handle(event);
         }
-        self.checks.agree_at_the_end(&self.nodes);
-        Owners::agree_at_the_end(&self.plan, &self.nodes);
-        watcher::agree(&self.watchers, &self.history);
+        self.checks.check_final_state(&self.nodes);
+        Owners::check_final_state(&self.plan, &self.nodes);
+        watcher::check_changes(&self.watchers, &self.history);
     }
 
-    /// Puts an event into the queue.
-    pub fn later(&mut self, delay_us: u64, event: Event) {
+    pub fn schedule(&mut self, delay_us: u64, event: Event) {
         self.queue.push(self.now_us + delay_us, event);
     }
 
-    /// Whether every final read is answered and every node has applied the same.
+    /// Whether all final reads have completed and the cluster has converged.
     fn is_settled(&self) -> bool {
-        let read = self.finals.as_ref().is_some_and(BTreeSet::is_empty);
-        // What takes longest, and is told soonest, comes first: this is asked at every event of the end.
+        let read = self.final_reads.as_ref().is_some_and(BTreeSet::is_empty);
+        // This runs at every event of the final phase, so the conditions that are cheap and hold last come
+        // first.
         read && self.clients.iter().all(Client::is_idle)
-            && self.watchers_are_level()
-            && self.moves_are_over()
-            && self.checks.is_level(&self.nodes)
+            && self.watchers_caught_up()
+            && self.migrations_done()
+            && self.checks.has_converged(&self.nodes)
     }
 
-    /// Asked when no client does anything any more: then what was answered stays what it is.
-    fn watchers_are_level(&self) -> bool {
+    /// Call this only once all clients are idle, because it caches the acknowledged writes.
+    fn watchers_caught_up(&self) -> bool {
         let newest = self.newest.get_or_init(|| watcher::newest(&self.watchers, &self.history));
-        watcher::are_level(&self.watchers, newest)
+        watcher::have_caught_up(&self.watchers, newest)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
-            Event::Tick { node, life } => self.tick(node, life),
-            Event::Turn { node, life } => self.turn(node, life),
-            Event::Synced { node, life, ticket } => self.synced(node, life, ticket),
-            Event::Worked { node, life, work } => self.worked(node, life, *work),
-            Event::Deliver { link, parcel } => self.deliver(link, parcel),
+            Event::Tick { node, incarnation } => self.tick(node, incarnation),
+            Event::Turn { node, incarnation } => self.turn(node, incarnation),
+            Event::Synced { node, incarnation, ticket } => self.synced(node, incarnation, ticket),
+            Event::JobDone { node, incarnation, work } => self.job_done(node, incarnation, *work),
+            Event::Deliver { link, packet } => self.deliver(link, packet),
             Event::Request { node, client, connection, request } => {
                 self.take_request(node, client, connection, request);
             }
             Event::Hangup { node, connection } => self.hang_up(node, connection),
             Event::Answer { client, node, connection, id, reply } => {
                 let numbers = [1, client as u64, u64::from(node.0), id];
-                self.trace.note(self.now_us, &numbers, || format!("c{client} <- {node}: #{id} {reply:?}"));
+                self.trace.record(self.now_us, &numbers, || format!("c{client} <- {node}: #{id} {reply:?}"));
                 match client.checked_sub(self.clients.len()) {
-                    None => self.with_client(client, |client, hands| {
-                        client.answered(hands, node, connection, id, reply);
+                    None => self.with_client(client, |client, context| {
+                        client.answered(context, node, connection, id, reply);
                     }),
-                    Some(watcher) => self.with_watcher(watcher, |watcher, hands| {
-                        watcher.answered(hands, node, connection, id, reply);
+                    Some(watcher) => self.with_watcher(watcher, |watcher, context| {
+                        watcher.answered(context, node, connection, id, reply);
                     }),
                 }
             }
             Event::Broken { client, node, connection } => match client.checked_sub(self.clients.len()) {
-                None => self.with_client(client, |client, hands| client.broken(hands, node, connection)),
+                None => self.with_client(client, |client, context| client.broken(context, node, connection)),
                 Some(watcher) => {
-                    self.with_watcher(watcher, |watcher, hands| watcher.broken(hands, connection));
+                    self.with_watcher(watcher, |watcher, context| watcher.broken(context, connection));
                 }
             },
             Event::Closed { node, peer } => self.closed(node, peer),
@@ -311,9 +313,9 @@ impl World {
                 }
                 None | Some(_) => {}
             },
-            Event::Revive { node } => self.revive(node),
+            Event::Restart { node } => self.restart(node),
             Event::Script => self.next_line(),
-            Event::Undo { fault, who } => self.undo(&fault, &who),
+            Event::Heal { fault, target } => self.heal(&fault, &target),
         }
     }
 
@@ -326,12 +328,12 @@ impl World {
     fn next_line(&mut self) {
         let line = self.script.pop_front().expect("a line was awaited");
         self.await_script();
-        if self.finals.is_some() {
+        if self.final_reads.is_some() {
             return;
         }
         match line.act {
-            Act::Fault { fault, lasts_us } => self.befall(fault, lasts_us),
-            Act::Reshape(wish) => self.reshape(&wish),
+            Act::Fault { fault, lasts_us } => self.inject(fault, lasts_us),
+            Act::ShardCommand(command) => self.send_shard_command(&command),
             Act::Call { client, call, slot } => {
                 self.calls[client].push_back((call, slot));
                 self.next_call(client);
@@ -339,13 +341,13 @@ impl World {
         }
     }
 
-    /// What a client does next, when it is free: what the script says; at the end one of the final reads.
+    /// Starts an idle client's next operation: a scripted one, or at the end a final read.
     fn next_call(&mut self, client: usize) {
         if !self.clients[client].is_idle() {
             return;
         }
-        let (key, slot, call) = match &mut self.finals {
-            Some(finals) => match finals.pop_first() {
+        let (key, slot, call) = match &mut self.final_reads {
+            Some(final_reads) => match final_reads.pop_first() {
                 Some(key) => (key, None, CallKind::Read),
                 None => return,
             },
@@ -358,78 +360,80 @@ impl World {
             },
         };
         let call = self.clients[client].call(call, &key, self.operations);
-        self.trace.note(self.now_us, &[2, client as u64], || format!("c{client} calls {call:?} on {key}"));
-        // A final read must be answered: that the cluster serves again is a promise.
-        let time_us = if self.finals.is_some() { SETTLE_US } else { self.plan.deadline_us };
-        self.with_client(client, |client, hands| client.begin(hands, &key, slot, call, time_us));
+        self.trace.record(self.now_us, &[2, client as u64], || format!("c{client} calls {call:?} on {key}"));
+        // A final read must succeed, because recovery is one of the checked properties.
+        let time_us = if self.final_reads.is_some() { SETTLE_US } else { self.plan.deadline_us };
+        self.with_client(client, |client, context| client.begin(context, &key, slot, call, time_us));
     }
 
-    /// The key in use in a slot, for one more operation.
+    /// Returns a slot's current key, and counts one more operation on it.
     fn take_slot(&mut self, at: usize) -> (String, (usize, u64)) {
         let slot = &mut self.slots[at];
         if slot.operations == KEY_OPERATIONS || slot.unanswered >= KEY_UNANSWERED {
-            *slot = Slot { turn: slot.turn + 1, ..Slot::default() };
+            *slot = Slot { generation: slot.generation + 1, ..Slot::default() };
         }
         slot.operations += 1;
         slot.unanswered += 1;
-        let key = format!("k{at}.{}", slot.turn);
+        let key = format!("k{at}.{}", slot.generation);
         if slot.operations == 1 {
             self.keys.insert(key.clone());
         }
-        (key, (at, slot.turn))
+        (key, (at, slot.generation))
     }
 
-    fn with_client(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Hands<'_>)) {
+    fn with_client(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Context<'_>)) {
         let sharing = usize::try_from(self.plan.sharing).expect("clients are few");
-        let mut hands = Hands {
+        let mut context = Context {
             sessions: &mut self.sessions[client / sharing],
             now_us: self.now_us,
             plan: &self.plan,
-            rng: &mut self.chances[client],
+            rng: &mut self.client_rngs[client],
             actions: Vec::new(),
             history: &mut self.history,
             operations: &mut self.operations,
             connections: &mut self.connections,
         };
-        act(&mut self.clients[client], &mut hands);
-        let actions = hands.actions;
+        act(&mut self.clients[client], &mut context);
+        let actions = context.actions;
         self.perform(client, actions);
     }
 
-    fn with_watcher(&mut self, watcher: usize, act: impl FnOnce(&mut Watcher, &mut Hands<'_>)) {
+    fn with_watcher(&mut self, watcher: usize, act: impl FnOnce(&mut Watcher, &mut Context<'_>)) {
         let client = self.clients.len() + watcher;
-        let mut hands = Hands {
-            // It writes nothing.
+        let mut context = Context {
+            // Watchers do not write.
             sessions: &mut Sessions::default(),
             now_us: self.now_us,
             plan: &self.plan,
-            rng: &mut self.chances[client],
+            rng: &mut self.client_rngs[client],
             actions: Vec::new(),
             history: &mut self.history,
             operations: &mut self.operations,
             connections: &mut self.connections,
         };
-        act(&mut self.watchers[watcher], &mut hands);
-        let actions = hands.actions;
+        act(&mut self.watchers[watcher], &mut context);
+        let actions = context.actions;
         self.perform(client, actions);
     }
 
-    /// Does what a client wants done.
+    /// Executes a client's actions.
     fn perform(&mut self, client: usize, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Send { node, connection, request } => {
-                    let delay_us = self.chances[client].random_range(100..=2_000);
-                    self.later(delay_us, Event::Request { node, client, connection, request });
+                    let delay_us = self.client_rngs[client].random_range(100..=2_000);
+                    self.schedule(delay_us, Event::Request { node, client, connection, request });
                 }
-                Action::Hangup { node, connection } => self.later(2_001, Event::Hangup { node, connection }),
+                Action::Hangup { node, connection } => {
+                    self.schedule(2_001, Event::Hangup { node, connection });
+                }
                 Action::Wake { at_us, number } => {
-                    self.later(at_us - self.now_us, Event::Wake { client, number });
+                    self.schedule(at_us - self.now_us, Event::Wake { client, number });
                 }
                 Action::Finished { slot, answered, unknown } => {
-                    self.served |= self.finals.is_some() && answered;
-                    if let Some(slot) = slot.map(|(at, turn)| (&mut self.slots[at], turn))
-                        && slot.0.turn == slot.1
+                    self.served |= self.final_reads.is_some() && answered;
+                    if let Some(slot) = slot.map(|(at, generation)| (&mut self.slots[at], generation))
+                        && slot.0.generation == slot.1
                         && !unknown
                     {
                         slot.0.unanswered -= 1;
