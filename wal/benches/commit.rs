@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 
 use ordeal_wal::{Batch, Options, SyncMode, Wal, WalError};
 
-/// The very mapping that the log uses, and the only file that may hold unsafe code.
+/// The log's own mapping code, which is the only file that may use `unsafe`.
 #[path = "../src/mmap.rs"]
 mod mmap;
 
-/// Rounds of each, in turns, so that a slow second hits all alike.
+/// The variants alternate in each round, so that a slow period affects all alike.
 const ROUNDS: usize = 400;
 const BLOCK: usize = 4096;
 const GROUPS: u64 = 8;
 
 fn main() {
-    // cargo passes `--bench` along; the first word that is no flag is the directory.
+    // Cargo also passes `--bench`. The first argument that is not a flag is the directory.
     let given = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     let parent = given.map_or_else(std::env::temp_dir, Into::into);
     let dir = tempfile::tempdir_in(&parent).expect("a directory to write to");
@@ -30,16 +30,16 @@ fn main() {
         drop(Wal::open(&dir.path().join(format!("empty{round}")), Options::default()).expect("a log"));
         println!("opening an empty log: {:.1?}", started.elapsed());
     }
-    println!("\none group, p10 and p50 in µs; the ratio is that of the p50s, and in brackets of the p10s");
+    println!("\none group, p10 and p50 in µs; ratios are of the p50s, and in parentheses of the p10s");
     println!(
-        "   entry a commit    log p10  log p50   against pwrite+fdatasync   against mmap+msync   of as many blocks"
+        "   bytes  entries    log p10  log p50   against pwrite+fdatasync   against mmap+msync    same block count"
     );
     for (bytes, batch) in
         [(64, 1), (64, 16), (64, 256), (256, 16), (256, 256), (4096, 1), (4096, 16), (4096, 256)]
     {
         latency(dir.path(), bytes, batch);
     }
-    println!("\n8 groups, durable entries a second; the median of the rounds, and over all of them");
+    println!("\n8 groups, durable entries per second");
     for (bytes, batch) in [(64, 256), (64, 1024), (256, 256), (256, 1024)] {
         throughput(dir.path(), bytes, batch);
     }
@@ -59,10 +59,10 @@ fn fill(batch: &mut Batch, index: &mut [u64; 8], content: &[u8], count: usize, g
     }
 }
 
-/// One segment for all rounds: a turn is another story.
-fn roomy(bytes: usize) -> Options {
+/// Options with one segment for all rounds, so that no rollover is measured.
+fn single_segment(bytes: usize) -> Options {
     let length = (bytes as u64).next_power_of_two().max(1 << 20);
-    // And no room for another, so that none is prepared meanwhile.
+    // No space for a second segment, so that none is prepared in the background.
     let total_bytes_max = length + 1;
     Options { segment_bytes_first: length, segment_bytes_max: length, total_bytes_max, ..Options::default() }
 }
@@ -73,7 +73,7 @@ fn latency(dir: &Path, bytes: usize, count: usize) {
     let frame = (256 + count * (8 + bytes) + 8 * count).next_multiple_of(BLOCK);
     let length = (rounds + 8) * frame;
     let (mut wal, _) =
-        Wal::open(&dir.join(format!("{bytes}x{count}")), roomy(length * 9 / 8)).expect("a log");
+        Wal::open(&dir.join(format!("{bytes}x{count}")), single_segment(length * 9 / 8)).expect("a log");
     let paths = ["written", "mapped", "blocks"].map(|name| dir.join(name));
     let written = prepared(&paths[0], length);
     let map = |path: &Path| {
@@ -81,7 +81,7 @@ fn latency(dir: &Path, bytes: usize, count: usize) {
     };
     let (mut bare, mut blocks) = (map(&paths[1]), map(&paths[2]));
     let (mut batch, mut index) = (Batch::new(), [0; 8]);
-    let (mut log, mut pwrite, mut msync, mut as_many) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut log, mut pwrite, mut msync, mut same_blocks) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let (all, whole) = (content.repeat(count), vec![7; frame]);
     for round in 0..rounds {
         let at = round * frame;
@@ -97,7 +97,7 @@ fn latency(dir: &Path, bytes: usize, count: usize) {
             bare.write(at, &all);
             bare.sync(at, all.len()).expect("a disk");
         }));
-        as_many.push(timed(|| {
+        same_blocks.push(timed(|| {
             blocks.write(at, &whole);
             blocks.sync(at, frame).expect("a disk");
         }));
@@ -109,14 +109,14 @@ fn latency(dir: &Path, bytes: usize, count: usize) {
         format!("{:.2} ({:.2})", of(50, log, other), of(10, log, other))
     };
     let (fast, usual) = (quantile(&mut log, 10), quantile(&mut log, 50));
-    let [one, two, three] = [&mut pwrite, &mut msync, &mut as_many].map(|other| ratio(other, &mut log));
+    let [one, two, three] = [&mut pwrite, &mut msync, &mut same_blocks].map(|other| ratio(other, &mut log));
     println!(
         "{bytes:>8} {count:>8} {:>10} {:>8} {one:>26} {two:>20} {three:>19}",
         fast.as_micros(),
         usual.as_micros()
     );
     for path in paths {
-        std::fs::remove_file(path).expect("it was made");
+        std::fs::remove_file(path).expect("the file exists");
     }
 }
 
@@ -137,14 +137,14 @@ fn throughput(dir: &Path, bytes: usize, count: usize) {
     let (usual, fast) = (quantile(&mut times, 50), quantile(&mut times, 10));
     let median = count as f64 / usual.as_secs_f64();
     println!(
-        "{bytes:>5} B x {count:>4}: {median:>10.0} at the median, {:>10.0} at p10, {all:>10.0} with turns",
+        "{bytes:>5} B x {count:>4}: {median:>10.0} at the median, {:>10.0} at p10, {all:>10.0} with rollovers",
         count as f64 / fast.as_secs_f64()
     );
 }
 
 fn without_syncs(dir: &Path) {
     let content = vec![7; 256];
-    let never = Options { sync: SyncMode::Never, ..roomy(256 << 20) };
+    let never = Options { sync: SyncMode::Never, ..single_segment(256 << 20) };
     let (mut wal, _) = Wal::open(&dir.join("never"), never).expect("a log");
     let (mut batch, mut index) = (Batch::new(), [0; 8]);
     for count in [16, 256] {
@@ -155,7 +155,10 @@ fn without_syncs(dir: &Path) {
             wal.commit(&mut batch).expect("a disk");
         }
         let rate = (rounds * count) as f64 / started.elapsed().as_secs_f64();
-        println!("not durable, 256 B in frames of {count} over 8 groups: {:.1} million a second", rate / 1e6);
+        println!(
+            "not durable, 256 B in frames of {count} over 8 groups: {:.1} million per second",
+            rate / 1e6
+        );
     }
 }
 
@@ -163,8 +166,8 @@ fn recovery(dir: &Path) {
     for bytes in [64, 256, 4096] {
         let content = vec![7; bytes];
         let never = Options { sync: SyncMode::Never, ..Options::default() };
-        let place = dir.join(format!("recovery{bytes}"));
-        let (mut wal, _) = Wal::open(&place, never).expect("a log");
+        let log_dir = dir.join(format!("recovery{bytes}"));
+        let (mut wal, _) = Wal::open(&log_dir, never).expect("a log");
         let (mut batch, mut index) = (Batch::new(), [0; 8]);
         let count = 64 << 10 >> bytes.ilog2();
         for _ in 0..(256 << 20) / (count * bytes) {
@@ -172,21 +175,21 @@ fn recovery(dir: &Path) {
             wal.commit(&mut batch).expect("a disk");
         }
         drop(wal);
-        // In turns with a bare reading of the same files, a checksum over each piece. CPU time, as others may be at work.
-        // What nothing proves durable moves: without a mark that is a frame.
+        // Alternates with a bare read and checksum of the same files, and uses CPU time to tolerate other
+        // load. Recovery rewrites whatever is not proven durable, which without a mark is one frame.
         let (mut rate, mut bare) = (0.0_f64, 0.0_f64);
         let mut read = 0;
         for _ in 0..5 {
-            bare = bare.max(bare_reading(&place));
+            bare = bare.max(bare_read_rate(&log_dir));
             let started = cpu_seconds();
-            let (wal, found) = Wal::open(&place, never).expect("a log");
+            let (wal, found) = Wal::open(&log_dir, never).expect("a log");
             let took = cpu_seconds() - started;
             read = found.report.bytes;
             rate = rate.max(read as f64 / took / 1e9);
             assert!(found.report.is_clean(), "{:?}", found.report);
             drop(wal);
         }
-        let (wal, _) = Wal::open(&place, never).expect("a log");
+        let (wal, _) = Wal::open(&log_dir, never).expect("a log");
         let started = Instant::now();
         let mut sum = 0;
         for group in 0..GROUPS {
@@ -198,20 +201,21 @@ fn recovery(dir: &Path) {
         }
         let again = sum as f64 / started.elapsed().as_secs_f64() / 1e9;
         println!(
-            "recovery, {bytes:>4} B, {} MiB in the cache: {rate:.2} GB a CPU second, verified and indexed; \
-             a bare pread and crc32 of the same {bare:.2}: {:.2} of it; entries read: {again:.1} GB/s",
+            "recovery, {bytes:>4} B, {} MiB cached: {rate:.2} GB per CPU second, verified and indexed; \
+             bare pread and crc32: {bare:.2}, ratio {:.2}; entries read: {again:.1} GB/s",
             read >> 20,
             rate / bare
         );
     }
 }
 
-/// GB a CPU second of the least that a verified reading of these files can do: reads of the log's length, and one checksum.
-fn bare_reading(place: &Path) -> f64 {
+/// The GB per CPU second of the minimal verified read of these files: reads of the size that the log uses,
+/// and one checksum.
+fn bare_read_rate(log_dir: &Path) -> f64 {
     let (mut piece, mut all) = (vec![0; 256 << 10], 0);
     let mut sum = 0;
     let started = cpu_seconds();
-    for file in std::fs::read_dir(place).expect("a log").map(|file| file.expect("a file").path()) {
+    for file in std::fs::read_dir(log_dir).expect("a log").map(|file| file.expect("a file").path()) {
         let file = File::open(file).expect("a file");
         let mut at = 0;
         loop {
@@ -235,7 +239,7 @@ fn cpu_seconds() -> f64 {
     seconds(usage.user_time()) + seconds(usage.system_time())
 }
 
-/// A file prepared as a segment is.
+/// Creates a file pre-filled with zeros, like a segment.
 fn prepared(path: &Path, length: usize) -> File {
     let file = File::options().create(true).truncate(true).read(true).write(true).open(path).expect("a file");
     for offset in (0..length).step_by(BLOCK) {

@@ -3,7 +3,7 @@
 //! ```text
 //! $ cargo run -p ordeal-wal --example diary -- /tmp/diary
 //! dear diary
-//! kept: line 1
+//! saved: line 1
 //! ^D
 //! $ cargo run -p ordeal-wal --example diary -- /tmp/diary < /dev/null
 //! line 1: dear diary
@@ -15,17 +15,17 @@ use std::path::PathBuf;
 
 use ordeal_wal::{Batch, Options, Wal, WalError};
 
-/// A log holds many groups of entries; this one has a single writer, and so no terms.
+/// A log holds many groups of entries. The diary is one group with a single writer, so it needs no terms.
 const DIARY: u64 = 1;
 const TERM: u64 = 0;
 
-/// Older lines go, and with them the space that they take.
+/// Older lines are compacted away, which frees their space.
 const LINES_MAX: u64 = 1_000;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let dir: PathBuf = std::env::args_os().nth(1).ok_or("which directory?")?.into();
+    let dir: PathBuf = std::env::args_os().nth(1).ok_or("usage: diary DIR")?.into();
     let (mut wal, recovered) = Wal::open(&dir, Options::default())?;
-    // A disk that has lost something is no reason to be silent about it.
+    // Recovery succeeds despite corruption, so report what it found.
     for damage in &recovered.report.damage {
         eprintln!("damage: {damage:?}");
     }
@@ -42,11 +42,11 @@ fn main() -> Result<(), Box<dyn Error>> {
             batch.compact(DIARY, index - LINES_MAX + 1);
         }
         wal.commit(&mut batch)?;
-        println!("kept: line {index}");
+        println!("saved: line {index}");
         wal.reclaim()?;
     }
     wal.reclaim()?;
-    // Nothing follows for now: so that damage to the last line would be told from a torn one.
+    // Mark the last frame as durable, so that later corruption of it is not mistaken for a torn write.
     wal.mark()?;
     Ok(())
 }

@@ -3,10 +3,10 @@
 use ordeal_wal::media::{Fault, Memory};
 use ordeal_wal::{Batch, GroupState, Options, Recovered, Shortage, Wal, WalError};
 
-use crate::common::{content, open, options, shorter};
+use crate::common::{content, open, options, scaled};
 use crate::script::{Script, batch, observe};
 
-/// Commits what `fill` puts into a batch.
+/// Commits the batch that `fill` builds.
 pub fn commit(wal: &mut Wal, fill: impl FnOnce(&mut Batch)) {
     let mut batch = Batch::new();
     fill(&mut batch);
@@ -20,12 +20,12 @@ pub fn entries(wal: &Wal, group: u64) -> Vec<(u64, u64, String)> {
         entries.push((index, term, String::from_utf8_lossy(content).into_owned()));
         Ok::<(), WalError>(())
     });
-    read.expect("they can be read");
+    read.expect("the entries are readable");
     entries
 }
 
-/// Bytes of an entry whose frame is one block.
-const LONG: usize = shorter(3_000, 30);
+/// The size of an entry whose frame takes one block.
+const LONG: usize = scaled(3_000, 30);
 
 fn entry(index: u64, term: u64, content: &str) -> (u64, u64, String) {
     (index, term, content.to_owned())
@@ -41,7 +41,7 @@ fn state(term: u64, vote: u64, first: u64, next: u64) -> GroupState {
 }
 
 #[test]
-fn what_was_committed_comes_back_in_the_next_life() {
+fn committed_data_survives_a_restart() {
     let disk = Memory::new();
     let (mut wal, recovered) = open(&disk).unwrap();
     assert_eq!(recovered, Recovered::default());
@@ -65,7 +65,7 @@ fn what_was_committed_comes_back_in_the_next_life() {
 }
 
 #[test]
-fn an_entry_takes_the_place_of_those_from_its_index_on() {
+fn an_entry_replaces_the_suffix_from_its_index() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     commit(&mut wal, |batch| (1..6).for_each(|index| batch.entry(1, index, 1, &[b"old"])));
@@ -85,7 +85,7 @@ fn an_entry_takes_the_place_of_those_from_its_index_on() {
 }
 
 #[test]
-fn an_installed_snapshot_ends_a_log_that_does_not_hold_its_last_entry_and_leaves_one_that_does() {
+fn installing_a_snapshot_keeps_the_log_only_if_it_matches() {
     for (index, term, left) in [(2, 1, vec![1, 2, 3]), (2, 2, vec![]), (9, 1, vec![]), (3, 1, vec![1, 2, 3])]
     {
         let disk = Memory::new();
@@ -100,15 +100,15 @@ fn an_installed_snapshot_ends_a_log_that_does_not_hold_its_last_entry_and_leaves
             assert_eq!(group.first, if left.is_empty() { index + 1 } else { 1 });
             wal = reopen(&disk, wal).0;
         }
-        // The log goes on behind it.
+        // Appends continue after the snapshot.
         let next = wal.group(1).unwrap().next;
-        commit(&mut wal, |batch| batch.entry(1, next, 3, &[b"behind"]));
-        assert_eq!(entries(&reopen(&disk, wal).0, 1).last(), Some(&entry(next, 3, "behind")));
+        commit(&mut wal, |batch| batch.entry(1, next, 3, &[b"after"]));
+        assert_eq!(entries(&reopen(&disk, wal).0, 1).last(), Some(&entry(next, 3, "after")));
     }
 }
 
 #[test]
-fn a_destroyed_group_is_forgotten_and_may_begin_anew() {
+fn a_destroyed_group_is_forgotten_and_can_be_recreated() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     commit(&mut wal, |batch| {
@@ -123,10 +123,10 @@ fn a_destroyed_group_is_forgotten_and_may_begin_anew() {
 }
 
 #[test]
-fn random_lives_are_what_the_model_says_after_each_commit_and_each_restart() {
-    for seed in 0..shorter(12, 1) as u64 {
+fn random_workloads_match_the_model_after_each_commit_and_restart() {
+    for seed in 0..scaled(12, 1) as u64 {
         let script =
-            Script::draw(&mut crate::common::Chance::new(seed), shorter(60, 5), shorter(1_000, 60) as u64);
+            Script::generate(&mut crate::common::Rng::new(seed), scaled(60, 5), scaled(1_000, 60) as u64);
         let disk = Memory::new();
         let (mut wal, mut recovered) = open(&disk).unwrap();
         for (number, steps) in script.commits.iter().enumerate() {
@@ -139,7 +139,7 @@ fn random_lives_are_what_the_model_says_after_each_commit_and_each_restart() {
             (wal, recovered) = reopen(&disk, wal);
             assert!(recovered.report.is_clean(), "seed {seed} after {number}: {:?}", recovered.report);
         }
-        // And the same in one life.
+        // The same without restarts.
         let disk = Memory::new();
         let (mut wal, _) = open(&disk).unwrap();
         for steps in &script.commits {
@@ -152,14 +152,14 @@ fn random_lives_are_what_the_model_says_after_each_commit_and_each_restart() {
 
 #[test]
 fn a_thousand_groups_share_a_frame_and_a_table() {
-    let groups = shorter(1_000, 8);
+    let groups = scaled(1_000, 8);
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
-    for turn in 1..=4 {
+    for round in 1..=4 {
         commit(&mut wal, |batch| {
             for group in 0..groups as u64 {
-                batch.hard_state(group, turn, group % 5);
-                batch.entry(group, turn, turn, &[&content(group, turn, turn, 10)]);
+                batch.hard_state(group, round, group % 5);
+                batch.entry(group, round, round, &[&content(group, round, round, 10)]);
             }
         });
     }
@@ -171,20 +171,21 @@ fn a_thousand_groups_share_a_frame_and_a_table() {
 }
 
 #[test]
-fn the_log_stays_short_while_one_group_is_quiet_and_another_compacts_for_ever() {
+fn the_log_stays_bounded_with_one_idle_and_one_compacting_group() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     commit(&mut wal, |batch| (1..=20).for_each(|index| batch.entry(1, index, 1, &[b"quiet"])));
-    let (mut longest, last) = (0, shorter(2_000, 40) as u64);
+    let (mut longest, last) = (0, scaled(2_000, 40) as u64);
     for index in 1..last {
         commit(&mut wal, |batch| {
-            batch.entry(2, index, 1, &[&content(2, index, 1, shorter(400, 40))]);
+            batch.entry(2, index, 1, &[&content(2, index, 1, scaled(400, 40))]);
             batch.compact(2, index.saturating_sub(5).max(1));
         });
         wal.reclaim().unwrap();
         longest = longest.max(wal.disk_bytes());
     }
-    // Twice the 3 KiB that are needed, the slack, and two segments: the one that was begun, and one that is freed whole.
+    // Twice the 3 KiB of live data, the slack, and two segments: the current one, and one that can only be
+    // freed whole.
     let bound = (8 << 10) + options().slack_bytes + 2 * options().segment_bytes_max;
     assert!(longest <= bound, "{longest} bytes, the bound is {bound}");
     let (wal, recovered) = reopen(&disk, wal);
@@ -193,13 +194,13 @@ fn the_log_stays_short_while_one_group_is_quiet_and_another_compacts_for_ever() 
 }
 
 #[test]
-fn a_quiet_group_does_not_fill_a_log_whose_slack_is_all_that_it_may_take() {
+fn an_idle_group_does_not_fill_a_log_whose_slack_equals_its_limit() {
     let disk = Memory::new();
     let bytes = 512 << 10;
     let small = Options { total_bytes_max: bytes, slack_bytes: bytes, ..options() };
     let (mut wal, _) = Wal::open_on(std::sync::Arc::new(disk.clone()), small).unwrap();
     commit(&mut wal, |batch| batch.entry(1, 1, 1, &[b"quiet"]));
-    for index in 1..shorter(500, 40) as u64 {
+    for index in 1..scaled(500, 40) as u64 {
         commit(&mut wal, |batch| {
             batch.entry(2, index, 1, &[&[7; LONG]]);
             batch.compact(2, index);
@@ -210,20 +211,20 @@ fn a_quiet_group_does_not_fill_a_log_whose_slack_is_all_that_it_may_take() {
 }
 
 #[test]
-fn a_log_that_is_opened_again_and_again_and_never_written_to_stays_short() {
+fn reopening_without_writes_does_not_grow_the_log() {
     let disk = Memory::new();
     commit(&mut open(&disk).unwrap().0, |batch| batch.entry(1, 1, 1, &[b"quiet"]));
-    for life in 0..shorter(50, 6) {
+    for start in 0..scaled(50, 6) {
         let (mut wal, _) = open(&disk).unwrap();
         wal.reclaim().unwrap();
         let bound = options().slack_bytes + 2 * options().segment_bytes_max;
-        assert!(wal.disk_bytes() <= bound, "life {life}: {} bytes", wal.disk_bytes());
+        assert!(wal.disk_bytes() <= bound, "start {start}: {} bytes", wal.disk_bytes());
         assert_eq!(entries(&wal, 1).len(), 1);
     }
 }
 
 #[test]
-fn after_a_failure_nothing_is_read_that_may_not_be_on_the_disk() {
+fn reads_fail_after_a_failed_sync() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     let sync = disk.operations() + 1;
@@ -235,7 +236,7 @@ fn after_a_failure_nothing_is_read_that_may_not_be_on_the_disk() {
     assert!(matches!(read, Err(WalError::Poisoned { .. })), "{read:?}");
 }
 
-/// Appends entries of group 1 until one is refused: its index, and why.
+/// Appends entries to group 1 until one is refused. Returns its index and the error.
 fn fill(wal: &mut Wal) -> (u64, WalError) {
     let mut index = 1;
     loop {
@@ -249,7 +250,7 @@ fn fill(wal: &mut Wal) -> (u64, WalError) {
 }
 
 #[test]
-fn without_space_entries_are_refused_and_votes_are_not_and_with_space_it_goes_on() {
+fn a_full_log_refuses_entries_accepts_votes_and_recovers_after_compaction() {
     let disk = Memory::new();
     let length = 256 << 10;
     let small = Options {
@@ -265,14 +266,14 @@ fn without_space_entries_are_refused_and_votes_are_not_and_with_space_it_goes_on
     commit(&mut wal, |batch| batch.hard_state(1, 2, 3));
     commit(&mut wal, |batch| batch.compact(1, index));
     assert_eq!((entries(&wal, 1).len(), wal.first(1)), (0, index));
-    // The next frame tells it, and the space is there again.
+    // The next frame records the compaction, which frees the space.
     commit(&mut wal, |batch| batch.entry(1, index, 2, &[&[7; LONG]]));
     let (_, recovered) = reopen(&disk, wal);
     assert_eq!(recovered.groups[&1], state(2, 3, index, index + 1));
 }
 
 #[test]
-fn a_full_disk_is_no_space_and_not_the_end() {
+fn a_full_disk_is_a_recoverable_error() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     disk.limit(32 << 10);
@@ -283,9 +284,9 @@ fn a_full_disk_is_no_space_and_not_the_end() {
     assert_eq!(reopen(&disk, wal).1.groups[&1].next, index + 1);
 }
 
-/// Behind a batch that finds no space votes wait, which take little.
+/// Small vote writes may be queued behind a batch that finds no space.
 #[test]
-fn where_a_long_segment_has_no_room_a_short_one_is_made() {
+fn a_short_segment_is_created_when_a_long_one_does_not_fit() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     let (first, short) = (wal.segment(), options().segment_bytes_first);
@@ -296,10 +297,10 @@ fn where_a_long_segment_has_no_room_a_short_one_is_made() {
 }
 
 #[test]
-fn after_any_failed_operation_nothing_is_retried_and_what_was_acknowledged_is_there() {
-    let script = Script::draw(&mut crate::common::Chance::new(5), shorter(24, 5), shorter(2_000, 60) as u64);
+fn a_failed_operation_is_never_retried_and_loses_nothing_acknowledged() {
+    let script = Script::generate(&mut crate::common::Rng::new(5), scaled(24, 5), scaled(2_000, 60) as u64);
     let mut failed = 0;
-    for at in (0..1_000).step_by(shorter(1, 4)) {
+    for at in (0..1_000).step_by(scaled(1, 4)) {
         let disk = Memory::new();
         let Ok((mut wal, _)) = open(&disk) else { panic!("an empty disk") };
         disk.plan(Fault::Fail(disk.operations() + at));
@@ -315,29 +316,29 @@ fn after_any_failed_operation_nothing_is_retried_and_what_was_acknowledged_is_th
         assert!(matches!(wal.reclaim(), Err(WalError::Poisoned { .. })));
         assert_eq!(disk.operations(), operations, "operation {at}: nothing is retried");
         drop(wal);
-        // The power fails: nothing that was not synced stays.
+        // A power failure drops all unsynced data.
         let after = disk.lose_power(ordeal_wal::media::Tear::Sector, &mut |_| false);
         let (wal, recovered) = open(&after).unwrap();
         assert!(recovered.report.is_clean(), "operation {at}: {:?}", recovered.report);
         let found = observe(&wal, &recovered);
-        // Durable it may be: what failed may have come after its sync.
+        // The failed commit may be durable, if the failure came after its sync.
         let either = &script.models[acknowledged..=acknowledged + 1];
         assert!(either.contains(&found), "operation {at}");
     }
-    assert!(failed > shorter(70, 1), "{failed}");
+    assert!(failed > scaled(70, 1), "{failed}");
 }
 
 // Under Miri 256 MiB would take days.
 #[cfg(not(miri))]
 #[test]
-fn a_batch_that_no_segment_can_hold_is_refused_and_changes_nothing() {
+fn an_oversized_batch_is_refused_and_changes_nothing() {
     let disk = Memory::new();
     let (mut wal, _) = open(&disk).unwrap();
     commit(&mut wal, |batch| batch.entry(1, 1, 1, &[b"one"]));
     let mut huge = Batch::new();
     huge.entry(1, 2, 1, &[&vec![0; ordeal_wal::FRAME_BYTES_MAX]]);
     assert!(matches!(wal.commit(&mut huge), Err(WalError::TooLarge { .. })));
-    // One that is longer than a usual segment gets a longer one.
+    // A batch that is only larger than the usual segment gets a larger one.
     commit(&mut wal, |batch| batch.entry(1, 2, 1, &[&content(1, 2, 1, 1 << 20)]));
     let (wal, _) = reopen(&disk, wal);
     assert_eq!(wal.group(1).unwrap().next, 3);
@@ -345,13 +346,13 @@ fn a_batch_that_no_segment_can_hold_is_refused_and_changes_nothing() {
 
 #[test]
 #[should_panic(expected = "entry 3 of group 1 stands in no place of its log, 1..1")]
-fn entries_that_leave_a_gap_are_a_mistake_of_the_callers() {
+fn an_entry_that_leaves_a_gap_panics() {
     let (mut wal, _) = open(&Memory::new()).unwrap();
     commit(&mut wal, |batch| batch.entry(1, 3, 1, &[b"x"]));
 }
 
 #[test]
-fn a_batch_that_makes_no_sense_ends_the_log_for_whoever_goes_on() {
+fn an_invalid_batch_poisons_the_log() {
     let (mut wal, _) = open(&Memory::new()).unwrap();
     commit(&mut wal, |batch| (1..=5).for_each(|index| batch.entry(1, index, 1, &[b"x"])));
     let mut batch = Batch::new();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ordeal_wal::media::Memory;
 use ordeal_wal::{Options, Recovered, Wal, WalError};
 
-/// Segments of 32 to 64 KiB, so that a few dozen commits turn.
+/// Segments of 32 to 64 KiB, so that a few dozen commits cause a rollover.
 pub fn options() -> Options {
     Options {
         segment_bytes_first: 32 << 10,
@@ -15,50 +15,49 @@ pub fn options() -> Options {
     }
 }
 
-/// Opens a log on a disk in memory.
+/// Opens a log on an in-memory disk.
 pub fn open(disk: &Memory) -> Result<(Wal, Recovered), WalError> {
     Wal::open_on(Arc::new(disk.clone()), options())
 }
 
-/// The file of a segment.
+/// The file name of a segment.
 pub fn segment(number: u64) -> String {
     format!("{number:016x}.wal")
 }
 
-/// The content of an entry: no two entries have the same, and nothing else looks like one.
+/// Pseudorandom entry contents, unique to each group, index and term.
 pub fn content(group: u64, index: u64, term: u64, bytes: usize) -> Vec<u8> {
-    let mut chance =
-        Chance::new(group.wrapping_mul(31) ^ index.wrapping_mul(1009) ^ term.wrapping_mul(100_003));
-    let mut content: Vec<u8> = (0..bytes.div_ceil(8)).flat_map(|_| chance.next().to_le_bytes()).collect();
+    let mut rng = Rng::new(group.wrapping_mul(31) ^ index.wrapping_mul(1009) ^ term.wrapping_mul(100_003));
+    let mut content: Vec<u8> = (0..bytes.div_ceil(8)).flat_map(|_| rng.next().to_le_bytes()).collect();
     content.truncate(bytes);
     content
 }
 
-/// How many random cases are to be played: as many as given, or as `ORDEAL_WAL_CASES` says.
+/// The number of random cases: `ORDEAL_WAL_CASES` if set, otherwise `usual`.
 #[cfg(not(miri))]
 pub fn cases(usual: u64) -> u64 {
     let given = std::env::var("ORDEAL_WAL_CASES").ok();
     given.map_or(usual, |cases| cases.parse().expect("ORDEAL_WAL_CASES is a number"))
 }
 
-/// A number of rounds, groups or bytes: under Miri, which takes a thousand times as long, a smaller one has to do.
-pub const fn shorter(usual: usize, under_miri: usize) -> usize {
+/// Selects a smaller test size under Miri, which is a thousand times slower.
+pub const fn scaled(usual: usize, under_miri: usize) -> usize {
     if cfg!(miri) { under_miri } else { usual }
 }
 
-/// Whether a pass over every bit is asked for.
+/// Whether to flip every bit instead of a sample.
 #[cfg(not(miri))]
-pub fn is_whole() -> bool {
+pub fn is_exhaustive() -> bool {
     std::env::var_os("ORDEAL_WAL_WHOLE").is_some()
 }
 
-/// Numbers from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed)
+impl Rng {
+    pub fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     pub fn next(&mut self) -> u64 {
@@ -73,17 +72,17 @@ impl Chance {
         self.next() % end.max(1)
     }
 
-    pub fn is_heads(&mut self) -> bool {
+    pub fn coin_flip(&mut self) -> bool {
         self.next() & 1 == 0
     }
 }
 
-/// A number of a file.
+/// Reads a little-endian `u64`.
 pub fn number_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("eight bytes"))
 }
 
-/// Makes the checksum of a changed copy of a frame's head and directory right again; the salt is its segment's.
+/// Recomputes the checksum of a modified copy of a frame's head and directory, with its segment's salt.
 pub fn seal_frame(copy: &mut [u8], salt: u64) {
     let seed = u32::try_from((salt ^ (salt >> 32)) & 0xffff_ffff).expect("masked");
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);

@@ -16,7 +16,7 @@ use nix::sched::{CloneFlags, unshare};
 use ordeal_wal::media::{Ahead, Directory, Guard, Media, Source, Span, Store, Syncer};
 use ordeal_wal::{Batch, Options, Seen, SyncMode, Wal, WalError};
 
-use crate::common::{Chance, content};
+use crate::common::{Rng, content};
 
 const BLOCK: u64 = 4096;
 const GROUPS: u64 = 64;
@@ -24,18 +24,18 @@ const SEGMENT_BYTES: u64 = 4 << 20;
 
 #[test]
 fn a_commit_on_ext4_costs_one_flush_and_the_blocks_of_its_frame() {
-    // Nothing but what we ask for: no tables filled in later, and no journal written because five seconds went by.
+    // Disable background I/O: lazy table initialization, and the journal commit every five seconds.
     let make = ["mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"];
-    on_a_disk_of_its_own("ext4", 128, &make, "lazytime,commit=300");
+    on_private_disk("ext4", 128, &make, "lazytime,commit=300");
 }
 
 #[test]
 fn a_commit_on_xfs_costs_one_flush_and_the_blocks_of_its_frame() {
-    on_a_disk_of_its_own("xfs", 512, &["mkfs.xfs", "-q", "-f"], "lazytime");
+    on_private_disk("xfs", 512, &["mkfs.xfs", "-q", "-f"], "lazytime");
 }
 
-/// Runs the count in a thread of its own, whose mounts nobody else sees.
-fn on_a_disk_of_its_own(kind: &'static str, mebibytes: u64, make: &[&'static str], options: &'static str) {
+/// Runs the measurement in a thread with a private mount namespace.
+fn on_private_disk(kind: &'static str, mebibytes: u64, make: &[&'static str], options: &'static str) {
     let make = make.to_vec();
     let counted = std::thread::spawn(move || -> Result<(), String> {
         let disk = Disk::new(kind, mebibytes, &make, options)?;
@@ -44,33 +44,33 @@ fn on_a_disk_of_its_own(kind: &'static str, mebibytes: u64, make: &[&'static str
     });
     match counted.join() {
         Ok(Ok(())) => {}
-        Ok(Err(why)) => println!("skipped: no {kind} of our own: {why}"),
+        Ok(Err(why)) => println!("skipped: cannot create a private {kind} file system: {why}"),
         Err(panic) => std::panic::resume_unwind(panic),
     }
 }
 
-/// A file system on a loop device. Its thread's namespace is all that holds it.
+/// A file system on a loop device, referenced only by its thread's mount namespace.
 struct Disk {
     dir: PathBuf,
     /// The device's counters.
     stat: PathBuf,
-    /// The directory that the tmpfs is mounted on; empty outside.
-    _place: tempfile::TempDir,
+    /// The tmpfs mount point, which is empty outside the namespace.
+    _mount_point: tempfile::TempDir,
 }
 
 impl Disk {
-    /// The error says why there is none to be had.
+    /// The error is the reason for skipping the test.
     fn new(kind: &str, mebibytes: u64, make: &[&str], options: &str) -> Result<Disk, String> {
         if !nix::unistd::geteuid().is_root() {
-            return Err("only root may mount one".to_owned());
+            return Err("mounting needs root".to_owned());
         }
         let text = |error: nix::Error| error.to_string();
         unshare(CloneFlags::CLONE_NEWNS).map_err(text)?;
         let none = None::<&str>;
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).map_err(text)?;
-        let place = tempfile::tempdir().map_err(|error| error.to_string())?;
-        mount(Some("tmpfs"), place.path(), Some("tmpfs"), MsFlags::empty(), none).map_err(text)?;
-        let (image, dir) = (place.path().join("image"), place.path().join("disk"));
+        let mount_point = tempfile::tempdir().map_err(|error| error.to_string())?;
+        mount(Some("tmpfs"), mount_point.path(), Some("tmpfs"), MsFlags::empty(), none).map_err(text)?;
+        let (image, dir) = (mount_point.path().join("image"), mount_point.path().join("disk"));
         fs::create_dir(&dir).expect("a directory");
         fs::File::create(&image).and_then(|file| file.set_len(mebibytes << 20)).expect("a file");
         run(Command::new(make[0]).args(&make[1..]).arg(&image))?;
@@ -84,10 +84,10 @@ impl Disk {
         let device = line.and_then(|line| line.rsplit(' ').find(|word| word.starts_with("/dev/loop")));
         let device = device.expect("it is mounted from a loop device").trim_start_matches("/dev/");
         let stat = Path::new("/sys/block").join(device).join("stat");
-        Ok(Disk { dir, stat, _place: place })
+        Ok(Disk { dir, stat, _mount_point: mount_point })
     }
 
-    /// Flushes that the device did, and blocks that it wrote.
+    /// The device's total flushes and written blocks.
     fn counters(&self) -> (u64, u64) {
         let stat = fs::read_to_string(&self.stat).expect("the device's counters");
         let numbers: Vec<u64> = stat.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -98,10 +98,10 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // What fails goes with the thread's namespace.
+        // If unmounting fails, the mount still disappears with the thread's namespace.
         let _ = nix::mount::umount2(&self.dir, nix::mount::MntFlags::MNT_DETACH);
-        if let Some(place) = self.dir.parent() {
-            let _ = nix::mount::umount2(place, nix::mount::MntFlags::MNT_DETACH);
+        if let Some(mount_point) = self.dir.parent() {
+            let _ = nix::mount::umount2(mount_point, nix::mount::MntFlags::MNT_DETACH);
         }
     }
 }
@@ -115,19 +115,19 @@ fn run(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// What was counted around one commit.
+/// The I/O of one commit.
 #[derive(Debug, Clone, Copy)]
 struct Cost {
     flushes: u64,
     blocks: u64,
-    turned: bool,
+    rolled_over: bool,
 }
 
 fn count(kind: &str, disk: &Disk) {
-    let made = Arc::new(AtomicU64::new(0));
+    let created = Arc::new(AtomicU64::new(0));
     let inner = Directory::new(&disk.dir.join("log"), SyncMode::Always);
-    let media = Arc::new(Recorder { inner, made: Arc::clone(&made) });
-    // Room for two segments, so that a third is never prepared while the second is written to.
+    let media = Arc::new(Recorder { inner, created: Arc::clone(&created) });
+    // Space for only two segments, so that no third one is prepared while the second is written.
     let options = Options {
         segment_bytes_first: SEGMENT_BYTES,
         segment_bytes_max: SEGMENT_BYTES,
@@ -136,9 +136,9 @@ fn count(kind: &str, disk: &Disk) {
     };
     let (mut wal, _) = Wal::open_on(media, options).expect("an empty disk");
     let mut costs = BTreeMap::new();
-    let (mut chance, mut next) = (Chance::new(5), BTreeMap::new());
+    let (mut rng, mut next) = (Rng::new(5), BTreeMap::new());
     loop {
-        let mut batch = draw(&mut chance, &mut next);
+        let mut batch = generate(&mut rng, &mut next);
         let (segment, length, before) = (wal.segment(), wal.disk_bytes(), disk.counters());
         match wal.commit(&mut batch) {
             Ok(()) => {}
@@ -149,23 +149,24 @@ fn count(kind: &str, disk: &Disk) {
         let cost = Cost {
             flushes: after.0 - before.0,
             blocks: after.1 - before.1,
-            turned: wal.segment() != segment,
+            rolled_over: wal.segment() != segment,
         };
         if wal.disk_bytes() > length {
-            // It has started the thread that prepares the next segment, whose writes are its own.
-            until_made(&made, 2);
+            // This commit started the thread that prepares the next segment, whose writes must not be
+            // counted.
+            wait_for_segments(&created, 2);
         } else {
             costs.insert(wal.sequence(), cost);
         }
     }
     let frames = frames(&disk.dir.join("log"));
-    let (mut commits, mut blocks, mut turns) = (0, 0, 0);
+    let (mut commits, mut blocks, mut rollovers) = (0, 0, 0);
     for (sequence, cost) in costs {
         let frame = frames[&sequence] / BLOCK;
-        if cost.turned {
-            turns += 1;
-            println!("{kind}: a turn to the next segment: {} flushes, {} blocks", cost.flushes, cost.blocks);
-            assert!(cost.flushes <= 4, "{kind}: a turn costs {} flushes", cost.flushes);
+        if cost.rolled_over {
+            rollovers += 1;
+            println!("{kind}: segment rollover: {} flushes, {} blocks", cost.flushes, cost.blocks);
+            assert!(cost.flushes <= 4, "{kind}: a rollover costs {} flushes", cost.flushes);
         } else {
             assert_eq!(
                 (cost.flushes, cost.blocks),
@@ -175,26 +176,26 @@ fn count(kind: &str, disk: &Disk) {
             (commits, blocks) = (commits + 1, blocks + frame);
         }
     }
-    assert_eq!(turns, 1, "two segments, so one turn");
+    assert_eq!(rollovers, 1, "two segments need one rollover");
     assert!(blocks * BLOCK > 3 * SEGMENT_BYTES / 2, "both segments are about full: {blocks} blocks");
     println!(
-        "{kind}: {commits} commits of {GROUPS} groups, {blocks} blocks: one flush each, and no block besides"
+        "{kind}: {commits} commits of {GROUPS} groups, {blocks} blocks: one flush each, and no extra blocks"
     );
 }
 
-/// A batch of up to 64 groups; some change votes, some are longer than a block.
-fn draw(chance: &mut Chance, next: &mut BTreeMap<u64, u64>) -> Batch {
+/// Generates a batch for up to 64 groups. Some batches change a vote, and some are longer than a block.
+fn generate(rng: &mut Rng, next: &mut BTreeMap<u64, u64>) -> Batch {
     let mut batch = Batch::new();
-    let bytes = [0, 40, 200, 1_500][usize::try_from(chance.below(4)).expect("four")];
+    let bytes = [0, 40, 200, 1_500][usize::try_from(rng.below(4)).expect("four")];
     for group in 1..=GROUPS {
         let index = next.entry(group).or_insert(1);
-        if chance.below(3) > 0 {
+        if rng.below(3) > 0 {
             batch.entry(group, *index, 1, &[&content(group, *index, 1, bytes)]);
             *index += 1;
         }
     }
-    if chance.below(8) == 0 {
-        batch.hard_state(1 + chance.below(GROUPS), 1, chance.below(5));
+    if rng.below(8) == 0 {
+        batch.hard_state(1 + rng.below(GROUPS), 1, rng.below(5));
     }
     if batch.is_empty() {
         batch.compact(1, 1);
@@ -202,16 +203,16 @@ fn draw(chance: &mut Chance, next: &mut BTreeMap<u64, u64>) -> Batch {
     batch
 }
 
-/// Waits until so many segments were made: the thread that prepares one is past its last write then.
-fn until_made(made: &AtomicU64, count: u64) {
+/// Waits until `count` segments exist, which means that the preparing thread has finished writing.
+fn wait_for_segments(created: &AtomicU64, count: u64) {
     let deadline = Instant::now() + Duration::from_secs(60);
-    while made.load(Ordering::Acquire) < count {
+    while created.load(Ordering::Acquire) < count {
         assert!(Instant::now() < deadline, "a segment is prepared in less than a minute");
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }
 
-/// Lengths of all frames, by number.
+/// The length of each frame, by sequence number.
 fn frames(dir: &Path) -> BTreeMap<u64, u64> {
     let mut frames = BTreeMap::new();
     ordeal_wal::inspect(&Directory::new(dir, SyncMode::Never), |seen| {
@@ -224,12 +225,12 @@ fn frames(dir: &Path) -> BTreeMap<u64, u64> {
     frames
 }
 
-/// A directory that watches what is stored through its mappings: a block that a sync vouched for is never written again.
+/// A directory wrapper that asserts that no synced block is ever written again.
 #[derive(Debug)]
 struct Recorder {
     inner: Directory,
-    /// Segments that were made.
-    made: Arc<AtomicU64>,
+    /// The number of segments created.
+    created: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -260,7 +261,7 @@ impl Store for Recorded {
     fn write(&mut self, offset: usize, spans: &[Span<'_>]) -> io::Result<()> {
         let acknowledged = self.blocks.acknowledged.lock().expect("not poisoned");
         let blocks = blocks_of(offset, spans.iter().map(Span::bytes).sum());
-        assert!(!acknowledged[blocks.clone()].contains(&true), "{blocks:?} holds what was acknowledged");
+        assert!(!acknowledged[blocks.clone()].contains(&true), "{blocks:?} holds acknowledged data");
         drop(acknowledged);
         self.blocks.written.lock().expect("not poisoned")[blocks].fill(true);
         self.inner.write(offset, spans)
@@ -293,7 +294,7 @@ impl Media for Recorder {
 
     fn create(&self, name: &str, bytes: usize, cancelled: &AtomicBool) -> io::Result<Box<dyn Store>> {
         let inner = self.inner.create(name, bytes, cancelled)?;
-        self.made.fetch_add(1, Ordering::Release);
+        self.created.fetch_add(1, Ordering::Release);
         let none = vec![false; blocks_of(0, bytes).len()];
         let blocks = Blocks { acknowledged: Mutex::new(none.clone()), written: Mutex::new(none) };
         Ok(Box::new(Recorded { inner, blocks: Arc::new(blocks) }))

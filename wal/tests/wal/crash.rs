@@ -6,17 +6,18 @@ use ordeal_wal::{Recovered, Wal};
 
 #[cfg(not(miri))]
 use crate::common::cases;
-use crate::common::{Chance, open, shorter};
+use crate::common::{Rng, open, scaled};
 use crate::script::{Group, Model, Script, batch, commit_two, observe};
 
-/// More unsynced sectors than this, and subsets are drawn instead of tried one by one: 2^6 a crash.
-const EXHAUSTIVE_UNITS: usize = shorter(6, 1);
+/// With more unsynced units than this, subsets are sampled. That caps the exhaustive cases at 2^6 per crash.
+const EXHAUSTIVE_UNITS: usize = scaled(6, 1);
 
-/// Plays a script until the disk refuses; says how many commits returned. Some are under way two at a time.
-fn play(wal: &mut Wal, script: &Script, from: usize) -> usize {
+/// Runs a script until the disk fails, and returns the number of acknowledged commits. Some commits overlap
+/// in pairs.
+fn run_script(wal: &mut Wal, script: &Script, from: usize) -> usize {
     let mut number = from;
     while let Some(steps) = script.commits.get(number) {
-        let (acknowledged, goes_on) = match script.commits.get(number + 1) {
+        let (acknowledged, keep_going) = match script.commits.get(number + 1) {
             Some(next) if number % 4 < 2 => commit_two(wal, [steps, next], number % 8 < 4),
             _ => {
                 let is_done = wal.commit(&mut batch(steps)).is_ok();
@@ -24,42 +25,50 @@ fn play(wal: &mut Wal, script: &Script, from: usize) -> usize {
             }
         };
         number += acknowledged;
-        // Some lives reclaim and mark, and some do not.
-        if !goes_on || number.is_multiple_of(3) && (wal.reclaim().is_err() || wal.mark().is_err()) {
+        // Reclaim and mark only after some commits, so that crashes happen with and without them.
+        if !keep_going || number.is_multiple_of(3) && (wal.reclaim().is_err() || wal.mark().is_err()) {
             break;
         }
     }
     number
 }
 
-/// Plays a script on an empty disk that stops before this operation. None: it never came to that.
-fn play_until(script: &Script, stop: u64) -> (Memory, usize) {
+/// Runs a script on an empty disk that stops before operation `stop`. Returns the disk and the acknowledged
+/// commits.
+fn run_until(script: &Script, stop: u64) -> (Memory, usize) {
     let disk = Memory::new();
     disk.plan(Fault::Stop(stop));
-    let acknowledged = open(&disk).map_or(0, |(mut wal, _)| play(&mut wal, script, 0));
+    let acknowledged = open(&disk).map_or(0, |(mut wal, _)| run_script(&mut wal, script, 0));
     (disk, acknowledged)
 }
 
-/// Opens what a crash left, and compares it with what was acknowledged; the next two commits may be there.
+/// Recovers a crashed disk and compares it with the acknowledged commits. The next two may also be present.
 fn check(disk: &Memory, script: &Script, acknowledged: usize, what: &str) -> usize {
     let (wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
-    judge(&wal, &recovered, script, acknowledged, what)
+    check_recovered(&wal, &recovered, script, acknowledged, what)
 }
 
-/// Compares what was found with what was acknowledged; says how many commits it holds.
-fn judge(wal: &Wal, recovered: &Recovered, script: &Script, acknowledged: usize, what: &str) -> usize {
+/// Compares the recovered state with the acknowledged commits, and returns how many commits it holds.
+fn check_recovered(
+    wal: &Wal,
+    recovered: &Recovered,
+    script: &Script,
+    acknowledged: usize,
+    what: &str,
+) -> usize {
     assert!(recovered.report.is_clean(), "{what}: {:?}", recovered.report);
     let found = observe(wal, recovered);
-    let under_way = &script.models[acknowledged..script.models.len().min(acknowledged + 3)];
-    let mut held = (0..under_way.len()).filter(|&held| found == under_way[held]);
+    let pending = &script.models[acknowledged..script.models.len().min(acknowledged + 3)];
+    let mut held = (0..pending.len()).filter(|&held| found == pending[held]);
     let mut held_but_votes =
-        (0..under_way.len()).filter(|&held| differs_in_votes_only(&found, &under_way[held..]));
+        (0..pending.len()).filter(|&held| differs_in_votes_only(&found, &pending[held..]));
     let held = held.next().or_else(|| held_but_votes.next());
-    assert!(held.is_some(), "{what}: neither what was acknowledged nor with what was under way");
+    assert!(held.is_some(), "{what}: the state matches neither the acknowledged nor the pending commits");
     acknowledged + held.unwrap_or(0)
 }
 
-/// Whether this is the first of the models, save for terms and votes of the later ones, which torn frames may leave behind.
+/// Whether `found` equals the first model, except for terms and votes of later ones, which torn frames may
+/// leave.
 fn differs_in_votes_only(found: &Model, models: &[Model]) -> bool {
     let (held, later) = models.split_first().expect("one was acknowledged");
     held.keys().all(|id| found.contains_key(id))
@@ -74,11 +83,11 @@ fn differs_in_votes_only(found: &Model, models: &[Model]) -> bool {
         })
 }
 
-/// Every subset of what was not durable, or some if there are too many; returns how many.
+/// Checks every subset of the unsynced data, or a sample if there are too many. Returns the number of cases.
 fn each_crash(
     disk: &Memory,
     tear: Tear,
-    chance: &mut Chance,
+    rng: &mut Rng,
     samples: u64,
     mut check: impl FnMut(&Memory, &str),
 ) -> u64 {
@@ -90,9 +99,9 @@ fn each_crash(
     let all = units <= EXHAUSTIVE_UNITS;
     let count = if all { 1 << units } else { samples };
     for case in 0..count {
-        // Nothing, everything, a prefix, or each by itself.
+        // Keep nothing, everything, a prefix, or each unit independently.
         let style = if all { 3 } else { case % 5 };
-        let until = chance.below(units as u64 + 1);
+        let until = rng.below(units as u64 + 1);
         let mut seen = 0u64;
         let crashed = disk.lose_power(tear, &mut |_: &Crash<'_>| {
             seen += 1;
@@ -101,7 +110,7 @@ fn each_crash(
                 1 => true,
                 2 => seen <= until,
                 _ if all => case >> (seen - 1) & 1 == 1,
-                _ => chance.is_heads(),
+                _ => rng.coin_flip(),
             }
         });
         check(&crashed, &format!("{tear:?} case {case} of {count}"));
@@ -109,16 +118,16 @@ fn each_crash(
     count
 }
 
-/// All crashes of a script, stopped before each of its operations. Returns how many cases there were.
-fn all_crashes(script: &Script, chance: &mut Chance, samples: u64) -> u64 {
+/// Checks crashes before each I/O operation of a script, and returns the number of cases.
+fn all_crashes(script: &Script, rng: &mut Rng, samples: u64) -> u64 {
     let mut cases = 0;
-    let whole = play_until(script, u64::MAX).0.operations();
+    let whole = run_until(script, u64::MAX).0.operations();
     for stop in 0..=whole {
-        let (disk, acknowledged) = play_until(script, stop);
-        // The process dies and nothing else: what it wrote is seen.
+        let (disk, acknowledged) = run_until(script, stop);
+        // A process crash without power loss: all written data is visible.
         check(&disk.copy(), script, acknowledged, &format!("killed before {stop}"));
         for tear in [Tear::Sector, Tear::Block] {
-            cases += each_crash(&disk, tear, chance, samples, |crashed, what| {
+            cases += each_crash(&disk, tear, rng, samples, |crashed, what| {
                 check(crashed, script, acknowledged, &format!("stop {stop}, {what}"));
             });
         }
@@ -128,100 +137,105 @@ fn all_crashes(script: &Script, chance: &mut Chance, samples: u64) -> u64 {
 
 #[test]
 fn short_scripts_survive_every_crash_at_every_operation() {
-    let mut chance = Chance::new(1);
-    let mut played = 0;
-    for commits in 1..=shorter(6, 1) {
-        let script = Script::draw(&mut chance, commits, shorter(300, 30) as u64);
-        played += all_crashes(&script, &mut chance, shorter(64, 2) as u64);
+    let mut rng = Rng::new(1);
+    let mut checked = 0;
+    for commits in 1..=scaled(6, 1) {
+        let script = Script::generate(&mut rng, commits, scaled(300, 30) as u64);
+        checked += all_crashes(&script, &mut rng, scaled(64, 2) as u64);
     }
-    println!("{played} crashes of short scripts");
-    assert!(played > shorter(1_000, 10) as u64, "{played}");
+    println!("{checked} crashes of short scripts");
+    assert!(checked > scaled(1_000, 10) as u64, "{checked}");
 }
 
 #[cfg(not(miri))]
 #[test]
 fn long_scripts_survive_crashes_at_every_operation() {
     let cases = cases(20_000);
-    let mut played = 0;
+    let mut checked = 0;
     for seed in 0.. {
-        let mut chance = Chance::new(1_000 + seed);
-        let script = Script::draw(&mut chance, 40, 3_000);
-        played += all_crashes(&script, &mut chance, 8);
-        if played >= cases {
+        let mut rng = Rng::new(1_000 + seed);
+        let script = Script::generate(&mut rng, 40, 3_000);
+        checked += all_crashes(&script, &mut rng, 8);
+        if checked >= cases {
             break;
         }
     }
-    println!("{played} crashes of long scripts");
+    println!("{checked} crashes of long scripts");
 }
 
-/// Random subsets, now and then all or nothing.
+/// Simulates a power failure that keeps a random subset of the unsynced data, or sometimes all or none.
 #[cfg(not(miri))]
-fn lose_some(disk: &Memory, chance: &mut Chance) -> Memory {
-    let tear = if chance.is_heads() { Tear::Sector } else { Tear::Block };
-    let style = chance.below(5);
+fn lose_some(disk: &Memory, rng: &mut Rng) -> Memory {
+    let tear = if rng.coin_flip() { Tear::Sector } else { Tear::Block };
+    let style = rng.below(5);
     disk.lose_power(tear, &mut |_: &Crash<'_>| match style {
         0 => false,
         1 => true,
-        _ => chance.is_heads(),
+        _ => rng.coin_flip(),
     })
 }
 
 #[cfg(not(miri))]
 #[test]
-fn a_crash_at_any_operation_of_a_recovery_leaves_what_it_found() {
-    let mut chance = Chance::new(7);
-    let mut played = 0;
+fn a_crash_at_any_operation_of_a_recovery_loses_nothing() {
+    let mut rng = Rng::new(7);
+    let mut checked = 0;
     for seed in 0..6 {
-        let script = Script::draw(&mut Chance::new(seed), 12, 2_000);
-        let whole = play_until(&script, u64::MAX).0.operations();
+        let script = Script::generate(&mut Rng::new(seed), 12, 2_000);
+        let whole = run_until(&script, u64::MAX).0.operations();
         for stop in (0..=whole).step_by(5) {
-            let (disk, acknowledged) = play_until(&script, stop);
-            let crashed = if chance.is_heads() { lose_some(&disk, &mut chance) } else { disk.copy() };
+            let (disk, acknowledged) = run_until(&script, stop);
+            let crashed = if rng.coin_flip() { lose_some(&disk, &mut rng) } else { disk.copy() };
             for at in 0.. {
                 let again = crashed.copy();
                 let first = again.operations();
                 again.plan(Fault::Stop(first + at));
                 let is_done = open(&again).is_ok();
-                let left = lose_some(&again, &mut chance);
+                let left = lose_some(&again, &mut rng);
                 check(
                     &left,
                     &script,
                     acknowledged,
                     &format!("seed {seed} stop {stop}, recovery stopped at {at}"),
                 );
-                played += 1;
+                checked += 1;
                 if is_done {
                     break;
                 }
             }
         }
     }
-    assert!(played > 500, "{played}");
+    assert!(checked > 500, "{checked}");
 }
 
 #[cfg(not(miri))]
 #[test]
-fn lives_that_all_end_in_a_crash_follow_one_another() {
-    let mut lives = 0;
+fn repeated_crashes_and_restarts_lose_nothing() {
+    let mut starts = 0;
     for seed in 0..cases(2_000) / 50 {
-        let mut chance = Chance::new(50_000 + seed);
-        let script = Script::draw(&mut chance, 60, 2_500);
+        let mut rng = Rng::new(50_000 + seed);
+        let script = Script::generate(&mut rng, 60, 2_500);
         let mut disk = Memory::with_salts(seed);
         let mut acknowledged = 0;
         while acknowledged < script.commits.len() {
-            lives += 1;
-            disk.plan(Fault::Stop(disk.operations() + chance.below(90)));
-            // What a life found is there for ever, once it was served; the next may find one commit more.
+            starts += 1;
+            disk.plan(Fault::Stop(disk.operations() + rng.below(90)));
+            // Once a recovery has served a commit, it must survive. The next recovery may find one more.
             if let Ok((mut wal, recovered)) = open(&disk) {
-                let found =
-                    judge(&wal, &recovered, &script, acknowledged, &format!("seed {seed}, life {lives}"));
-                acknowledged = play(&mut wal, &script, found);
+                let found = check_recovered(
+                    &wal,
+                    &recovered,
+                    &script,
+                    acknowledged,
+                    &format!("seed {seed}, start {starts}"),
+                );
+                acknowledged = run_script(&mut wal, &script, found);
             }
             disk.repair();
-            disk = if chance.below(3) == 0 { disk.copy() } else { lose_some(&disk, &mut chance) };
+            disk = if rng.below(3) == 0 { disk.copy() } else { lose_some(&disk, &mut rng) };
         }
         check(&disk, &script, acknowledged, &format!("seed {seed}, at the end"));
     }
-    println!("{lives} lives");
-    assert!(lives > 100, "{lives}");
+    println!("{starts} starts");
+    assert!(starts > 100, "{starts}");
 }

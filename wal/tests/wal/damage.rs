@@ -7,27 +7,28 @@ use std::sync::Arc;
 use ordeal_wal::media::Memory;
 use ordeal_wal::{GroupState, Loss, Options, Recovered, Wal, WalError};
 
-use crate::common::{Chance, cases, is_whole, open, options, segment};
+use crate::common::{Rng, cases, is_exhaustive, open, options, segment};
 use crate::script::{Group, Model, Script, batch, commit_two, observe, observe_examined};
 
 const BLOCK: usize = 4096;
 
-/// A log as it lies on the disk, and what it holds.
+/// A log on disk and its expected contents.
 pub struct Sample {
     pub disk: Memory,
     pub model: Model,
-    /// What may be left when nothing proves the last commit durable; or the last two, if they were under way together.
+    /// The states that may remain if nothing proves the last commit durable, or the last two if they
+    /// overlapped.
     left: Vec<Model>,
 }
 
-/// A life of so many commits that ends with a mark, or without.
+/// A log of `commits` commits, which ends with a mark if `marked`.
 pub fn sample(seed: u64, commits: usize, marked: bool) -> Sample {
-    sample_of_lives(seed, commits, marked, usize::MAX)
+    sample_with_restarts(seed, commits, marked, usize::MAX)
 }
 
-/// A life of commits that are under way two at a time, as far as the log has them.
+/// The same, with commits that overlap in pairs where the log allows it.
 fn sample_of_pairs(seed: u64, commits: usize, marked: bool) -> Sample {
-    let script = Script::draw(&mut Chance::new(seed), commits, 1_500);
+    let script = Script::generate(&mut Rng::new(seed), commits, 1_500);
     let disk = Memory::with_salts(seed);
     let (mut wal, _) = open(&disk).expect("an empty disk");
     let (mut done, mut last) = (0, 0);
@@ -45,9 +46,9 @@ fn sample_of_pairs(seed: u64, commits: usize, marked: bool) -> Sample {
     Sample { disk, model: script.models[commits].clone(), left }
 }
 
-/// The same, in lives of so many commits each.
-pub fn sample_of_lives(seed: u64, commits: usize, marked: bool, each: usize) -> Sample {
-    let script = Script::draw(&mut Chance::new(seed), commits, 1_500);
+/// The same, with a restart after every `each` commits.
+pub fn sample_with_restarts(seed: u64, commits: usize, marked: bool, each: usize) -> Sample {
+    let script = Script::generate(&mut Rng::new(seed), commits, 1_500);
     let disk = Memory::with_salts(seed);
     let (mut wal, _) = open(&disk).expect("an empty disk");
     for (number, steps) in script.commits.iter().enumerate() {
@@ -68,7 +69,7 @@ impl Sample {
         (1..200).map(segment).filter(|name| self.disk.read_all(name).is_some()).collect()
     }
 
-    /// The log with one file changed.
+    /// A copy of the disk with one file replaced.
     fn with(&self, name: &str, bytes: &[u8]) -> Memory {
         let disk = self.disk.copy();
         disk.put(name, bytes);
@@ -76,7 +77,7 @@ impl Sample {
     }
 }
 
-/// Opens a damaged log: what is missing is told, what is told is missing. Returns whether anything was found.
+/// Opens a damaged log and checks that every loss is reported. Returns whether any damage was detected.
 pub fn check(disk: &Memory, expected: &Model, what: &str) -> bool {
     match open(disk) {
         Err(WalError::Damaged { .. }) => true,
@@ -89,7 +90,7 @@ pub fn check(disk: &Memory, expected: &Model, what: &str) -> bool {
     }
 }
 
-/// Everything that is not as expected, and that no finding tells.
+/// Lists the differences from the expected state that recovery did not report.
 fn losses(found: &Model, recovered: &Recovered, expected: &Model) -> Vec<String> {
     let mut lost = Vec::new();
     let report = &recovered.report;
@@ -146,7 +147,7 @@ fn compare(
     }
 }
 
-/// A sample of one segment of 64 KiB, about full, one of several segments, one of several lives, and one of commits in pairs.
+/// Logs with two segments, with more segments, with restarts, and with overlapping commits.
 fn samples() -> Vec<Sample> {
     let one = (1..).map(|seed| sample(seed, 12, true)).find(|sample| sample.names().len() == 2);
     let pairs = (1..).map(|seed| sample_of_pairs(seed, 7, true)).find(|sample| sample.left.len() == 2);
@@ -154,7 +155,7 @@ fn samples() -> Vec<Sample> {
     vec![
         one.expect("some seed"),
         several.expect("some seed"),
-        sample_of_lives(3, 20, true, 4),
+        sample_with_restarts(3, 20, true, 4),
         pairs.expect("some seed"),
     ]
 }
@@ -173,22 +174,22 @@ fn no_flipped_bit_loses_anything_silently() {
             }
         }
     }
-    println!("{flips} flips, {found} of them found, the others in padding and mirrors");
+    println!("{flips} flips, {found} detected, the others in padding and mirrors");
     assert!(found > flips / 20);
 }
 
-/// A log that is one segment of 64 KiB, nearly full.
+/// A log of one nearly full 64 KiB segment.
 fn one_segment() -> Sample {
     let length = 64 << 10;
     let sized = Options { segment_bytes_first: length, segment_bytes_max: length, ..options() };
     let nearly_full = |sample: &Sample| {
         let bytes = sample.disk.read_all(&segment(1)).filter(|_| sample.names().len() == 1);
-        // Two blocks are kept for votes.
+        // Two blocks are reserved for votes.
         bytes.is_some_and(|bytes| bytes[bytes.len() - 4 * BLOCK..].iter().any(|&byte| byte != 0))
     };
     let drawn = |seed: u64| {
         let commits = 5 + usize::try_from(seed % 12).expect("small");
-        let script = Script::draw(&mut Chance::new(seed), commits, 1_500);
+        let script = Script::generate(&mut Rng::new(seed), commits, 1_500);
         let disk = Memory::with_salts(seed);
         let (mut wal, _) = Wal::open_on(Arc::new(disk.clone()), sized).expect("an empty disk");
         for steps in &script.commits {
@@ -201,10 +202,10 @@ fn one_segment() -> Sample {
     (1..1_000).map(drawn).find(nearly_full).expect("some seed")
 }
 
-/// What a recovery comes to is asked of the examination, which is what opening does before it writes anything; so the disk
-/// need not be copied for each bit. That opening then keeps it is the other tests' to show.
+/// Uses `examine`, the read-only part of opening, so that the disk need not be copied for each bit. The other
+/// tests show that opening preserves its result.
 #[test]
-fn no_bit_of_a_log_of_64_kib_is_lost_silently_when_it_is_flipped() {
+fn no_bit_flip_in_a_64_kib_log_loses_anything_silently() {
     let sample = one_segment();
     let name = segment(1);
     let bits = 8 * sample.disk.read_all(&name).map_or(0, |bytes| bytes.len());
@@ -212,7 +213,7 @@ fn no_bit_of_a_log_of_64_kib_is_lost_silently_when_it_is_flipped() {
     let whole = ordeal_wal::examine(&sample.disk).expect("healthy");
     assert_eq!(observe_examined(&sample.disk, &whole), sample.model);
     let (mut flips, mut found) = (0, 0);
-    for bit in (0..bits).step_by(if is_whole() { 1 } else { 61 }) {
+    for bit in (0..bits).step_by(if is_exhaustive() { 1 } else { 61 }) {
         sample.disk.flip(&name, bit);
         match ordeal_wal::examine(&sample.disk) {
             Err(WalError::Damaged { .. }) => found += 1,
@@ -228,10 +229,7 @@ fn no_bit_of_a_log_of_64_kib_is_lost_silently_when_it_is_flipped() {
         sample.disk.flip(&name, bit);
         flips += 1;
     }
-    println!(
-        "{flips} flips, {found} of them found, the others in padding and mirrors: {:.1} s of CPU",
-        cpu()
-    );
+    println!("{flips} flips, {found} detected, the others in padding and mirrors: {:.1} s of CPU", cpu());
     assert!(found > flips / 20);
 }
 
@@ -245,18 +243,18 @@ fn cpu() -> f64 {
         .sum()
 }
 
-/// Contents are what clients want them to be. Were each of these claims hashed, it would be 100 GB.
+/// Clients control entry contents, and can imitate frame heads. Checksumming each of these would hash 100 GB.
 #[test]
-fn contents_that_claim_to_be_heads_do_not_hold_up_a_start() {
+fn contents_that_imitate_frame_heads_do_not_slow_recovery() {
     let length = 4 << 20;
     let sized = Options { segment_bytes_first: length as u64, segment_bytes_max: length as u64, ..options() };
     let disk = Memory::new();
     let (mut wal, _) = Wal::open_on(Arc::new(disk.clone()), sized).expect("an empty disk");
-    // Behind headers, table, and a head with one run and one item.
+    // The contents follow the headers, the table, and a head with one run and one item.
     let (start, contents_at) = (4 * BLOCK, 4 * BLOCK + 64 + 40 + 8);
     let mut contents = vec![0; 2 << 20];
     for (number, claim) in contents.chunks_mut(64).enumerate() {
-        // A directory that reaches to the end of the segment, in a frame of this one.
+        // Each fake head names this segment and a directory that extends to its end.
         let directory = u32::try_from(length - contents_at - 64 * number - 64).expect("small");
         claim[..4].copy_from_slice(b"ORF2");
         claim[28..32].copy_from_slice(&directory.to_le_bytes());
@@ -267,11 +265,11 @@ fn contents_that_claim_to_be_heads_do_not_hold_up_a_start() {
     wal.commit(&mut batch).expect("a healthy disk");
     wal.mark().expect("a healthy disk");
     drop(wal);
-    let mut bytes = disk.read_all(&segment(1)).expect("it is there");
+    let mut bytes = disk.read_all(&segment(1)).expect("the segment exists");
     bytes[start..start + 64].fill(0);
     disk.put(&segment(1), &bytes);
     let before = cpu();
-    let (_, recovered) = Wal::open_on(Arc::new(disk), sized).expect("the mirror is there");
+    let (_, recovered) = Wal::open_on(Arc::new(disk), sized).expect("the mirror is intact");
     let took = cpu() - before;
     assert!(recovered.groups[&1].faulty.is_empty());
     assert!(took < 2.0, "{took:.1} s");
@@ -322,7 +320,7 @@ fn no_swapped_or_stale_block_loses_anything_silently() {
                     check(
                         &sample.with(&name, &bytes),
                         &sample.model,
-                        &format!("{name} {at} of another life"),
+                        &format!("{name} {at} from another log"),
                     );
                 }
             }
@@ -331,7 +329,7 @@ fn no_swapped_or_stale_block_loses_anything_silently() {
 }
 
 #[test]
-fn a_file_cut_short_anywhere_loses_nothing_silently() {
+fn a_file_truncated_anywhere_loses_nothing_silently() {
     for sample in samples() {
         for name in sample.names() {
             let whole = sample.disk.read_all(&name).unwrap();
@@ -363,7 +361,7 @@ fn a_segment_that_could_not_be_read_is_never_removed() {
 }
 
 #[test]
-fn without_a_mark_only_what_was_under_way_last_can_be_lost_and_its_votes_are_not() {
+fn without_a_mark_only_the_last_commits_can_be_lost_and_never_their_votes() {
     let samples = (1..30).flat_map(|seed| [sample(seed, 6, false), sample_of_pairs(seed, 6, false)]);
     for (number, sample) in samples.enumerate() {
         let name = sample.names().pop().unwrap();
@@ -378,8 +376,11 @@ fn without_a_mark_only_what_was_under_way_last_can_be_lost_and_its_votes_are_not
                 let is_vote = |loss: &String| loss.starts_with("vote of") || loss.starts_with("group");
                 let lost: Vec<_> = sample.left.iter().map(|left| losses(&seen, &recovered, left)).collect();
                 let votes = lost.iter().any(|lost| lost.iter().all(is_vote));
-                assert!(votes, "sample {number} at {at}: more than what was under way last: {lost:?}");
-                assert!(recovered.report.torn.is_some(), "sample {number} at {at}: at least it looks torn");
+                assert!(votes, "sample {number} at {at}: lost more than the last commits: {lost:?}");
+                assert!(
+                    recovered.report.torn.is_some(),
+                    "sample {number} at {at}: no torn write was reported"
+                );
                 for (id, group) in &sample.model {
                     let found = &recovered.groups[id];
                     assert_eq!(
@@ -394,9 +395,9 @@ fn without_a_mark_only_what_was_under_way_last_can_be_lost_and_its_votes_are_not
 }
 
 #[test]
-fn what_was_found_is_found_again_in_every_later_life() {
+fn a_later_recovery_finds_the_same_state() {
     for seed in 1..20 {
-        let sample = sample_of_lives(seed, 10, true, 4);
+        let sample = sample_with_restarts(seed, 10, true, 4);
         let name = sample.names().pop().unwrap();
         let whole = sample.disk.read_all(&name).unwrap();
         for at in (3 * BLOCK..whole.len()).step_by(BLOCK) {
@@ -414,22 +415,22 @@ fn what_was_found_is_found_again_in_every_later_life() {
 }
 
 #[test]
-fn no_damage_to_any_log_of_any_number_of_lives_loses_anything_silently() {
-    let mut chance = Chance::new(11);
+fn random_damage_to_restarted_logs_loses_nothing_silently() {
+    let mut rng = Rng::new(11);
     let mut log = None;
     for case in 0..cases(2_000) {
         if case % 40 == 0 {
-            let (commits, each) = (4 + chance.below(30), 1 + chance.below(12));
+            let (commits, each) = (4 + rng.below(30), 1 + rng.below(12));
             let number = |number| usize::try_from(number).expect("small");
-            log = Some(sample_of_lives(case, number(commits), true, number(each)));
+            log = Some(sample_with_restarts(case, number(commits), true, number(each)));
         }
-        let sample = log.as_ref().expect("it was drawn");
+        let sample = log.as_ref().expect("a sample was generated");
         let names = sample.names();
-        let name = &names[usize::try_from(chance.below(names.len() as u64)).expect("few")];
+        let name = &names[usize::try_from(rng.below(names.len() as u64)).expect("few")];
         let mut bytes = sample.disk.read_all(name).unwrap();
-        let size = [1, 8, 64, 512, BLOCK][usize::try_from(chance.below(5)).expect("five")];
-        let at = usize::try_from(chance.below((bytes.len() / size) as u64)).expect("in the file") * size;
-        let noise = chance.next();
+        let size = [1, 8, 64, 512, BLOCK][usize::try_from(rng.below(5)).expect("five")];
+        let at = usize::try_from(rng.below((bytes.len() / size) as u64)).expect("in the file") * size;
+        let noise = rng.next();
         for (byte, noise) in bytes[at..at + size].iter_mut().zip(noise.to_le_bytes().into_iter().cycle()) {
             *byte = if noise & 7 == 0 { 0 } else { *byte ^ noise };
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use ordeal_wal::{Batch, Options, Recovered, SyncMode, Wal, WalError};
 
 use crate::basic::{commit, entries};
-use crate::common::{Chance, content, options, segment};
+use crate::common::{Rng, content, options, segment};
 use crate::script::{Script, batch, observe};
 
 fn open(dir: &Path) -> (Wal, Recovered) {
@@ -14,8 +14,8 @@ fn open(dir: &Path) -> (Wal, Recovered) {
 }
 
 #[test]
-fn a_log_in_a_directory_is_one_in_memory() {
-    let script = Script::draw(&mut Chance::new(3), 40, 2_000);
+fn a_log_on_a_real_file_system_matches_the_model() {
+    let script = Script::generate(&mut Rng::new(3), 40, 2_000);
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("made/when/missing");
     let (mut wal, _) = open(&dir);
@@ -53,16 +53,16 @@ fn one_thread_fills_the_next_batch_while_another_waits_for_the_disk() {
 }
 
 #[test]
-fn what_is_not_ours_stays_and_what_was_never_finished_goes() {
+fn foreign_files_are_kept_and_unfinished_segments_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     let unfinished = dir.path().join("0000000000000009.tmp");
-    let strange = ["notes.tmp", "9.wal", "000000000000000G.wal"].map(|name| dir.path().join(name));
+    let foreign = ["notes.tmp", "9.wal", "000000000000000G.wal"].map(|name| dir.path().join(name));
     fs::write(&unfinished, [0; 5_000]).unwrap();
-    strange.iter().for_each(|path| fs::write(path, b"not ours").unwrap());
+    foreign.iter().for_each(|path| fs::write(path, b"not ours").unwrap());
     drop(open(dir.path()));
     assert!(!unfinished.exists());
-    assert!(strange.iter().all(|path| path.exists()));
+    assert!(foreign.iter().all(|path| path.exists()));
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn a_directory_in_use_or_of_another_store_is_refused() {
 }
 
 #[test]
-fn a_log_of_the_version_before_is_refused_and_left_as_it_is() {
+fn a_version_1_log_is_refused_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    // Version 1 had its number and its checksum where this one has them.
+    // Version 1 has its version number and checksum at the same offsets as the current one.
     let mut header = [0; 128];
     header[..8].copy_from_slice(b"ORDWAL\r\n");
     header[8] = 1;
@@ -98,7 +98,7 @@ fn a_log_of_the_version_before_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn many_short_lives_leave_no_more_than_one_long_one() {
+fn frequent_restarts_do_not_accumulate_segments() {
     let dir = tempfile::tempdir().unwrap();
     for index in 1..=20 {
         let (mut wal, recovered) = open(dir.path());
@@ -118,13 +118,13 @@ fn many_short_lives_leave_no_more_than_one_long_one() {
 }
 
 #[test]
-fn without_syncs_the_log_survives_the_process() {
+fn without_syncs_the_log_survives_a_process_restart() {
     let dir = tempfile::tempdir().unwrap();
     let never = Options { sync: SyncMode::Never, ..options() };
     let (mut wal, _) = Wal::open(dir.path(), never).unwrap();
     commit(&mut wal, |batch| batch.entry(1, 1, 1, &[b"kept"]));
     drop(wal);
-    // Who syncs comes after: all that was not synced is, once, and before anything is read.
+    // The next open with syncs enabled first syncs everything once, before it reads anything.
     assert!(dir.path().join("UNSYNCED").exists());
     let (wal, recovered) = open(dir.path());
     assert!(!dir.path().join("UNSYNCED").exists());

@@ -1,11 +1,11 @@
-//! Golden images: logs as released versions wrote them, which every later version must recover. An image is never changed;
-//! a new version of the layout adds its own. Those of the version that is written now are made by
+//! Golden images: logs that released versions wrote, which every later version must recover. An image never
+//! changes, and a new format version adds its own. To generate those of the current version:
 //!
 //! ```sh
 //! ORDEAL_WAL_GOLDEN=1 cargo test -p ordeal-wal --test wal golden
 //! ```
 //!
-//! and a diff of them says that the layout has changed.
+//! If that changes the files, the format has changed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use ordeal_wal::{Loss, Options, Recovered, VERSION, Wal, WalError};
 use crate::basic::{commit, entries};
 use crate::common::{content, options, segment};
 
-/// A life of one segment of 64 KiB, and the segment of the life behind it.
+/// A 64 KiB segment, and the segment written after a restart.
 const VERSION_2: [&[u8]; 2] =
     [include_bytes!("golden/version-2.wal"), include_bytes!("golden/version-2-next.wal")];
 
@@ -24,7 +24,7 @@ fn open(disk: &Memory, length: u64) -> Result<(Wal, Recovered), WalError> {
     Wal::open_on(Arc::new(disk.clone()), Options { segment_bytes_first: length, ..options() })
 }
 
-/// What the first image holds: every kind of run.
+/// Writes the first image, which has every kind of run.
 fn fill_golden(wal: &mut Wal) {
     commit(wal, |batch| {
         batch.hard_state(1, 1, 2);
@@ -52,7 +52,8 @@ fn fill_golden(wal: &mut Wal) {
     wal.mark().unwrap();
 }
 
-/// What the second image holds: the table of all groups, and what nothing proved durable in the first, as repairs.
+/// Writes the second image. It also has the group table, and repairs for whatever was not proven durable in
+/// the first.
 fn fill_next(wal: &mut Wal) {
     commit(wal, |batch| {
         batch.entry(1, 3, 3, &[b"of the next life"]);
@@ -62,7 +63,7 @@ fn fill_next(wal: &mut Wal) {
 }
 
 #[test]
-fn the_images_of_the_version_in_use_are_what_is_written() {
+fn the_current_version_writes_its_golden_images() {
     assert_eq!(VERSION, 2, "a new version has images of its own");
     let disk = Memory::new();
     let (mut wal, _) = open(&disk, 64 << 10).unwrap();
@@ -80,7 +81,7 @@ fn the_images_of_the_version_in_use_are_what_is_written() {
     assert!(written == VERSION_2, "a new layout needs a new version, and images of its own");
 }
 
-/// A disk with the images as segments 1 and on.
+/// A disk with the images as segments, numbered from 1.
 fn disk_of(images: &[&[u8]]) -> Memory {
     let disk = Memory::new();
     for (number, image) in (1..).zip(images) {
@@ -113,7 +114,7 @@ fn the_images_of_version_2_are_recovered() {
 }
 
 #[test]
-fn damage_to_the_images_of_version_2_is_told() {
+fn damage_to_the_images_of_version_2_is_reported() {
     let needle = b"behind the snapshot";
     let at = VERSION_2[0].windows(needle.len()).position(|bytes| bytes == needle).unwrap();
     let mut damaged = VERSION_2[0].to_vec();
@@ -122,7 +123,7 @@ fn damage_to_the_images_of_version_2_is_told() {
     let losses: Vec<Loss> = recovered.report.damage.iter().map(|damage| damage.loss).collect();
     assert_eq!(losses, [Loss::Entry { group: 3, index: 41 }]);
     assert_eq!(recovered.groups[&3].faulty[0].first, 41);
-    // And a tail that was torn is none.
+    // A torn tail is not damage.
     let mut torn = VERSION_2[1].to_vec();
     let mark = torn.chunks(4096).rposition(|block| block.iter().any(|&byte| byte != 0)).unwrap();
     torn[4096 * mark..][..32].fill(0);
@@ -134,7 +135,7 @@ fn damage_to_the_images_of_version_2_is_told() {
 }
 
 #[test]
-fn a_log_that_a_newer_version_went_on_with_is_refused_and_left_as_it_is() {
+fn a_log_continued_by_a_newer_version_is_refused_and_left_unchanged() {
     let mut newer = VERSION_2[1].to_vec();
     for copy in [0, 4096] {
         newer[copy + 8] += 1;
@@ -151,20 +152,20 @@ fn a_log_that_a_newer_version_went_on_with_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_log_that_claims_numbers_that_nothing_can_go_on_from_is_refused_and_left_as_it_is() {
-    let mut strange = VERSION_2[0].to_vec();
+fn a_log_with_an_out_of_range_sequence_number_is_refused_and_left_unchanged() {
+    let mut corrupt = VERSION_2[0].to_vec();
     for copy in [0, 4096] {
-        // The frame that was durable when the segment was begun.
-        strange[copy + 64..copy + 72].copy_from_slice(&(1_u64 << 62).to_le_bytes());
-        let checksum = crc32fast::hash(&strange[copy..copy + 124]);
-        strange[copy + 124..copy + 128].copy_from_slice(&checksum.to_le_bytes());
+        // The sequence number of the last frame that was durable when the segment was created.
+        corrupt[copy + 64..copy + 72].copy_from_slice(&(1_u64 << 62).to_le_bytes());
+        let checksum = crc32fast::hash(&corrupt[copy..copy + 124]);
+        corrupt[copy + 124..copy + 128].copy_from_slice(&checksum.to_le_bytes());
     }
-    let disk = disk_of(&[&strange]);
+    let disk = disk_of(&[&corrupt]);
     let before = disk.operations();
     let error = open(&disk, 32 << 10).unwrap_err();
     assert!(error.to_string().contains("numbers beyond those of any log"), "{error}");
-    // Syncs of what is there are all that was done.
+    // Only syncs of the existing data are allowed.
     assert!(disk.operations() <= before + 2, "nothing is written, renamed or removed");
-    assert_eq!(disk.read_all(&segment(1)).unwrap(), strange);
+    assert_eq!(disk.read_all(&segment(1)).unwrap(), corrupt);
     assert!(disk.read_all(&segment(2)).is_none());
 }

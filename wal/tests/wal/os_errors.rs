@@ -10,10 +10,10 @@ use ordeal_wal::{Batch, Shortage, Wal, WalError};
 use crate::basic::entries;
 use crate::common::options;
 
-/// Names the directory of the small file system to the second run of this test.
+/// Passes the small file system's directory to the test's child process.
 const SMALL_DISK: &str = "ORDEAL_WAL_TEST_SMALL_DISK";
 
-/// Names its directory to a run of its own, whose descriptors are taken away.
+/// Passes the log directory to the child process that runs out of file descriptors.
 const FEW_DESCRIPTORS: &str = "ORDEAL_WAL_TEST_FEW_DESCRIPTORS";
 
 fn open(dir: &Path) -> Wal {
@@ -21,10 +21,10 @@ fn open(dir: &Path) -> Wal {
 }
 
 #[test]
-fn a_child_that_is_just_being_started_does_not_keep_the_log_locked() {
+fn a_forked_child_does_not_keep_the_log_locked() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = open(dir.path());
-    // Between fork and exec a child holds every file of this process, the lock's among them.
+    // Between fork and exec, a child holds all descriptors of this process, including the lock's.
     let children = std::thread::spawn(|| {
         for _ in 0..300 {
             let _ = Command::new("true").status();
@@ -47,7 +47,7 @@ fn a_file_where_the_directory_should_be_is_an_error() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_made_poisons_the_log() {
+fn failing_to_create_a_segment_poisons_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let mut wal = open(&path);
@@ -58,7 +58,7 @@ fn a_segment_that_cannot_be_made_poisons_the_log() {
     assert!(error.to_string().starts_with("log is unusable after an earlier failure: "), "{error}");
 }
 
-/// Commits entries until one is refused; says which one, and why.
+/// Commits entries until one is refused. Returns its index and the error.
 fn fill(wal: &mut Wal, mut index: u64) -> (u64, WalError) {
     loop {
         let mut batch = Batch::new();
@@ -75,7 +75,7 @@ fn a_full_disk_is_an_error_and_never_a_signal() {
     if let Some(disk) = std::env::var_os(SMALL_DISK) {
         return on_a_small_disk(&Path::new(&disk).join("log"));
     }
-    // A namespace of its own, so that an ordinary user may mount, and the mount is gone when it ends.
+    // A private namespace lets an ordinary user mount, and removes the mount on exit.
     let dir = tempfile::tempdir().unwrap();
     let this = std::env::current_exe().unwrap();
     let script = "mount -t tmpfs -o size=400k none \"$1\" || exit 77; shift; exec \"$@\"";
@@ -86,15 +86,15 @@ fn a_full_disk_is_an_error_and_never_a_signal() {
         .arg(this);
     command.args(["--exact", "os_errors::a_full_disk_is_an_error_and_never_a_signal", "--nocapture"]);
     let Ok(output) = command.env(SMALL_DISK, dir.path()).output() else {
-        eprintln!("skipped: there is no `unshare` command to mount a small file system with");
+        eprintln!("skipped: mounting a small file system needs the `unshare` command");
         return;
     };
-    let words = String::from_utf8_lossy(&output.stderr);
-    if output.status.code() == Some(77) || words.starts_with("unshare:") {
-        eprintln!("skipped: no small file system can be mounted here: {words}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.code() == Some(77) || stderr.starts_with("unshare:") {
+        eprintln!("skipped: cannot mount a small file system: {stderr}");
         return;
     }
-    assert!(output.status.success(), "{:?}: {words}", output.status);
+    assert!(output.status.success(), "{:?}: {stderr}", output.status);
 }
 
 fn on_a_small_disk(dir: &Path) {
@@ -103,10 +103,10 @@ fn on_a_small_disk(dir: &Path) {
     assert!(matches!(error, WalError::NoSpace { shortage: Shortage::Disk, .. }), "{error}");
     assert!(error.to_string().contains("\nhint: df -h /"), "{error}");
     assert!(refused > 10);
-    // Refused again, and everything is there.
+    // A retry is refused too, and nothing is lost.
     assert_eq!(fill(&mut wal, refused).0, refused);
     assert_eq!(entries(&wal, 1).len() as u64, refused - 1);
-    // What frees space finds room, and then there is room for more; in this life and in the next.
+    // Compaction still fits on the disk and frees space for more entries, before and after a restart.
     let mut compact = Batch::new();
     compact.compact(1, refused);
     wal.commit(&mut compact).unwrap();
@@ -122,14 +122,14 @@ fn on_a_small_disk(dir: &Path) {
 }
 
 #[test]
-fn a_process_without_descriptors_is_refused_and_goes_on_when_it_has_some() {
+fn running_out_of_descriptors_is_a_recoverable_error() {
     if let Some(dir) = std::env::var_os(FEW_DESCRIPTORS) {
         return with_few_descriptors(Path::new(&dir));
     }
-    // A process of its own: the limit is all tests' here.
+    // Run in a child process, because the limit would affect all tests in this one.
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    let this = "os_errors::a_process_without_descriptors_is_refused_and_goes_on_when_it_has_some";
+    let this = "os_errors::running_out_of_descriptors_is_a_recoverable_error";
     command.args(["--exact", this, "--nocapture"]).env(FEW_DESCRIPTORS, dir.path());
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -151,7 +151,7 @@ fn with_few_descriptors(dir: &Path) {
     wal.commit(&mut more).unwrap();
     assert_eq!(entries(&wal, 1).len() as u64, refused);
 
-    // All but one entry of the oldest segment can go: it has to be read to be moved.
+    // Leave one live entry in the oldest segment, so that reclaiming it has to open and read it.
     let mut batch = Batch::new();
     batch.compact(1, refused);
     batch.entry(2, 1, 1, &[b"stays"]);

@@ -5,20 +5,20 @@ use std::iter;
 
 use ordeal_wal::{Batch, Begun, GroupState, Recovered, Wal, WalError};
 
-use crate::common::{Chance, content};
+use crate::common::{Rng, content};
 
-/// What one group should hold, by the words of the documentation of `Batch`.
+/// The expected state of one group, according to the documentation of `Batch`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     pub term: u64,
     pub vote: u64,
     pub snapshot: Option<(u64, u64)>,
     pub first: u64,
-    /// Term and length by index; what the content is follows from these.
+    /// The term and length of each entry, by index. They determine its content.
     pub entries: BTreeMap<u64, (u64, usize)>,
 }
 
-/// What a log should hold.
+/// The expected state of a log.
 pub type Model = BTreeMap<u64, Group>;
 
 /// One call of `Batch`.
@@ -33,7 +33,7 @@ pub enum Step {
     Destroy { group: u64 },
 }
 
-/// A life: what each commit holds, and the model before the first and after each.
+/// A workload: the steps of each commit, and the model before the first commit and after each one.
 #[derive(Debug, Clone)]
 pub struct Script {
     pub commits: Vec<Vec<Step>>,
@@ -93,7 +93,7 @@ pub fn apply(model: &mut Model, step: &Step) {
     }
 }
 
-/// The batch of some steps.
+/// Builds a batch from steps.
 pub fn batch(steps: &[Step]) -> Batch {
     let mut batch = Batch::new();
     for step in steps {
@@ -114,8 +114,8 @@ pub fn batch(steps: &[Step]) -> Batch {
     batch
 }
 
-/// Makes two commits whose syncs are under way at the same time; the later one may be done first. Says how many of them were
-/// acknowledged, and whether the disk still answers.
+/// Makes two commits with overlapping syncs, of which the later may complete first. Returns how many were
+/// acknowledged, and whether the disk still works.
 pub fn commit_two(wal: &mut Wal, [one, two]: [&[Step]; 2], later_first: bool) -> (usize, bool) {
     let Ok(Some(one)) = wal.begin(&mut batch(one)) else { return (0, false) };
     let (one, two) = match wal.begin(&mut batch(two)) {
@@ -123,7 +123,7 @@ pub fn commit_two(wal: &mut Wal, [one, two]: [&[Step]; 2], later_first: bool) ->
             let two = two.sync();
             (one.sync(), Some(two))
         }
-        // It may have had to wait: then there is one.
+        // If the second commit had to wait, only the first is made.
         Ok(two) => (one.sync(), two.map(Begun::sync)),
         Err(_) => return (0, false),
     };
@@ -138,14 +138,14 @@ pub fn commit_two(wal: &mut Wal, [one, two]: [&[Step]; 2], later_first: bool) ->
 }
 
 impl Script {
-    /// A random life of so many commits.
-    pub fn draw(chance: &mut Chance, commits: usize, bytes_max: u64) -> Script {
+    /// Generates a random workload of `commits` commits.
+    pub fn generate(rng: &mut Rng, commits: usize, bytes_max: u64) -> Script {
         let mut script = Script { commits: Vec::new(), models: vec![Model::new()] };
         for _ in 0..commits {
-            let mut model = script.models.last().expect("one is there").clone();
+            let mut model = script.models.last().expect("the initial model exists").clone();
             let mut steps = Vec::new();
-            for _ in 0..=chance.below(3) {
-                draw_steps(&mut model, chance, bytes_max, &mut steps);
+            for _ in 0..=rng.below(3) {
+                generate_steps(&mut model, rng, bytes_max, &mut steps);
             }
             script.commits.push(steps);
             script.models.push(model);
@@ -154,9 +154,9 @@ impl Script {
     }
 }
 
-/// Some steps of one group, such as a member may ask for.
-fn draw_steps(model: &mut Model, chance: &mut Chance, bytes_max: u64, steps: &mut Vec<Step>) {
-    let group = 1 + chance.below(3);
+/// Generates steps for one group that a Raft replica could issue.
+fn generate_steps(model: &mut Model, rng: &mut Rng, bytes_max: u64, steps: &mut Vec<Step>) {
+    let group = 1 + rng.below(3);
     let state = model.entry(group).or_default().clone();
     let (first, next, term) = (state.first, state.next(), state.term);
     let fresh = term + 1;
@@ -165,10 +165,10 @@ fn draw_steps(model: &mut Model, chance: &mut Chance, bytes_max: u64, steps: &mu
         steps.push(step);
     };
     let mut append = |push: &mut dyn FnMut(Step), from: u64, term: u64| {
-        for index in from..=from + chance.below(3) {
-            // An entry is the same wherever it turns up, also in a group that was destroyed and began anew.
-            let mut chance = Chance::new(group << 40 ^ index << 20 ^ term);
-            let bytes = usize::try_from(chance.below(bytes_max)).unwrap_or(0);
+        for index in from..=from + rng.below(3) {
+            // The group, index and term determine an entry, even after the group is destroyed and recreated.
+            let mut rng = Rng::new(group << 40 ^ index << 20 ^ term);
+            let bytes = usize::try_from(rng.below(bytes_max)).unwrap_or(0);
             push(Step::Entry { group, index, term, bytes });
         }
     };
@@ -181,7 +181,7 @@ fn draw_steps(model: &mut Model, chance: &mut Chance, bytes_max: u64, steps: &mu
             append(&mut push, from, fresh);
         }
         3 if next > first => {
-            // Overwritten without a word about a truncation.
+            // Overwrite without an explicit truncation.
             push(Step::HardState { group, term: fresh, vote: 1 });
             append(&mut push, next - 1, fresh);
         }
@@ -206,12 +206,12 @@ fn draw_steps(model: &mut Model, chance: &mut Chance, bytes_max: u64, steps: &mu
     }
 }
 
-/// Something of the state, so that the same index and term do not always lead to the same step.
+/// A value derived from the state, so that the same index and term do not always lead to the same step.
 fn model_noise(state: &Group) -> u64 {
     state.entries.values().map(|(_, bytes)| *bytes as u64).sum::<u64>() + state.vote
 }
 
-/// What a log holds.
+/// Reads the state of an open log.
 pub fn observe(wal: &Wal, recovered: &Recovered) -> Model {
     observe_by(recovered, |id, visit| {
         wal.read(id, 0, |index, term, content| {
@@ -221,7 +221,7 @@ pub fn observe(wal: &Wal, recovered: &Recovered) -> Model {
     })
 }
 
-/// What a log holds that was not opened.
+/// Reads the state of a log that was only examined.
 #[cfg(not(miri))]
 pub fn observe_examined(disk: &ordeal_wal::media::Memory, examined: &ordeal_wal::Examined) -> Model {
     observe_by(&examined.recovered, |id, visit| {
@@ -232,7 +232,7 @@ pub fn observe_examined(disk: &ordeal_wal::media::Memory, examined: &ordeal_wal:
     })
 }
 
-/// Takes index, term and content of an entry.
+/// A callback for the index, term and content of an entry.
 type Visit<'a> = &'a mut dyn FnMut(u64, u64, &[u8]);
 
 fn observe_by(recovered: &Recovered, read: impl Fn(u64, Visit<'_>) -> Result<(), WalError>) -> Model {
@@ -242,16 +242,16 @@ fn observe_by(recovered: &Recovered, read: impl Fn(u64, Visit<'_>) -> Result<(),
         let all = read(id, &mut |index, term, found| {
             assert!(
                 found == content(id, index, term, found.len()),
-                "entry {index}@{term} of {id} is another"
+                "entry {index}@{term} of {id} has the wrong content"
             );
             assert!(entries.insert(index, (term, found.len())).is_none(), "entry {index} twice");
         });
-        all.expect("what a recovery found can be read");
+        all.expect("recovered entries are readable");
         let faulty: u64 = state.faulty.iter().map(|faulty| faulty.count).sum();
         assert_eq!(
             entries.len() as u64 + faulty,
             state.next - state.first,
-            "every slot has an entry or a finding"
+            "every slot has an entry or is reported as faulty"
         );
         let GroupState { term, vote, snapshot, first, .. } = *state;
         model.insert(id, Group { term, vote, snapshot, first, entries });
