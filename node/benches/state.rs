@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! cargo bench -p ordeal-node --bench state                      # a million keys with values of 100 bytes
-//! cargo bench -p ordeal-node --bench state -- 100000 256        # so many keys, with values so long
+//! cargo bench -p ordeal-node --bench state -- 100000 256        # 100,000 keys with values of 256 bytes
 //! ```
 
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a bench measures time")]
@@ -22,8 +22,8 @@ use rand_pcg::Pcg64;
 
 const SHARDS: u32 = 64;
 
-/// What a shard would be without parts.
-type Plain = BTreeMap<Vec<u8>, (Vec<u8>, Version)>;
+/// The baseline: one `BTreeMap` per shard.
+type Baseline = BTreeMap<Vec<u8>, (Vec<u8>, Version)>;
 
 fn main() {
     let numbers: Vec<usize> = std::env::args().filter_map(|word| word.parse().ok()).collect();
@@ -31,26 +31,28 @@ fn main() {
     let value = vec![7; numbers.get(1).copied().unwrap_or(100)];
     let mut keys: Vec<Vec<u8>> = (0..count).map(|number| format!("key-{number}").into_bytes()).collect();
     keys.shuffle(&mut Pcg64::seed_from_u64(1));
-    println!("{count} keys, values of {} bytes, 1/{SHARDS} of them in a map", value.len());
+    println!("{count} keys, values of {} bytes, in {SHARDS} maps", value.len());
     maps(&keys, &value);
     machine(&keys, &value);
 }
 
-/// Puts, reads and overwrites in maps of a shard's size, in both kinds in turn.
+/// Measures puts, overwrites and lookups in shard-sized maps of both kinds.
 fn maps(keys: &[Vec<u8>], value: &[u8]) {
     let version = Version { epoch: 1, index: 1 };
-    let mut plain = vec![Plain::new(); SHARDS as usize];
+    let mut baseline = vec![Baseline::new(); SHARDS as usize];
     let mut parts: Vec<Parts> = vec![Parts::default(); SHARDS as usize];
-    let place = |key: &[u8]| shard_of(key, SHARDS).0 as usize;
+    let shard_index = |key: &[u8]| shard_of(key, SHARDS).0 as usize;
     for what in ["put new", "overwrite", "overwrite"] {
         let one = each(keys, |key| {
-            drop(plain[place(key)].insert(key.clone(), (value.to_vec(), version)));
+            drop(baseline[shard_index(key)].insert(key.clone(), (value.to_vec(), version)));
         });
-        let other = each(keys, |key| drop(parts[place(key)].put(Item::new(key, value, version))));
+        let other = each(keys, |key| drop(parts[shard_index(key)].put(Item::new(key, value, version))));
         report(what, one, other);
     }
-    let one = each(keys, |key| assert!(black_box(plain[place(key)].get(key)).is_some(), "it is there"));
-    let other = each(keys, |key| assert!(black_box(parts[place(key)].find(key)).is_some(), "it is there"));
+    let one =
+        each(keys, |key| assert!(black_box(baseline[shard_index(key)].get(key)).is_some(), "the key exists"));
+    let other =
+        each(keys, |key| assert!(black_box(parts[shard_index(key)].find(key)).is_some(), "the key exists"));
     report("find", one, other);
     let started = Instant::now();
     let copy = parts.clone();
@@ -58,14 +60,14 @@ fn maps(keys: &[Vec<u8>], value: &[u8]) {
     let mut slowest = Duration::ZERO;
     let after = each(keys, |key| {
         let started = Instant::now();
-        drop(parts[place(key)].put(Item::new(key, value, version)));
+        drop(parts[shard_index(key)].put(Item::new(key, value, version)));
         slowest = slowest.max(started.elapsed());
     });
-    println!("overwrite beside a copy: {after:.0?} each, the slowest {slowest:.1?}");
+    println!("overwrite while a copy exists: {after:.0?} each, slowest {slowest:.1?}");
     drop(copy);
 }
 
-/// The whole machine: apply, a snapshot, a restore.
+/// Measures apply, snapshot and restore on the whole state machine.
 fn machine(keys: &[Vec<u8>], value: &[u8]) {
     let mut machine = Machine::new(SHARDS, (0..SHARDS).map(ShardId));
     let opened = (0..SHARDS).map(|shard| Command::OpenSession { shard: ShardId(shard) }.encode());
@@ -87,20 +89,20 @@ fn machine(keys: &[Vec<u8>], value: &[u8]) {
     let mut ahead = Machine::new(SHARDS, (0..SHARDS).map(ShardId));
     opened.iter().for_each(|command| drop(ahead.apply(ahead.applied() + 1, command)));
     let started = Instant::now();
-    for some in commands.chunks(64) {
-        black_box(ahead.look_ahead(some.iter().map(|command| &**command)));
-        some.iter().for_each(|command| drop(black_box(ahead.apply(ahead.applied() + 1, command))));
+    for batch in commands.chunks(64) {
+        black_box(ahead.look_ahead(batch.iter().map(|command| &**command)));
+        batch.iter().for_each(|command| drop(black_box(ahead.apply(ahead.applied() + 1, command))));
     }
     let each = started.elapsed() / u32::try_from(commands.len()).expect("a count of keys");
-    println!("apply, looking ahead at 64: {each:.0?} each");
-    assert!(ahead == machine, "the same state");
+    println!("apply with a look-ahead of 64: {each:.0?} each");
+    assert!(ahead == machine, "the states differ");
     let started = Instant::now();
     let snapshot: Arc<[u8]> = machine.snapshot().into();
     println!("snapshot: {:.0?}, {} bytes", started.elapsed(), snapshot.len());
     let started = Instant::now();
-    let restored = Machine::restore(&snapshot).expect("our own");
+    let restored = Machine::restore(&snapshot).expect("a valid snapshot");
     println!("restore: {:.0?}", started.elapsed());
-    assert!(restored == machine, "the same state");
+    assert!(restored == machine, "the states differ");
 }
 
 fn each<T>(of: &[T], what: impl FnMut(&T)) -> Duration {
@@ -109,7 +111,7 @@ fn each<T>(of: &[T], what: impl FnMut(&T)) -> Duration {
     started.elapsed() / u32::try_from(of.len().max(1)).expect("a count of keys")
 }
 
-fn report(what: &str, plain: Duration, parts: Duration) {
-    let ratio = parts.as_secs_f64() / plain.as_secs_f64();
-    println!("{what}: BTreeMap {plain:.0?}, parts {parts:.0?}, {ratio:.2} of it");
+fn report(what: &str, baseline: Duration, parts: Duration) {
+    let ratio = parts.as_secs_f64() / baseline.as_secs_f64();
+    println!("{what}: BTreeMap {baseline:.0?}, parts {parts:.0?}, ratio {ratio:.2}");
 }

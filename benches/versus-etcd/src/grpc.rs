@@ -1,11 +1,12 @@
-//! The two calls of etcd's v3 API that are measured, by hand: a message of two byte strings each way that matters.
+//! A minimal gRPC client for the few etcd v3 calls that the benchmark needs, with hand-written protobuf
+//! coding.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use http::{Method, Request, Version};
 use tokio::net::TcpStream;
 
-/// A call that was not answered as it should be.
+/// A failed call.
 pub type Error = Box<dyn std::error::Error>;
 
 /// A connection to one member; clones share it.
@@ -16,7 +17,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects; the connection is driven by a task of its own.
+    /// Connects, and spawns the task that drives the connection.
     pub async fn open(endpoint: &str) -> Result<Connection, Error> {
         let stream = TcpStream::connect(endpoint).await?;
         stream.set_nodelay(true)?;
@@ -41,7 +42,7 @@ impl Connection {
         self.call("/etcdserverpb.KV/Put", &message).await.map(drop)
     }
 
-    /// `KV.Range` of one key, linearizable, which is its default. Whether it was there.
+    /// `KV.Range` of one key, which is linearizable by default. Returns whether the key exists.
     pub async fn get(&self, key: &[u8]) -> Result<bool, Error> {
         let mut message = BytesMut::with_capacity(16 + key.len());
         field(&mut message, 1, key);
@@ -49,7 +50,7 @@ impl Connection {
         Ok(find(&answer, 2).is_some())
     }
 
-    /// `Maintenance.Status`: whether this member leads.
+    /// `Maintenance.Status`. Returns whether this member is the leader.
     pub async fn leads(&self) -> Result<bool, Error> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
         let header = find(&answer, 1).map(|(_, header)| header).unwrap_or_default();
@@ -90,7 +91,7 @@ impl Connection {
     }
 }
 
-/// A length-delimited field of a protocol buffer.
+/// Appends a length-delimited protobuf field.
 fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
     message.put_u8(number << 3 | 2);
     let mut length = bytes.len();
@@ -102,7 +103,8 @@ fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
     message.put_slice(bytes);
 }
 
-/// The first field of this number at the top of a message: its number, and its bytes where it has some.
+/// Finds the first top-level field with this number. Returns its varint, and its bytes if it is
+/// length-delimited.
 fn find(mut message: &[u8], number: u8) -> Option<(u64, &[u8])> {
     while let Some((&tag, rest)) = message.split_first() {
         let (value, rest) = varint(rest);

@@ -1,4 +1,4 @@
-//! Clients in a closed loop, each a task; one thread for all.
+//! The closed-loop load generator: one task per client, all on one thread.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::grpc::{Connection, Error};
 
-/// What is asked for.
+/// The benchmark's parameters.
 #[derive(Debug, Clone)]
 pub struct Settings {
     endpoints: Vec<String>,
@@ -45,7 +45,7 @@ impl Settings {
     }
 }
 
-/// What was measured.
+/// The measured latencies and failures.
 pub struct Sheet {
     pub latency_us: Histogram<u32>,
     pub failed: u64,
@@ -73,7 +73,8 @@ impl Sheet {
     }
 }
 
-/// Clients at work, spread over the connections, all to the leader: the best case, as followers pass everything on.
+/// Runs the clients, spread over the connections. All connect to the leader, which is etcd's best case
+/// because followers forward requests.
 pub async fn run(settings: Settings) -> Result<Sheet, Error> {
     let leader = leader(&settings.endpoints).await?;
     let mut connections = Vec::new();
@@ -112,7 +113,7 @@ async fn leader(endpoints: &[String]) -> Result<&String, Error> {
             return Ok(endpoint);
         }
     }
-    Err("no endpoint leads".into())
+    Err("no endpoint is the leader".into())
 }
 
 async fn client(
@@ -146,7 +147,7 @@ async fn client(
                 Ok(()) => sheet.record(now - begun),
                 Err(error) => {
                     if sheet.failed == 0 {
-                        eprintln!("not answered: {error}");
+                        eprintln!("request failed: {error}");
                     }
                     sheet.failed += 1;
                 }
@@ -155,7 +156,7 @@ async fn client(
     }
 }
 
-/// Writes every key once, 64 at a time, so that no read is of nothing.
+/// Writes every key once, 64 at a time, so that every read finds a value.
 async fn fill(settings: &Settings, connections: &[Connection]) -> Result<(), Error> {
     let value = vec![b'v'; settings.value_bytes];
     for first in (0..settings.keys).step_by(64) {

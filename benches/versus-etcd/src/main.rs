@@ -1,11 +1,12 @@
-//! Puts and linearizable gets of an etcd cluster in a closed loop, told as one line of JSON with the names that
-//! `ordeal kv bench --json` uses. One thread, a few HTTP/2 connections shared by all clients, as there.
+//! Measures puts and linearizable gets on an etcd cluster in a closed loop, and prints one line of JSON with
+//! the field names of `ordeal kv bench --json`. Like that command, it uses one thread and a few connections
+//! that all clients share.
 //!
 //! ```text
-//! versus-etcd --endpoints 127.0.0.1:2379,… --clients 64 [--connections 4] --reads 0|1 --value-bytes 256 --keys 10000
-//!             --warm-up-ms 500 --time-ms 5000
-//! versus-etcd --table FILE       the lines that ./run noted, as a table
-//! versus-etcd --sync FILE        a bare loop of 4 KiB pwrite and fdatasync there, for one second
+//! versus-etcd --endpoints 127.0.0.1:2379,… --clients 64 [--connections 4] --reads 0|1
+//!             --value-bytes 256 --keys 10000 --warm-up-ms 500 --time-ms 5000
+//! versus-etcd --table FILE       formats the results that ./run recorded as a table
+//! versus-etcd --sync FILE        measures 4 KiB pwrite and fdatasync on FILE for one second
 //! ```
 
 mod grpc;
@@ -49,11 +50,11 @@ fn line(value: &Value) -> String {
     value.to_string()
 }
 
-/// `--name value` pairs.
+/// Parses `--name value` pairs.
 fn flags(mut args: impl Iterator<Item = String>) -> Result<BTreeMap<String, String>, String> {
     let mut flags = BTreeMap::new();
     while let Some(name) = args.next() {
-        let name = name.strip_prefix("--").ok_or_else(|| format!("`{name}` is no flag"))?.to_owned();
+        let name = name.strip_prefix("--").ok_or_else(|| format!("`{name}` is not a flag"))?.to_owned();
         let value = args.next().ok_or_else(|| format!("--{name} has no value"))?;
         flags.insert(name, value);
     }

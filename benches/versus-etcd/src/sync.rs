@@ -1,4 +1,4 @@
-//! What the disk alone costs: the measure for everything that must be durable.
+//! Measures a bare sync, the baseline for any durable write.
 
 use std::fs::File;
 use std::io;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::load::Sheet;
 
-/// 4 KiB written over and over in a file of 1 MiB, each time synced, for one second.
+/// Repeatedly writes and syncs 4 KiB in a 1 MiB file, for one second.
 pub fn measure(path: &Path) -> io::Result<Sheet> {
     let file = File::create(path)?;
     let block = [7_u8; 4096];

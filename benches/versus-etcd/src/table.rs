@@ -1,16 +1,16 @@
-//! The table of a run: a row a cell, both systems, and how many times better ours is.
+//! Formats the results: one row per workload and client count, with both systems and Ordeal's speedup.
 
 use std::error::Error;
 use std::fs;
 
 use serde_json::Value;
 
-/// Lines of `system reads clients json`, as `./run` notes them.
+/// Reads lines of `system reads clients json`, as `./run` records them.
 pub fn of(path: &str) -> Result<String, Box<dyn Error>> {
     let mut rows: Vec<(String, String, String, Value)> = Vec::new();
     for line in fs::read_to_string(path)?.lines() {
         let mut parts = line.splitn(4, ' ');
-        let mut part = || parts.next().ok_or_else(|| format!("cut short: {line}"));
+        let mut part = || parts.next().ok_or_else(|| format!("truncated line: {line}"));
         let (system, reads, clients) = (part()?.to_owned(), part()?.to_owned(), part()?.to_owned());
         rows.push((system, reads, clients, serde_json::from_str(part()?)?));
     }
@@ -41,7 +41,7 @@ pub fn of(path: &str) -> Result<String, Box<dyn Error>> {
         for (system, value) in [("etcd", etcd), ("ordeal", value)] {
             let lost = of(value, "failed") + value["both"]["unknown"].as_f64().unwrap_or(0.0);
             if lost > 0.0 {
-                table += &format!("\n{system}: {lost} of the row above were not answered\n\n");
+                table += &format!("\n{system}: {lost} requests in the row above failed or timed out\n\n");
             }
         }
     }
@@ -54,7 +54,7 @@ pub fn of(path: &str) -> Result<String, Box<dyn Error>> {
             let put = value["both"]["p50_us"].as_f64().unwrap_or(f64::NAN) / 1e3;
             let rest = 1e3 * (put - 2.0 * p50);
             table += &format!(
-                "one client's put at the median: {:.1} bare syncs, or two of them and {rest:.0} µs\n",
+                "median put latency with one client: {:.1} bare syncs, or two syncs plus {rest:.0} µs\n",
                 put / p50
             );
         }

@@ -1,5 +1,6 @@
-//! The logs, each behind the same call: one more commit of so many entries of so many bytes, durable when it returns.
-//! Each is set up for commits, as its own documentation says: nothing is checkpointed or compacted while it is measured.
+//! One interface to all compared logs: commit a fixed batch of entries, and return once it is durable. Each
+//! log is configured for commits as its documentation recommends, with no checkpoints or compaction during
+//! the measurement.
 
 use std::fs::File;
 use std::io;
@@ -14,13 +15,13 @@ use crate::mmap::Mapping;
 
 const BLOCK: usize = 4096;
 
-/// Something that makes entries durable.
+/// A log under test.
 pub trait Log {
-    /// One more commit.
+    /// Commits one batch durably.
     fn commit(&mut self);
 }
 
-/// What is committed, again and again.
+/// The batch that every commit writes, and the number of commits.
 #[derive(Clone)]
 struct Load {
     content: Vec<u8>,
@@ -29,15 +30,15 @@ struct Load {
 }
 
 impl Load {
-    /// Bytes of the contents of one commit.
+    /// The payload bytes of one commit.
     fn bytes(&self) -> usize {
         self.content.len() * self.count
     }
 }
 
-/// All of them, ours first, each in a directory of its own.
+/// Opens all logs, ours first, each at its own path.
 pub fn all(dir: &Path, bytes: usize, count: usize, commits: usize) -> Vec<(&'static str, Box<dyn Log>)> {
-    // Bytes that cannot be compressed: one of them would, and a log of a real system is of anything.
+    // Incompressible bytes, so that a log with compression gains no unrealistic advantage.
     let mut word = 7_u64;
     let noise = std::iter::repeat_with(|| {
         word = word.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -63,7 +64,8 @@ struct Ours {
 
 impl Ours {
     fn new(dir: &Path, load: Load) -> Ours {
-        // One segment for all commits, as the others have one file; frames repeat 8 bytes an entry, and are padded.
+        // One segment holds all commits, as the other logs use one file. Frames repeat 8 bytes per entry and
+        // are padded.
         let frame = (load.bytes() + 16 * load.count + 256).next_multiple_of(BLOCK) as u64;
         let length = (frame * (load.commits as u64 + 8) * 9 / 8).max(1 << 20).next_multiple_of(BLOCK as u64);
         let total_bytes_max = length + 1;
@@ -95,7 +97,7 @@ struct RaftEngine {
     load: Load,
 }
 
-/// An entry is a run of bytes that begins with its index.
+/// An entry is a byte string that starts with its index.
 #[derive(Clone)]
 struct Indexed;
 
@@ -113,7 +115,7 @@ impl RaftEngine {
             dir: dir.join("raft-engine").display().to_string(),
             target_file_size: ReadableSize::gb(1),
             purge_threshold: ReadableSize::gb(10),
-            // 0: entries are not compressed, as nobody else's are.
+            // 0 disables compression, which the other logs do not use either.
             batch_compression_threshold: ReadableSize::kb(0),
             ..Config::default()
         };
@@ -153,7 +155,7 @@ impl Okay {
     }
 }
 
-/// Has nothing to recover, and never has to checkpoint.
+/// A log manager that never recovers or checkpoints.
 #[derive(Debug)]
 struct Idle;
 
@@ -209,7 +211,7 @@ impl Log for Fjall {
     }
 }
 
-/// A file that was written with zeros before, as our segments are.
+/// A file that is pre-filled with zeros, like our segments.
 struct Written {
     file: File,
     all: Vec<u8>,
@@ -253,7 +255,7 @@ impl Log for Mapped {
     }
 }
 
-/// One block a write, so that the page cache holds it in small pieces.
+/// Zeroes the file one block per write, so that the page cache holds it in small pages.
 fn prepared(path: &Path, load: &Load) -> io::Result<(File, usize)> {
     let length = load.bytes().next_multiple_of(BLOCK) * load.commits;
     let file = File::options().create(true).truncate(true).read(true).write(true).open(path)?;

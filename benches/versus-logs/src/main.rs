@@ -1,7 +1,8 @@
-//! How long a durable commit takes: of our log, of other logs, and of a bare file as the limit; each round all of them once,
-//! in turns, so that what else the machine does meets all alike. Only the ratios mean something on a noisy machine.
+//! Measures durable commit latency for Ordeal's WAL, other logs, and a bare file as the lower bound. Each
+//! round commits once to each log, so that background load affects all alike. On a noisy machine only the
+//! ratios are meaningful.
 //!
-//! `versus-logs DIR`: DIR lies on the disk in question.
+//! Usage: `versus-logs DIR`, with `DIR` on the disk to measure.
 
 mod logs;
 #[path = "../../../wal/src/mmap.rs"]
@@ -12,20 +13,20 @@ use std::time::{Duration, Instant};
 
 use logs::{Log, all};
 
-/// Rounds of a cell.
+/// Measured rounds per table row.
 const ROUNDS: usize = 300;
-/// Fewer of those that write a megabyte each.
+/// Rounds for commits of a megabyte.
 const ROUNDS_LONG: usize = 60;
-/// Rounds before the first that counts.
+/// Unmeasured initial rounds.
 const WARM_UP: usize = 5;
 
 fn main() {
     let Some(parent) = std::env::args().nth(1) else {
-        eprintln!("error: no directory was given\nhint: versus-logs DIR, on the disk to measure");
+        eprintln!("error: missing directory\nhint: versus-logs DIR, with DIR on the disk to measure");
         std::process::exit(2);
     };
     println!(
-        "p50 of a durable commit in µs, and in brackets how many times ours that is (above 1: ours is faster)"
+        "p50 of a durable commit in µs, with the ratio to ours in parentheses (above 1: ours is faster)"
     );
     for bytes in [64, 256, 4096] {
         for count in [1, 16, 256] {
@@ -44,7 +45,7 @@ fn cell(dir: &Path, bytes: usize, count: usize) {
     }
     let mut times: Vec<Vec<Duration>> = vec![Vec::new(); logs.len()];
     for round in 0..rounds + WARM_UP {
-        // Who comes first changes, as the first finds the disk as the last left it.
+        // Rotate the order, because each commit is affected by the disk state that the previous one left.
         for turn in 0..logs.len() {
             let at = (round + turn) % logs.len();
             let started = Instant::now();
