@@ -10,6 +10,7 @@ use mimalloc::MiMalloc;
 use ordeal_client::cli::KvArgs;
 use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::exec::LabExecArgs;
+use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
 
 /// A node takes and gives back a dozen small pieces of memory for each put (docs/performance.md).
@@ -34,6 +35,8 @@ enum Command {
     Harness(HarnessCommand),
     /// Read and write keys of a cluster.
     Kv(KvArgs),
+    /// Run a MapReduce job.
+    Mr(MrArgs),
     /// Run one node of a cluster.
     Node(NodeArgs),
     /// Measure how many injected bugs `ordeal run` finds.
@@ -63,6 +66,7 @@ fn main() -> ExitCode {
         Command::Mutants(args) => mutants::run(&args),
         Command::Harness(command) => command.execute(),
         Command::Kv(args) => ordeal_client::cli::run(args),
+        Command::Mr(args) => ordeal_mapreduce::cli::run(args),
         Command::Node(args) => ordeal_node::cli::run(args),
         Command::LabExec(args) => ordeal_harness::lab::exec::run(args),
     }

@@ -1,0 +1,379 @@
+//! The `ordeal mr` commands.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Args, Subcommand, value_parser};
+use ordeal_client::wire::NodeId;
+use ordeal_client::{ClientConfig, duration};
+
+use crate::error::{Error, Result};
+use crate::job::{Input, Job, Output, Spec};
+use crate::state::{Outcome, State};
+use crate::store::{Embedded, Store};
+use crate::worker::{Worker, await_job};
+use crate::{coordinator, log, printable};
+
+/// The least memory for one worker.
+const MEMORY_MIN: u64 = 64 << 10;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Version of the JSON output.
+const JSON_VERSION: u32 = 1;
+
+/// Arguments of `ordeal mr`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal mr run --input books --output counts \\
+    --mapper ./map.sh --reducer ./reduce.sh
+  ordeal mr status --output /shared/counts
+
+Exit codes: 0 done, 1 the job failed, 2 usage or existing output, 3 unreadable input or no such job, 5 the store is
+unavailable, 13 set-up failed.")]
+pub struct MrArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a whole job on this machine, on an embedded store unless --endpoints is given
+    #[command(after_help = "Examples:
+  ordeal mr run --input a.txt b.txt --output counts \\
+    --mapper 'cut -f 1' --reducer 'uniq -c'
+  ordeal mr run --input books --output counts --reducers 4 --memory 1G \\
+    --mapper ./map.sh --combiner ./reduce.sh --reducer ./reduce.sh
+
+To resume an interrupted job, repeat its command.")]
+    Run {
+        #[command(flatten)]
+        job: JobArgs,
+        /// Tasks to run at once [default: the number of CPUs]
+        #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=256))]
+        workers: Option<u16>,
+        /// Memory for sorting, divided among the workers
+        #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = parse_memory)]
+        memory: u64,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Submit or resume a job, and supervise it until workers have finished it
+    #[command(after_help = "Examples:
+  ordeal mr coordinator --input /shared/books --output /shared/counts \\
+    --mapper ./map.sh --reducer ./reduce.sh --endpoints 127.0.0.1:7101
+  ordeal mr coordinator --input /shared/books --output /shared/counts \\
+    --mapper ./map.sh --reducer ./reduce.sh --reducers 8 --lease 30s
+
+Workers need the inputs, the output and the current directory under the same paths.")]
+    Coordinator {
+        #[command(flatten)]
+        job: JobArgs,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Run a job's tasks, one at a time, until the job ends
+    #[command(after_help = "Examples:
+  ordeal mr worker --output /shared/counts --endpoints 127.0.0.1:7101
+  ordeal mr worker --output /shared/counts --memory 1G --timeout 10m")]
+    Worker {
+        /// The job's output directory
+        #[arg(long, value_name = "DIR")]
+        output: PathBuf,
+        /// Memory for sorting
+        #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = parse_memory)]
+        memory: u64,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Show a job's progress; exit code 1 if it has failed
+    #[command(after_help = "Examples:
+  ordeal mr status --output /shared/counts --endpoints 127.0.0.1:7101
+  ordeal mr status --output /shared/counts --json")]
+    Status {
+        /// The job's output directory
+        #[arg(long, value_name = "DIR")]
+        output: PathBuf,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+struct JobArgs {
+    /// Input files, or directories of them
+    #[arg(long, value_name = "FILE", required = true, num_args = 1..)]
+    input: Vec<PathBuf>,
+    /// Directory for part-NNNNN and _SUCCESS; must be new or empty
+    #[arg(long, value_name = "DIR")]
+    output: PathBuf,
+    /// Shell command that reads input lines and writes KEY<tab>VALUE lines
+    #[arg(long, value_name = "CMD", value_parser = command_parser())]
+    mapper: OsString,
+    /// Shell command that reads one partition's sorted lines and writes its output
+    #[arg(long, value_name = "CMD", value_parser = command_parser())]
+    reducer: OsString,
+    /// Shell command that condenses each map task's sorted lines before the shuffle
+    #[arg(long, value_name = "CMD", value_parser = command_parser())]
+    combiner: Option<OsString>,
+    /// Number of partitions and output files
+    #[arg(long, value_name = "R", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1024))]
+    reducers: u32,
+    /// Input per map task, rounded to whole lines
+    #[arg(long, value_name = "SIZE", default_value = "16M", value_parser = parse_size)]
+    split_size: u64,
+    /// Failures of one task that end the job
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u32).range(1..=100))]
+    attempts: u32,
+    /// Reassign a task whose worker is silent for this long
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
+    lease: Duration,
+    /// Start a backup of a task that has run this long, and twice as long as the average task
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
+    backup_after: Duration,
+    /// Fail an attempt whose program neither reads nor writes for this long
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time)]
+    task_timeout: Duration,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Store")]
+struct StoreArgs {
+    /// Comma-separated node addresses of the cluster that holds the job's state
+    #[arg(long, env = "ORDEAL_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,…")]
+    endpoints: Vec<String>,
+    /// Connect to a node at this address instead of its advertised one, such as through a proxy
+    #[arg(long, value_name = "NODE=HOST:PORT", value_parser = parse_dial)]
+    dial: Vec<(NodeId, String)>,
+    /// How long to wait for an unavailable store, or for the job to be submitted [default: 60s; status: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    timeout: Option<Duration>,
+}
+
+/// Executes the command.
+#[must_use]
+pub fn run(args: MrArgs) -> ExitCode {
+    let result = match args.command {
+        Command::Run { job, workers, memory, store } => {
+            divide(memory, workers).and_then(|workers| supervise(&job, &store, workers, memory))
+        }
+        Command::Coordinator { job, store } => supervise(&job, &store, 0, 0),
+        Command::Worker { output, memory, store } => work(&output, memory, &store),
+        Command::Status { output, json, store } => status(&output, json, &store),
+    };
+    ExitCode::from(result.map_or_else(
+        |error| {
+            log(&format!("error: {error}"));
+            error.exit_code()
+        },
+        |()| 0,
+    ))
+}
+
+/// Returns how many workers share `memory`.
+fn divide(memory: u64, workers: Option<u16>) -> Result<usize> {
+    let affordable = usize::try_from(memory / MEMORY_MIN).unwrap_or(usize::MAX);
+    match workers.map(usize::from) {
+        None => Ok(thread::available_parallelism().map_or(1, usize::from).min(affordable)),
+        Some(workers) if workers <= affordable => Ok(workers),
+        Some(workers) => Err(Error::Usage(format!(
+            "--memory is too small for {workers} workers\nhint: each needs at least {}K",
+            MEMORY_MIN >> 10
+        ))),
+    }
+}
+
+/// Coordinates a job, with `workers` worker threads.
+fn supervise(args: &JobArgs, store_args: &StoreArgs, workers: usize, memory: u64) -> Result<()> {
+    let job = Job::new(args.spec()?)?;
+    let external = store_args.config();
+    match &external {
+        // Rejects malformed endpoints before anything is created.
+        Some(config) => drop(ordeal_client::Client::new(config.clone())?),
+        None if workers == 0 => return Err(no_endpoints()),
+        None => {}
+    }
+    let (output, job) = Output::submit(&args.output, job)?;
+    let (config, embedded) = match external {
+        Some(config) => (config, None),
+        None => {
+            let embedded = Embedded::start(&output, &job)?;
+            (ClientConfig::new([&embedded.endpoint]), Some(embedded))
+        }
+    };
+    let connect = || Store::connect(&config, store_args.timeout.unwrap_or(TIMEOUT), &output);
+    let mut store = connect()?;
+    if !store.register(&job)? {
+        log("resuming the job");
+        if embedded.is_some() {
+            // The workers died with the previous run, so their leases need not run out.
+            store.update(&job, State::release_all)?;
+        }
+    }
+    let stop = AtomicBool::new(false);
+    let work = || {
+        let memory = usize::try_from(memory).unwrap_or(usize::MAX) / workers;
+        Worker { store: connect()?, output: &output, job: &job, memory, siblings: workers, stop: &stop }.run()
+    };
+    let state = thread::scope(|scope| {
+        let work_or_stop = || work().inspect_err(|_| stop.store(true, Ordering::Relaxed));
+        let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work_or_stop)).collect();
+        let state = coordinator::run(&mut store, &output, &job, args.backup_after, &stop);
+        stop.store(true, Ordering::Relaxed);
+        let worked = threads.into_iter().try_for_each(|thread| thread.join().expect("no panic").map(drop));
+        state.and_then(|state| if state.outcome.is_some() { Ok(state) } else { worked.map(|()| state) })
+    })?;
+    assert!(state.outcome.is_some(), "only a worker's error stops the coordinator early");
+    drop(embedded);
+    output.clean(&job);
+    report(&state, &output, args.json)
+}
+
+fn work(output: &Path, memory: u64, store_args: &StoreArgs) -> Result<()> {
+    let output = Output::new(output)?;
+    let config = store_args.config().ok_or_else(no_endpoints)?;
+    let timeout = store_args.timeout.unwrap_or(TIMEOUT);
+    let mut store = Store::connect(&config, timeout, &output)?;
+    let Some(job) = await_job(&mut store, &output, timeout)? else { return Ok(()) };
+    let (memory, stop) = (usize::try_from(memory).unwrap_or(usize::MAX), AtomicBool::new(false));
+    match (Worker { store, output: &output, job: &job, memory, siblings: 1, stop: &stop }).run()? {
+        Some(Outcome::Failed(reason)) => Err(Error::JobFailed(reason)),
+        Some(Outcome::Succeeded) | None => Ok(()),
+    }
+}
+
+fn status(output: &Path, json: bool, store_args: &StoreArgs) -> Result<()> {
+    let output = Output::new(output)?;
+    let no_job = || Error::NoJob(output.0.clone());
+    let state = match Embedded::find(&output).or_else(|| store_args.config()) {
+        Some(config) => {
+            Store::connect(&config, store_args.timeout.unwrap_or(STATUS_TIMEOUT), &output)?.state()?
+        }
+        // An embedded store is deleted with the job's other temporary files.
+        None if output.is_complete() => {
+            let line = serde_json::json!({ "version": JSON_VERSION, "phase": "succeeded" }).to_string();
+            return print(if json { &line } else { "succeeded" });
+        }
+        None => None,
+    };
+    report(&state.ok_or_else(no_job)?, &output, json)
+}
+
+/// Prints a job's state, and turns a failed job into an error.
+fn report(state: &State, output: &Output, json: bool) -> Result<()> {
+    let error = match &state.outcome {
+        Some(Outcome::Failed(reason)) => Some(reason),
+        Some(Outcome::Succeeded) | None => None,
+    };
+    if json {
+        let status = serde_json::json!({
+            "version": JSON_VERSION,
+            "output": output.0.to_string_lossy(),
+            "phase": state.phase(),
+            "maps": state.maps,
+            "maps_done": state.maps_done(),
+            "reduces": state.reducers,
+            "reduces_done": state.reduces_done(),
+            "running": state.running.len(),
+            "failed_attempts": state.setbacks.failed,
+            "lost_attempts": state.setbacks.lost,
+            "backup_attempts": state.backups,
+            "error": error,
+        });
+        print(&status.to_string())?;
+    } else {
+        let verb = if state.outcome.is_some() { state.phase() } else { "in progress" };
+        print(&printable(&format!("{} {verb}: {state}", output.0.display())))?;
+    }
+    error.map_or(Ok(()), |reason| Err(Error::JobFailed(reason.clone())))
+}
+
+/// Prints a line to stdout. A closed pipe is not an error.
+fn print(line: &str) -> Result<()> {
+    let written = writeln!(io::stdout(), "{line}");
+    let error = written.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+    error.map_or(Ok(()), |error| Err(Error::at(Path::new("stdout"))(error)))
+}
+
+fn no_endpoints() -> Error {
+    Error::Usage(
+        "this command needs --endpoints or ORDEAL_ENDPOINTS\n\
+         hint: start a store with `ordeal cluster up`, or use `ordeal mr run`, which has its own"
+            .to_owned(),
+    )
+}
+
+impl JobArgs {
+    fn spec(&self) -> Result<Spec> {
+        Ok(Spec {
+            inputs: Input::list(&self.input, &self.output)?,
+            mapper: self.mapper.clone(),
+            combiner: self.combiner.clone(),
+            reducer: self.reducer.clone(),
+            directory: std::env::current_dir().map_err(Error::at(Path::new(".")))?.into(),
+            reducers: self.reducers,
+            split_bytes: self.split_size,
+            attempts: self.attempts,
+            lease: self.lease,
+            task_timeout: self.task_timeout,
+        })
+    }
+}
+
+impl StoreArgs {
+    fn config(&self) -> Option<ClientConfig> {
+        let dial = self.dial.iter().cloned().collect();
+        (!self.endpoints.is_empty()).then(|| ClientConfig { dial, ..ClientConfig::new(&self.endpoints) })
+    }
+}
+
+/// Rejects an empty command, typically an unset variable, which the shell would run without complaint.
+fn command_parser() -> impl TypedValueParser<Value = OsString> {
+    OsStringValueParser::new().try_map(|command| match command.as_encoded_bytes().trim_ascii() {
+        [] => Err("the command is empty"),
+        _ => Ok(command),
+    })
+}
+
+fn parse_size(text: &str) -> std::result::Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let shift = match unit.to_ascii_uppercase().as_str() {
+        "" | "B" => Some(0),
+        "K" | "KB" | "KIB" => Some(10),
+        "M" | "MB" | "MIB" => Some(20),
+        "G" | "GB" | "GIB" => Some(30),
+        _ => None,
+    };
+    let bytes =
+        number.parse::<u64>().ok().zip(shift).and_then(|(number, shift)| number.checked_mul(1 << shift));
+    bytes
+        .filter(|&bytes| bytes > 0)
+        .ok_or_else(|| "expected a positive size, like 512K, 64M or 2G".to_owned())
+}
+
+fn parse_memory(text: &str) -> std::result::Result<u64, String> {
+    let bytes = parse_size(text)?;
+    if bytes < MEMORY_MIN { Err(format!("the minimum is {}K", MEMORY_MIN >> 10)) } else { Ok(bytes) }
+}
+
+fn parse_time(text: &str) -> std::result::Result<Duration, String> {
+    let time = duration::parse(text)?;
+    if time < Duration::from_millis(100) { Err("the minimum is 100ms".to_owned()) } else { Ok(time) }
+}
+
+fn parse_dial(text: &str) -> std::result::Result<(NodeId, String), &'static str> {
+    let parsed =
+        text.split_once('=').and_then(|(node, address)| Some((node.parse().ok()?, address.to_owned())));
+    parsed.ok_or("expected a node and its address, like n1=127.0.0.1:7101")
+}

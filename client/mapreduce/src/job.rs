@@ -1,0 +1,326 @@
+//! A job's immutable manifest, its input splits, and the layout of its output directory.
+//!
+//! ```text
+//! part-NNNNN, _SUCCESS       published when every task has committed
+//! _temporary/job.json        the manifest
+//! _temporary/JOB/ATTEMPT     one attempt's output
+//! _temporary/store/          the embedded store, if the job has one
+//! ```
+//!
+//! The commands are in the manifest rather than in the store, so that a client of the store cannot make workers
+//! run programs of its choice.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufRead, BufReader, ErrorKind, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::{FORMAT, log, random};
+
+/// The list of commits must fit one value of the store.
+const MAPS_MAX: u32 = 50_000;
+const TEMPORARY: &str = "_temporary";
+const SUCCESS: &str = "_SUCCESS";
+
+/// A job's definition. Only an equal definition resumes a job.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Spec {
+    pub inputs: Vec<Input>,
+    pub mapper: OsString,
+    pub combiner: Option<OsString>,
+    pub reducer: OsString,
+    /// The programs' working directory.
+    pub directory: OsString,
+    pub reducers: u32,
+    pub split_bytes: u64,
+    pub attempts: u32,
+    pub lease: Duration,
+    pub task_timeout: Duration,
+}
+
+/// An input file as it was when the job was submitted.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Input {
+    pub path: OsString,
+    bytes: u64,
+    modified: (i64, i64),
+}
+
+/// The manifest.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Job {
+    format: u32,
+    pub id: u64,
+    pub maps: u32,
+    pub spec: Spec,
+}
+
+/// The canonical path of a job's output directory, which also names the job in the store.
+#[derive(Debug)]
+pub(crate) struct Output(pub PathBuf);
+
+impl Input {
+    /// Lists the files to read. As in Hadoop, a directory stands for its files, except those named `_*` or `.*`.
+    pub fn list(paths: &[PathBuf], output: &Path) -> Result<Vec<Input>> {
+        let output = output.canonicalize().ok();
+        let unreadable = |path: &Path, source| Error::Input { path: path.to_owned(), source };
+        let mut files = Vec::new();
+        for path in paths {
+            if !path.is_dir() {
+                files.push(path.clone());
+                continue;
+            }
+            let first = files.len();
+            for entry in fs::read_dir(path).map_err(|error| unreadable(path, error))? {
+                let entry = entry.map_err(|error| unreadable(path, error))?;
+                let is_hidden = matches!(entry.file_name().as_encoded_bytes(), [b'_' | b'.', ..]);
+                if !is_hidden && (output.is_none() || entry.path().canonicalize().ok() != output) {
+                    files.push(entry.path());
+                }
+            }
+            files[first..].sort();
+        }
+        files.iter().map(|path| Input::new(path).map_err(|error| unreadable(path, error))).collect()
+    }
+
+    /// Opens the file at the first line that starts within `range`, and returns the range of all such lines.
+    pub fn open(&self, range: Range<u64>) -> io::Result<(File, Range<u64>)> {
+        let mut file = File::open(&self.path)?;
+        let line_start = |offset: u64| -> io::Result<u64> {
+            if offset == 0 || offset >= self.bytes {
+                return Ok(offset.min(self.bytes));
+            }
+            let mut reader = BufReader::new(&file);
+            reader.seek(SeekFrom::Start(offset - 1))?;
+            Ok(offset - 1 + reader.skip_until(b'\n')? as u64)
+        };
+        let lines = line_start(range.start)?..line_start(range.end)?;
+        file.seek(SeekFrom::Start(lines.start))?;
+        self.check_unchanged()?;
+        Ok((file, lines))
+    }
+
+    /// Fails if the file has changed, because its splits would then no longer fit together.
+    pub fn check_unchanged(&self) -> io::Result<()> {
+        if identity(&fs::metadata(&self.path)?) != (self.bytes, self.modified) {
+            return Err(io::Error::other("the input has changed since the job started"));
+        }
+        Ok(())
+    }
+
+    fn new(path: &Path) -> io::Result<Input> {
+        let metadata = fs::metadata(path)?;
+        if !metadata.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        File::open(path)?;
+        let (bytes, modified) = identity(&metadata);
+        Ok(Input { path: std::path::absolute(path)?.into(), bytes, modified })
+    }
+
+    fn splits(&self, split_bytes: u64) -> u64 {
+        self.bytes.div_ceil(split_bytes).max(1)
+    }
+}
+
+impl Job {
+    pub fn new(spec: Spec) -> Result<Job> {
+        let splits: u64 = spec.inputs.iter().map(|input| input.splits(spec.split_bytes)).sum();
+        let Some(maps) = u32::try_from(splits).ok().filter(|&maps| maps <= MAPS_MAX) else {
+            return Err(Error::Usage(format!(
+                "the input has {splits} splits, and the limit is {MAPS_MAX}\n\
+                 hint: raise --split-size, or concatenate small files"
+            )));
+        };
+        Ok(Job { format: FORMAT, id: random(), maps, spec })
+    }
+
+    /// Returns a map task's file and its byte range before alignment to lines, or `None` for a reduce task.
+    pub fn split(&self, task: u32) -> Option<(&Input, Range<u64>)> {
+        let (mut index, size) = (u64::from(task), self.spec.split_bytes);
+        for input in &self.spec.inputs {
+            match index.checked_sub(input.splits(size)) {
+                Some(later) => index = later,
+                None => return Some((input, index * size..(index + 1) * size)),
+            }
+        }
+        None
+    }
+
+    /// Names a task and its input split in messages.
+    pub fn describe(&self, task: u32) -> String {
+        let Some((input, range)) = self.split(task) else { return format!("reduce {}", task - self.maps) };
+        let range = input.open(range.clone()).map_or(range, |(_, lines)| lines);
+        format!("map {task} ({}, bytes {}..{})", input.path.display(), range.start, range.end)
+    }
+}
+
+impl Output {
+    /// Resolves `path`. Only its parent must exist, since workers may start before the coordinator.
+    pub fn new(path: &Path) -> Result<Output> {
+        let resolved = path.canonicalize().or_else(|error| {
+            let absolute = std::path::absolute(path)?;
+            let (parent, name) = absolute.parent().zip(absolute.file_name()).ok_or(error)?;
+            io::Result::Ok(parent.canonicalize()?.join(name))
+        });
+        resolved.map(Output).map_err(|_| Error::NoJob(path.to_owned()))
+    }
+
+    /// Writes the manifest of a new job to an empty directory, or returns the equal job that is already there.
+    pub fn submit(path: &Path, new: Job) -> Result<(Output, Job)> {
+        if path.exists() && !path.is_dir() {
+            return Err(Error::OutputExists(path.to_owned()));
+        }
+        fs::create_dir_all(path).map_err(Error::at(path))?;
+        let output = Output::new(path)?;
+        if output.job()?.is_none() {
+            let mut entries = fs::read_dir(path).map_err(Error::at(path))?.flatten();
+            if entries.any(|entry| entry.file_name() != TEMPORARY) {
+                return Err(Error::OutputExists(path.to_owned()));
+            }
+            output.create(&new).map_err(Error::at(path))?;
+        }
+        match output.job()? {
+            Some(job) if job.spec == new.spec => Ok((output, job)),
+            _ => Err(Error::OtherJob { output: output.0, reason: "with other inputs or settings" }),
+        }
+    }
+
+    /// Reads the manifest, which exists until the job ends.
+    pub fn job(&self) -> Result<Option<Job>> {
+        match fs::read(self.manifest()) {
+            Ok(bytes) => decode("the job's manifest", &bytes).map(Some),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::at(&self.manifest())(error)),
+        }
+    }
+
+    pub fn work_dir(&self, job: &Job) -> PathBuf {
+        self.0.join(TEMPORARY).join(format!("{:016x}", job.id))
+    }
+
+    pub fn store_dir(&self) -> PathBuf {
+        self.0.join(TEMPORARY).join("store")
+    }
+
+    pub fn attempt(&self, job: &Job, attempt: u64) -> PathBuf {
+        self.work_dir(job).join(attempt.to_string())
+    }
+
+    pub fn part(&self, partition: u32) -> PathBuf {
+        self.0.join(format!("part-{partition:05}"))
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.0.join(SUCCESS).exists()
+    }
+
+    /// Whether any attempt has left a file.
+    pub fn has_attempts(&self, job: &Job) -> bool {
+        let entries = fs::read_dir(self.work_dir(job)).into_iter().flatten();
+        entries.flatten().any(|entry| entry.file_name() != SUCCESS)
+    }
+
+    /// Renames the committed reduce attempts to their final names, and then `_SUCCESS`. It can be repeated after
+    /// a crash. All sources are in the job's own directory, so a stale coordinator cannot affect a later job.
+    pub fn publish(&self, job: &Job, attempts: &[u64]) -> Result<()> {
+        let publish = |from: PathBuf, to: PathBuf| match rename_new(&from, &to) {
+            Err(_) if to.exists() && is_renamed(&from, &to) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::OutputExists(to)),
+            result => result.map_err(Error::at(&from)),
+        };
+        for (partition, &attempt) in (0..).zip(attempts) {
+            publish(self.attempt(job, attempt), self.part(partition))?;
+        }
+        sync(&self.0).map_err(Error::at(&self.0))?;
+        publish(self.work_dir(job).join(SUCCESS), self.0.join(SUCCESS))?;
+        sync(&self.0).map_err(Error::at(&self.0))
+    }
+
+    /// Removes the temporary files of a job that has ended.
+    pub fn clean(&self, job: &Job) {
+        if !matches!(self.job(), Ok(Some(current)) if current.id == job.id) {
+            return;
+        }
+        let temporary = self.0.join(TEMPORARY);
+        // The manifest goes first: a partly deleted job must not be resumed.
+        let _ = fs::remove_file(self.manifest());
+        // A revoked attempt may create its file during the first pass.
+        if let Err(error) = fs::remove_dir_all(&temporary).or_else(|_| fs::remove_dir_all(&temporary))
+            && error.kind() != ErrorKind::NotFound
+        {
+            log(&format!("warning: cannot remove {}: {error}", temporary.display()));
+        }
+    }
+
+    fn manifest(&self) -> PathBuf {
+        self.0.join(TEMPORARY).join("job.json")
+    }
+
+    /// Creates the job's files. Of several concurrent coordinators, the first to rename its manifest wins.
+    fn create(&self, job: &Job) -> io::Result<()> {
+        let work = self.work_dir(job);
+        fs::create_dir_all(&work)?;
+        File::create(work.join(SUCCESS))?.sync_all()?;
+        let draft = work.join("job.json");
+        let mut file = File::create(&draft)?;
+        file.write_all(&serde_json::to_vec(job)?)?;
+        file.sync_all()?;
+        sync(&work)?;
+        match rename_new(&draft, &self.manifest()) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => fs::remove_dir_all(work),
+            result => result.and_then(|()| work.ancestors().skip(1).take(2).try_for_each(sync)),
+        }
+    }
+}
+
+/// Decodes a manifest or a state record, refusing other versions and unknown or missing fields.
+pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        format: u32,
+    }
+    let invalid = |error: serde_json::Error| Error::Format { what, reason: error.to_string() };
+    match serde_json::from_slice::<Versioned>(bytes).map_err(invalid)?.format {
+        FORMAT => serde_json::from_slice(bytes).map_err(invalid),
+        other => Err(Error::Format { what, reason: format!("it has format {other}, expected {FORMAT}") }),
+    }
+}
+
+/// Makes a directory's entries durable.
+pub(crate) fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Renames atomically, and fails if `to` exists.
+fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // NFS lacks the flag, but a hard link gives the same guarantees.
+        Err(Errno::INVAL | Errno::NOSYS) => fs::hard_link(from, to).and_then(|()| fs::remove_file(from)),
+        result => Ok(result?),
+    }
+}
+
+/// Whether an earlier [`rename_new`] has already moved or linked `from`.
+fn is_renamed(from: &Path, to: &Path) -> bool {
+    match fs::metadata(from) {
+        Ok(from) => fs::metadata(to).is_ok_and(|to| to.ino() == from.ino()),
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
+}
+
+fn identity(metadata: &Metadata) -> (u64, (i64, i64)) {
+    (metadata.len(), (metadata.mtime(), metadata.mtime_nsec()))
+}
