@@ -21,7 +21,8 @@ mod enabled {
     #[test]
     fn the_catalogue_matches_the_call_sites() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let mut paths = ["node/src", "wal/src", "client/src"].map(|dir| root.join(dir)).to_vec();
+        let mut paths =
+            ["node/src", "wal/src", "client/src", "client/mapreduce/src"].map(|dir| root.join(dir)).to_vec();
         let mut used = BTreeSet::from(["unmodified".to_owned()]);
         while let Some(path) = paths.pop() {
             if path.is_dir() {

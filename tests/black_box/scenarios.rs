@@ -37,9 +37,13 @@ fn the_catalog_names_every_scenario_and_others_are_refused() {
         listed.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect();
     assert!(
         rows.len() > 50
-            && rows.iter().all(|row| row["source"]
-                .as_str()
-                .is_some_and(|of| of.starts_with("Test") || of.starts_with("not in the suite")))
+            && rows.iter().all(|row| row["source"].as_str().is_some_and(|of| [
+                "Test",
+                "test-mr.sh ",
+                "not in the suite"
+            ]
+            .iter()
+            .any(|origin| of.starts_with(origin))))
     );
     let text = done(&mut ordeal(["catalog"])).exits(0).stdout;
     assert_eq!(text.lines().count(), rows.len());

@@ -7,6 +7,7 @@
 
 mod context;
 mod kv;
+mod mapreduce;
 mod perform;
 mod raft;
 mod shard;
@@ -95,7 +96,7 @@ impl Halt {
 
 /// All scenarios, in the order of the suite.
 pub fn catalog() -> impl Iterator<Item = &'static Scenario> {
-    let families: [&[Scenario]; 18] = [
+    let families: [&[Scenario]; 19] = [
         raft::election::SCENARIOS,
         raft::agreement::SCENARIOS,
         raft::backup::SCENARIOS,
@@ -114,6 +115,7 @@ pub fn catalog() -> impl Iterator<Item = &'static Scenario> {
         shard::reconfigure::SCENARIOS,
         shard::administrators::SCENARIOS,
         shard::handover::SCENARIOS,
+        mapreduce::SCENARIOS,
     ];
     families.into_iter().flatten()
 }
@@ -137,14 +139,21 @@ mod tests {
         for scenario in catalog() {
             let fits = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
             assert!(scenario.name.chars().all(fits), "{}", scenario.name);
-            let says = scenario.source.starts_with("Test") || scenario.source.starts_with("not in the suite");
-            assert!(says, "{} says where it comes from", scenario.name);
+            let origins = ["Test", "test-mr.sh ", "not in the suite"];
+            assert!(origins.iter().any(|origin| scenario.source.starts_with(origin)), "{}", scenario.name);
             assert!(scenario.nodes >= 1 && scenario.seconds >= 1, "{}", scenario.name);
         }
     }
 
     /// The tests of the suite's Raft lab, of its store on Raft, of its shard controller and of its sharded store.
-    const SUITE: [&str; 94] = [
+    const SUITE: [&str; 101] = [
+        "wc",
+        "indexer",
+        "mtiming",
+        "rtiming",
+        "jobcount",
+        "early_exit",
+        "crash",
         "TestInitialElection",
         "TestReElection",
         "TestManyElections",

@@ -140,6 +140,7 @@ impl Driver<'_> {
         let mut stage = Stage {
             name: self.scenario.name,
             layout: self.scenario.layout,
+            dir: self.session.dir.path(),
             desk: None,
             cluster,
             lab: Arc::clone(lab),

@@ -233,7 +233,8 @@ impl Stage<'_> {
         if down.is_empty() { Ok(()) } else { self.restart_all(&down) }
     }
 
-    fn begin(
+    /// Logs the start of a fault, and returns its number.
+    pub(crate) fn begin(
         &mut self,
         kind: FaultKind,
         name: String,

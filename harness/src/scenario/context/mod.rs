@@ -10,6 +10,7 @@ pub(super) mod monitor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -38,6 +39,8 @@ const TIME_MAX: Duration = Duration::from_secs(300);
 pub struct Stage<'a> {
     pub(super) name: &'static str,
     pub(super) layout: Layout,
+    /// The run directory.
+    pub(super) dir: &'a Path,
     pub(super) cluster: &'a Cluster,
     pub(super) lab: Arc<ProxyLab>,
     pub(super) kit: Kit,
