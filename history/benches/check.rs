@@ -1,7 +1,7 @@
 //! Operations a second of the judge: `cargo bench -p ordeal-history`. One key a history, 4 to 12 clients, a twentieth of
 //! the writes without an answer; medians of five seeds.
 
-#[path = "../tests/judge/generator.rs"]
+#[path = "../tests/checker/generator.rs"]
 mod generator;
 
 use std::time::{Duration, Instant};

@@ -10,9 +10,9 @@
 mod brute;
 mod classes;
 mod configs;
-mod core;
 mod expand;
 pub(crate) mod fast_hash;
+mod minimize;
 mod pair;
 mod parts;
 mod plan;
@@ -29,7 +29,7 @@ use std::time::Instant;
 use stateright::semantics::SequentialSpec;
 
 pub use self::brute::{all_orders, replay};
-pub use self::core::{Core, smallest_core};
+pub use self::minimize::{Core, smallest_core};
 pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;

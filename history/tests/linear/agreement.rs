@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-use crate::chance::{Drawn, TraceOf, trace};
+use crate::generator::{Drawn, TraceOf, trace};
 
 /// A ninth of so many histories for each of the models: 20 seconds of two cores.
 const HISTORIES: u64 = 90_000;

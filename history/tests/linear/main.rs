@@ -4,5 +4,5 @@
 //! small histories over all models.
 
 mod agreement;
-mod chance;
+mod generator;
 mod units;

@@ -253,7 +253,7 @@ fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'
             return None;
         }
         let (mut trace, places) = trace_of(&near);
-        // Cut the history at the suspect's completion: see `linear::core`.
+        // Cut the history at the suspect's completion: see `linear::minimize`.
         for entry in &mut trace {
             entry.returned.take_if(|(ns, _)| *ns > end);
         }

@@ -1,5 +1,5 @@
 //! Reductions of a whole key that preserve linearizability, so that a violation in the result proves one in
-//! the original. (`linear::core` has the model-independent reductions.)
+//! the original. (`linear::minimize` has the model-independent reductions.)
 //!
 //! * **Remove values**, with every operation that observes or writes them. A remaining read still follows its
 //!   write with no other write in between. A compare-and-set links its two values. One that failed without

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ordeal_history::{Budget, History, Report, Verdict, check, check_until};
 
 use crate::generator::{MIXES, Mix, Recipe, forget, make_stale, valid};
-use crate::story::history;
+use crate::script::history;
 
 /// Compare-and-sets that all overlap and all succeed, one from each of six values to each other: they lead back to where they
 /// began, in very many ways, but another value is read. Every set of them must be tried.

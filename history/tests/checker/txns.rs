@@ -4,7 +4,7 @@ use ordeal_history::linear::all_orders;
 use ordeal_history::txn_model::TxnModel;
 use ordeal_history::{AnomalyKind, Certificate, Impasse, Report, Verdict, impasse};
 
-use crate::txn_story::{bad, good, history, judged};
+use crate::txn_script::{bad, good, history, judged};
 
 /// A bank of two accounts with ten each.
 const OPEN: &str = "c1 0-10 if a=- b=- then a:=10 b:=10 else a b → yes @1.1 @1.1\n";

@@ -3,17 +3,17 @@
 
 mod agreement;
 mod budgets;
-mod claims;
-mod cores;
+mod counterexamples;
 mod files;
 mod generator;
+mod guarantees;
 mod isolation;
 mod online;
-mod promises;
+mod oracles;
 mod proofs;
-mod second_opinions;
-mod stories;
-mod story;
-mod txn_story;
+mod script;
+mod scripted;
+mod txn_script;
 mod txns;
 mod txns_agreement;
+mod versions;

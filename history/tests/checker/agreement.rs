@@ -10,7 +10,7 @@ use ordeal_history::{
 };
 
 use crate::generator::{MIXES, Mix, Recipe, make_stale, mutate, valid};
-use crate::second_opinions::{brute_force_accepts, stateright_accepts};
+use crate::oracles::{brute_force_accepts, stateright_accepts};
 
 fn judge(history: &History) -> Report {
     check(history, &Budget { time: Duration::from_secs(20), memory_bytes: 1 << 28 }, &|_| {})

@@ -1,4 +1,4 @@
-//! What the judge is to reach, on one core: `cargo bench -p ordeal-history --bench goals [-- NAME…]`, with the names of the
+//! What the judge is to reach, on one core: `cargo bench -p ordeal-history --bench targets [-- NAME…]`, with the names of the
 //! rows in the first column. Recorded histories of other tools are read from `../shared/data`; where that is absent, so are their
 //! rows.
 

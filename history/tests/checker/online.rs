@@ -116,7 +116,7 @@ fn what_is_remembered_does_not_grow_with_the_run() {
 #[test]
 fn who_sees_the_value_of_an_open_compare_and_set_is_right() {
     let mut online = Online::default();
-    for event in events_of(&crate::story::history("c1 0-10 write a\nc1 20-50 cas a b\nc2 25-30 read b")) {
+    for event in events_of(&crate::script::history("c1 0-10 write a\nc1 20-50 cas a b\nc2 25-30 read b")) {
         assert_eq!(online.push(&event), None, "{event:?}");
     }
 }

@@ -6,7 +6,7 @@ use ordeal_history::AnomalyKind::{
 };
 use ordeal_history::OpId;
 
-use crate::story::{bad, good, history, judged};
+use crate::script::{bad, good, history, judged};
 
 #[test]
 fn what_one_store_can_show_is_valid() {

@@ -3,7 +3,7 @@
 use ordeal_history::AnomalyKind::{BrokenClaim, LostUpdate, StaleRead};
 use ordeal_history::{AnomalyKind, OpId};
 
-use crate::story::{bad, good, judged};
+use crate::script::{bad, good, judged};
 
 fn broken(story: &str, sentence: &str) {
     bad(story, BrokenClaim, &format!("broken claim on k17: {sentence}"));
