@@ -11,8 +11,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
 use crate::check::fast::zones::{Zone, order};
-use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call, Event, OpId, Outcome, Value};
 
 /// A fault that was seen.
@@ -36,9 +37,9 @@ const FORGET_MIN: usize = 64;
 /// The online checker.
 #[derive(Debug, Default)]
 pub struct Online {
-    keys: FastMap<Arc<str>, Key>,
+    keys: FxHashMap<Arc<str>, Key>,
     /// What is open, by operation.
-    open: FastMap<OpId, Open>,
+    open: FxHashMap<OpId, Open>,
 }
 
 #[derive(Debug)]
@@ -71,7 +72,7 @@ struct There {
 #[derive(Debug)]
 struct Key {
     is_left_out: bool,
-    values: FastMap<Value, Life>,
+    values: FxHashMap<Value, Life>,
     /// Those that were there for sure.
     there: Vec<There>,
     /// When the first of them was.
@@ -79,7 +80,7 @@ struct Key {
     /// Calls that are open and will return.
     open: BTreeSet<(u64, OpId)>,
     /// What compare-and-sets may have written that have not said otherwise.
-    perhaps: FastMap<OpId, Value>,
+    perhaps: FxHashMap<OpId, Value>,
     forget_at: usize,
 }
 
@@ -87,11 +88,11 @@ impl Key {
     fn new() -> Self {
         Key {
             is_left_out: false,
-            values: FastMap::default(),
+            values: FxHashMap::default(),
             there: Vec::new(),
             first_there: None,
             open: BTreeSet::new(),
-            perhaps: FastMap::default(),
+            perhaps: FxHashMap::default(),
             forget_at: FORGET_MIN,
         }
     }

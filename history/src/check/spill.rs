@@ -5,14 +5,15 @@
 //! format, holding only pending calls. A part that is still too large is split again. A single key cannot be
 //! split.
 
-use std::hash::Hasher;
+use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::formats::jsonl::Header;
 use crate::formats::{BinaryWriter, Caveats, Format, FormatError, Input, Reader, Record, io_error};
 use crate::history::{Client, History, HistoryError, Tags, tag_of};
-use crate::linear::fast_hash::{FastHasher, FastMap};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Operation, Outcome, Value};
 
 /// Files that are open at once: each has a buffer of a frame, 16 KiB and its names.
@@ -135,7 +136,7 @@ impl Parts {
             }
             let mut reader = Reader::open(&path, Some(Format::Binary))?;
             let mut smaller = Files::new(&self.dir, depth + 1, bytes.div_ceil(part_bytes.max(1)) * 2)?;
-            let mut part_of: FastMap<OpId, usize> = FastMap::default();
+            let mut part_of: FxHashMap<OpId, usize> = FxHashMap::default();
             while let Some(record) = reader.next_record()? {
                 let Record::Event(event) = record else { continue };
                 let part = match &event {
@@ -217,11 +218,10 @@ impl Files {
     }
 
     fn part_of(&self, key: &str) -> usize {
-        let mut hasher = FastHasher::default();
-        // Another division is another hash. What transactions may tie stays together.
-        hasher.write_u32(self.depth);
-        hasher.write(tag_of(key).unwrap_or(key).as_bytes());
-        usize::try_from(hasher.finish() % self.open.len() as u64).expect("fewer than there are parts")
+        // Hashing the tag keeps the keys of a transaction together. Each depth uses different bits of the
+        // hash, so that the keys of one part spread out when it is split again.
+        let hash = FxBuildHasher.hash_one(tag_of(key).unwrap_or(key)) >> (20 * self.depth);
+        usize::try_from(hash % self.open.len() as u64).expect("the index is below the number of parts")
     }
 
     fn push(&mut self, part: usize, event: Event) -> Result<(), FormatError> {
@@ -270,8 +270,8 @@ fn bytes_of(event: &Event) -> usize {
 #[derive(Default)]
 struct Gate {
     last: Option<OpId>,
-    open: FastMap<OpId, Open>,
-    clients: FastMap<ClientId, Client>,
+    open: FxHashMap<OpId, Open>,
+    clients: FxHashMap<ClientId, Client>,
     tags: Tags,
 }
 

@@ -5,11 +5,12 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
 use super::error::{ParseError, Place};
 use super::jsonl::Header;
 use super::record::Record;
 use super::source::{Caveats, Source};
-use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value};
 
 pub(super) struct WithInitial {
@@ -19,7 +20,7 @@ pub(super) struct WithInitial {
     is_sorted: bool,
     keys: HashSet<Arc<str>>,
     /// The new ids of pending operations.
-    ids: FastMap<OpId, OpId>,
+    ids: FxHashMap<OpId, OpId>,
     ready: VecDeque<Event>,
 }
 
@@ -30,7 +31,7 @@ impl WithInitial {
             value,
             is_sorted,
             keys: HashSet::new(),
-            ids: FastMap::default(),
+            ids: FxHashMap::default(),
             ready: VecDeque::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! Numbers the *classes* of operations: those with equal calls and equal results.
 
-use super::fast_hash::FastMap;
+use rustc_hash::FxHashMap;
+
 use super::{Model, Trace};
 
 /// Operations that ask the same and are answered the same.
@@ -25,14 +26,14 @@ pub(super) struct Member {
 /// The classes of a trace.
 pub(super) struct Classes<'a, M: Model> {
     pub(super) all: Vec<Class<M>>,
-    numbers: FastMap<(&'a M::Op, Option<&'a M::Ret>), usize>,
+    numbers: FxHashMap<(&'a M::Op, Option<&'a M::Ret>), usize>,
     initial: &'a M,
 }
 
 impl<'a, M: Model> Classes<'a, M> {
     /// With the operations of the trace, as they are.
     pub(super) fn of(initial: &'a M, trace: &'a Trace<M>) -> (Self, Vec<Member>) {
-        let mut classes = Classes { all: Vec::new(), numbers: FastMap::default(), initial };
+        let mut classes = Classes { all: Vec::new(), numbers: FxHashMap::default(), initial };
         let member = |entry: &'a super::Entry<M::Op, M::Ret>| Member {
             class: classes.number(&entry.op, entry.returned.as_ref().map(|(_, ret)| ret)),
             called: entry.called,

@@ -9,8 +9,9 @@
 //! therefore dominates done.
 
 use std::collections::hash_map::Entry as Place;
+use std::hash::BuildHasher;
 
-use super::fast_hash::{FastMap, hash_of};
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 /// No configuration, no step.
 pub(super) const NOTHING: u32 = u32::MAX;
@@ -142,8 +143,8 @@ pub(super) struct Configs {
     cells: Vec<u64>,
     items: Vec<Item>,
     /// The newest item of each state, and of each hash; filled when there are more than a few.
-    by_state: FastMap<u32, u32>,
-    by_hash: FastMap<u64, u32>,
+    by_state: FxHashMap<u32, u32>,
+    by_hash: FxHashMap<u64, u32>,
 }
 
 impl Configs {
@@ -191,7 +192,7 @@ impl Configs {
     pub(super) fn insert(&mut self, shape: Shape, config: &[u64], is_idle: bool) -> Option<u32> {
         let state = Shape::state(config);
         let has_tables = self.items.len() > LINEAR_MAX;
-        let hash = if has_tables { hash_of(config) } else { 0 };
+        let hash = if has_tables { FxBuildHasher.hash_one(config) } else { 0 };
         if has_tables && self.has_equal(config, hash, is_idle) {
             return None;
         }
@@ -251,7 +252,7 @@ impl Configs {
 
     /// Enters an item into the tables.
     fn note(&mut self, id: u32) {
-        let hash = hash_of(self.config(id));
+        let hash = FxBuildHasher.hash_one(self.config(id));
         let state = Shape::state(self.config(id));
         let item = &mut self.items[id as usize];
         item.same_state = replace(self.by_state.entry(state), id);

@@ -11,7 +11,6 @@ mod brute;
 mod classes;
 mod configs;
 mod expand;
-pub(crate) mod fast_hash;
 mod minimize;
 mod pair;
 mod parts;
@@ -33,6 +32,11 @@ pub use self::minimize::{Core, smallest_core};
 pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;
+
+/// The hash map of the crate's internal tables. It does not resist chosen keys.
+pub(crate) mod fast_hash {
+    pub(crate) use rustc_hash::FxHashMap as FastMap;
+}
 
 /// A sequential specification. A value of the type is one state.
 pub trait Model: Clone + Eq + Hash + Send + Sync {

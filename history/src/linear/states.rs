@@ -1,7 +1,8 @@
 //! Interns model states, and caches their transitions.
 
+use rustc_hash::FxHashMap;
+
 use super::classes::Class;
-use super::fast_hash::FastMap;
 use super::{Model, Sights, Trace};
 
 /// With so many different operations or fewer, what follows from a state is kept in a row of numbers: 1 KiB a state at
@@ -17,7 +18,7 @@ const TABLE_BYTES: usize = 32;
 #[derive(Clone)]
 pub(super) struct States<M> {
     states: Vec<M>,
-    numbers: FastMap<M, u32>,
+    numbers: FxHashMap<M, u32>,
     /// For each state, for each class, the state that follows.
     rows: Vec<Box<[u32]>>,
     sights: Option<Sights<M>>,
@@ -31,7 +32,7 @@ pub(super) struct States<M> {
 impl<M: Model> States<M> {
     /// With the first state as number 0.
     pub(super) fn new(initial: &M, trace: &Trace<M>) -> Self {
-        let (states, numbers, rows) = (Vec::new(), FastMap::default(), Vec::new());
+        let (states, numbers, rows) = (Vec::new(), FxHashMap::default(), Vec::new());
         let mut states = States {
             states,
             numbers,

@@ -8,11 +8,12 @@
 //! * A compare-and-set that failed without reporting a value is inserted afterwards, at a point where the key
 //!   held another value than expected. If that fails, the search decides.
 
+use rustc_hash::FxHashMap;
+
 use super::Fast;
 use super::values::{AHEAD, Values};
 use super::zones::{Zone, order};
 use crate::check::problem::View;
-use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call};
 
 const NONE: u32 = u32::MAX;
@@ -407,7 +408,7 @@ impl<'a> Key<'a> {
         let mut call_before = vec![0; count + 1];
         let mut return_behind = vec![u64::MAX; count + 1];
         let mut value = vec![ABSENT; count + 1];
-        let made: FastMap<u32, u32> =
+        let made: FxHashMap<u32, u32> =
             self.clusters.iter().enumerate().map(|(at, cluster)| (cluster.maker, place(at))).collect();
         for (at, &operation) in order.iter().enumerate() {
             call_before[at + 1] = call_before[at].max(called(view(operation)));

@@ -2,7 +2,7 @@
 
 use std::hash::Hasher;
 
-use crate::linear::fast_hash::FastHasher;
+use rustc_hash::FxHasher;
 
 /// So many texts ahead a look is taken at the table: each is a wait for memory, and they wait together.
 pub(super) const AHEAD: usize = 32;
@@ -54,7 +54,7 @@ impl<'a> Values<'a> {
 
     /// Where a text would be if the table held no other, and its part of the hash.
     fn home(&self, text: &str) -> (u64, usize) {
-        let mut hasher = FastHasher::default();
+        let mut hasher = FxHasher::default();
         hasher.write(text.as_bytes());
         hasher.write_usize(text.len());
         let hash = hasher.finish();

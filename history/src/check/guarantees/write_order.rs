@@ -1,8 +1,9 @@
 //! The order of writes on a key where each result identifies a write: unique values, or lists of words.
 
+use rustc_hash::FxHashMap;
+
 use crate::check::guarantees::{Kept, Promise};
 use crate::display::{deed, moment, observed, sight, span};
-use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call, ClientId, Operation};
 
 /// Newer writes that are looked at for one stale read: how far it is behind is told up to here.
@@ -80,7 +81,7 @@ const AT_FIRST: Write = Write { called_ns: 0, answered_ns: Some(0), at: None };
 
 fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
     let mut writes = vec![AT_FIRST];
-    let mut numbers: FastMap<&str, usize> = FastMap::default();
+    let mut numbers: FxHashMap<&str, usize> = FxHashMap::default();
     numbers.reserve(operations.len() / 2);
     for (at, operation) in operations.iter().enumerate() {
         let is_refused = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
@@ -122,7 +123,7 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
 }
 
 fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
-    let mut appends: FastMap<&str, usize> = FastMap::default();
+    let mut appends: FxHashMap<&str, usize> = FxHashMap::default();
     for (at, operation) in operations.iter().enumerate() {
         match &operation.call {
             Call::Read => {}
@@ -138,7 +139,7 @@ fn list_of<'a>(operations: &'a [&'a Operation]) -> Option<Line<'a>> {
         || operations.iter().filter_map(|operation| observed(operation)?.map(|value| value.as_str()));
     let longest = values().max_by_key(|value| value.len()).unwrap_or_default();
     let mut writes = vec![AT_FIRST];
-    let mut numbers: FastMap<usize, usize> = FastMap::default();
+    let mut numbers: FxHashMap<usize, usize> = FxHashMap::default();
     // The value up to each word ends there.
     let mut ends = vec![0];
     let mut is_broken = false;
@@ -195,7 +196,7 @@ impl Line<'_> {
         if self.is_broken {
             return Kept::Broken;
         }
-        let mut last: FastMap<ClientId, usize> = FastMap::default();
+        let mut last: FxHashMap<ClientId, usize> = FxHashMap::default();
         // A value is there for one stretch of the order, so whoever meets two of them meets them in their order.
         let mut before = Vec::new();
         for (operation, met) in self.operations.iter().zip(&self.met) {
@@ -230,7 +231,7 @@ impl Line<'_> {
         let mut broken = Vec::new();
         let writer_of = |value: usize| self.writes[value].at.map(|at| self.operations[at].client);
         // The newest value that each client has read and written, with the position of the operation.
-        let mut newest: FastMap<ClientId, [Option<(usize, usize)>; 2]> = FastMap::default();
+        let mut newest: FxHashMap<ClientId, [Option<(usize, usize)>; 2]> = FxHashMap::default();
         for (at, &operation) in self.operations.iter().enumerate() {
             let Some(&value) = self.met[at].first() else { continue };
             let client = operation.client;

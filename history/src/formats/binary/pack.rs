@@ -6,9 +6,10 @@ use std::collections::HashMap;
 use std::hash::Hasher;
 use std::sync::Arc;
 
+use rustc_hash::FxHasher;
+
 use crate::formats::binary::Named;
 use crate::formats::record::{FaultNote, Record};
-use crate::linear::fast_hash::FastHasher;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value, Version, Versions};
 
 const INVOKE: u8 = 0;
@@ -322,7 +323,7 @@ impl Recent {
         if text.len() > RECENT_BYTES_MAX {
             return Arc::from(text);
         }
-        let mut hasher = FastHasher::default();
+        let mut hasher = FxHasher::default();
         hasher.write(text.as_bytes());
         let place = usize::try_from(hasher.finish() % RECENT as u64).expect("a place in a small table");
         let known = &mut self.texts[place];
