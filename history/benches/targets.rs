@@ -1,6 +1,7 @@
-//! What the judge is to reach, on one core: `cargo bench -p ordeal-history --bench targets [-- NAME…]`, with the names of the
-//! rows in the first column. Recorded histories of other tools are read from `../shared/data`; where that is absent, so are their
-//! rows.
+//! Times the checker on its target workloads, on one core.
+//!
+//! `cargo bench -p ordeal-history --bench targets [-- NAME…]` selects rows by prefix. The rows for public
+//! histories are skipped unless `../shared/data` has them.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -24,7 +25,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::SequentialSpec;
 
-/// What clients ask.
+/// The mix of operations.
 #[derive(Clone, Copy)]
 enum Mix {
     Unique,
@@ -33,8 +34,8 @@ enum Mix {
     FiveValues,
 }
 
-/// A closed loop of busy clients on one key: latencies of 100 to 1,000 units, an effect anywhere between.
-struct Loop {
+/// A closed loop of clients on one key. Latencies are 100 to 1,000 units, with a random linearization point.
+struct Workload {
     mix: Mix,
     clients: u32,
     operations: usize,
@@ -52,19 +53,19 @@ struct Draft {
     answer: Answer,
 }
 
-impl Loop {
+impl Workload {
     fn history(&self, key: &str) -> History {
         let mut drafts = self.drafts();
         let mut order: Vec<(u64, usize)> =
             drafts.iter().enumerate().filter_map(|(at, draft)| Some((draft.effect?, at))).collect();
         order.sort_unstable();
-        let mut random = Pcg64::seed_from_u64(self.seed + 1);
+        let mut rng = Pcg64::seed_from_u64(self.seed + 1);
         let mut model = KeyModel::default();
         for (_, at) in order {
-            // A client cannot know what is there; that half of them guess right is what makes a chain.
+            // Half of the compare-and-sets expect the current value, so that they form a chain.
             if let Call::Cas { expected, .. } = &mut drafts[at].call
                 && matches!(self.mix, Mix::UniqueCas)
-                && random.random_bool(0.5)
+                && rng.random_bool(0.5)
             {
                 expected.clone_from(&model.value);
             }
@@ -87,7 +88,7 @@ impl Loop {
     }
 
     fn drafts(&self) -> Vec<Draft> {
-        let mut random = Pcg64::seed_from_u64(self.seed);
+        let mut rng = Pcg64::seed_from_u64(self.seed);
         let mut idle: BinaryHeap<Reverse<(u64, u32)>> =
             (0..self.clients).map(|client| Reverse((u64::from(client), client))).collect();
         let mut next_client = self.clients;
@@ -96,14 +97,14 @@ impl Loop {
         let mut crashed = 0;
         for number in 0..self.operations {
             let Some(Reverse((called, client))) = idle.pop() else { break };
-            let effect = called + random.random_range(1..500);
-            let returned = effect + random.random_range(99..500);
-            let call = self.call(number, &mut random);
+            let effect = called + rng.random_range(1..500);
+            let returned = effect + rng.random_range(99..500);
+            let call = self.call(number, &mut rng);
             let is_crashed = call != Call::Read && crashed < self.crashed && number >= crashed * every;
             crashed += usize::from(is_crashed);
-            let effect = match (is_crashed, random.random_bool(0.5)) {
+            let effect = match (is_crashed, rng.random_bool(0.5)) {
                 (true, true) => None,
-                (true, false) => Some(effect + random.random_range(0..100_000)),
+                (true, false) => Some(effect + rng.random_range(0..100_000)),
                 (false, _) => Some(effect),
             };
             let answer = Answer::Done;
@@ -117,22 +118,22 @@ impl Loop {
         drafts
     }
 
-    fn call(&self, number: usize, random: &mut Pcg64) -> Call {
-        if random.random_bool(0.5) {
+    fn call(&self, number: usize, rng: &mut Pcg64) -> Call {
+        if rng.random_bool(0.5) {
             return Call::Read;
         }
-        let few = |random: &mut Pcg64| Value::from(random.random_range(0..5).to_string());
+        let few = |rng: &mut Pcg64| Value::from(rng.random_range(0..5).to_string());
         match self.mix {
             Mix::Unique => Call::Write(Value::from(number.to_string())),
             Mix::UniqueCas => Call::Cas { expected: None, new: Value::from(number.to_string()) },
             Mix::Append => Call::Append(Value::from(format!("{number},"))),
-            Mix::FiveValues if random.random_bool(0.5) => Call::Write(few(random)),
-            Mix::FiveValues => Call::Cas { expected: Some(few(random)), new: few(random) },
+            Mix::FiveValues if rng.random_bool(0.5) => Call::Write(few(rng)),
+            Mix::FiveValues => Call::Cas { expected: Some(few(rng)), new: few(rng) },
         }
     }
 }
 
-/// One of the last reads shows what was overwritten long before.
+/// Makes one of the last reads return a value that was overwritten long before.
 fn make_stale(drafts: &mut [Draft]) {
     let is_read = |draft: &Draft| draft.call == Call::Read && draft.returned.is_some();
     let at = drafts.len() - drafts.len() / 100 - 30;
@@ -145,7 +146,7 @@ fn make_stale(drafts: &mut [Draft]) {
     drafts[late].answer = drafts[early].answer.clone();
 }
 
-/// The events of a history in the order of time.
+/// Returns the events of a history in time order.
 fn events_of(history: &History) -> Vec<Event> {
     let mut events = Vec::with_capacity(history.operations.len() * 2);
     for operation in &history.operations {
@@ -173,21 +174,21 @@ fn events_of(history: &History) -> Vec<Event> {
 fn write_file(path: &Path, format: Format, history: &History) {
     let mut writer = Writer::create(path, format, &Header::default()).expect("a fresh file");
     for event in events_of(history) {
-        writer.push(Record::Event(event)).expect("it is written");
+        writer.push(Record::Event(event)).expect("the write succeeds");
     }
-    writer.finish().expect("it is written");
+    writer.finish().expect("the write succeeds");
 }
 
-/// What this process has used of its one core: others on the machine take wall time, not this.
+/// Returns the CPU time of this process, which unlike wall time does not depend on other load.
 fn cpu() -> Duration {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("it is always known");
+    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("getrusage succeeds");
     let part = |time: TimeVal| {
         Duration::from_micros(u64::try_from(time.num_microseconds()).expect("it is positive"))
     };
     part(usage.user_time()) + part(usage.system_time())
 }
 
-/// The peak of this process since the last call, in MB.
+/// Returns the peak memory of this process since the last call, in MB.
 fn peak_mb() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -204,8 +205,8 @@ fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-fn backing(history: &ordeal_history::Report) -> String {
-    match history.keys.first().map(|key| &key.certificate) {
+fn describe_certificate(report: &ordeal_history::Report) -> String {
+    match report.keys.first().map(|key| &key.certificate) {
         Some(Certificate::Order(order)) => format!("an order of {}", order.len()),
         Some(Certificate::Core(answered, open) | Certificate::CoreBehind(_, answered, open)) => {
             format!("a core of {}", answered.len() + open.len())
@@ -217,7 +218,7 @@ fn backing(history: &ordeal_history::Report) -> String {
     }
 }
 
-/// Judges in memory, three times; the median.
+/// Prints the median time of three checks in memory.
 fn in_memory(name: &str, history: &History) {
     let mut runs: Vec<(Duration, ordeal_history::Report)> = (0..3)
         .map(|_| {
@@ -232,17 +233,17 @@ fn in_memory(name: &str, history: &History) {
         "{name:<44} {:<8} {:>10.2} ms   backed by {}",
         report.verdict.to_string(),
         ms(*time),
-        backing(report)
+        describe_certificate(report)
     );
 }
 
-fn from_file(name: &str, format: Format, how: &Loop) {
+fn from_file(name: &str, format: Format, workload: &Workload) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("history");
-    write_file(&path, format, &how.history("k"));
+    write_file(&path, format, &workload.history("k"));
     peak_mb();
     let start = cpu();
-    let loaded = load(&path, Some(format)).expect("what was written is read").loaded;
+    let loaded = load(&path, Some(format)).expect("a valid file").loaded;
     let read = cpu() - start;
     let report = check(&loaded.history, &budget(), &|_| {});
     let all = cpu() - start;
@@ -253,19 +254,19 @@ fn from_file(name: &str, format: Format, how: &Loop) {
         ms(read),
         fs::metadata(&path).map_or(0, |meta| meta.len() >> 20),
         peak_mb(),
-        backing(&report),
+        describe_certificate(&report),
     );
 }
 
-fn unique(operations: usize, clients: u32, crashed: usize, is_stale: bool) -> Loop {
-    Loop { mix: Mix::Unique, clients, operations, crashed, is_stale, seed: 7 }
+fn unique(operations: usize, clients: u32, crashed: usize, is_stale: bool) -> Workload {
+    Workload { mix: Mix::Unique, clients, operations, crashed, is_stale, seed: 7 }
 }
 
-/// 1,000 keys of few values, each judged for itself.
+/// Checks 1,000 keys with five values each, separately.
 fn few_values() {
     let mut times: Vec<(Duration, Verdict)> = (0..1000)
         .map(|seed| {
-            let how = Loop {
+            let workload = Workload {
                 mix: Mix::FiveValues,
                 clients: 20,
                 operations: 500,
@@ -273,9 +274,9 @@ fn few_values() {
                 is_stale: seed % 2 == 1,
                 seed: seed * 2,
             };
-            let history = how.history("k");
+            let history = workload.history("k");
             let start = cpu();
-            // The budget is of wall time, of which a busy machine gives a part only.
+            // The budget is wall time, so it allows for a busy machine.
             let report = check(&history, &Budget { time: Duration::from_secs(4), ..budget() }, &|_| {});
             (cpu() - start, report.verdict)
         })
@@ -285,7 +286,7 @@ fn few_values() {
     let in_time =
         times.iter().filter(|run| run.0 < Duration::from_secs(1) && run.1 != Verdict::Unknown).count();
     println!(
-        "{:<44} within 1 s {in_time}, valid {}, invalid {}, unknown {}; median {:.2} ms, 99 of 100 within {:.2} ms, longest {:.2} ms",
+        "{:<44} within 1 s {in_time}, valid {}, invalid {}, unknown {}; median {:.2} ms, p99 {:.2} ms, longest {:.2} ms",
         "few-values: 1,000 keys, 20 clients x 500",
         count(Verdict::Valid),
         count(Verdict::Invalid),
@@ -296,16 +297,22 @@ fn few_values() {
     );
 }
 
-/// Keys on which a search takes long, one after the other, each on one core and on two. Wall time.
+/// Measures the wall time of hard searches, one key at a time, on one core and on two.
 fn hard() {
     for threads in [1, 2] {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().expect("threads");
         let mut times: Vec<Duration> = (0..100)
             .map(|seed| {
                 let mix = Mix::FiveValues;
-                let how =
-                    Loop { mix, clients: 40, operations: 2_000, crashed: 200, is_stale: seed % 2 == 1, seed };
-                let history = how.history("k");
+                let workload = Workload {
+                    mix,
+                    clients: 40,
+                    operations: 2_000,
+                    crashed: 200,
+                    is_stale: seed % 2 == 1,
+                    seed,
+                };
+                let history = workload.history("k");
                 let start = Instant::now();
                 pool.install(|| {
                     check(&history, &Budget { time: Duration::from_secs(10), ..budget() }, &|_| {})
@@ -323,7 +330,7 @@ fn hard() {
     }
 }
 
-/// A run of a million operations as it goes.
+/// Runs the online checker on a million operations.
 fn online() {
     for keys in [1, 100] {
         let each = (0..keys).map(|key| unique(1_000_000 / keys, 100, 0, false).history(&format!("k{key}")));
@@ -333,20 +340,20 @@ fn online() {
         let mut online = Online::default();
         let start = cpu();
         for event in &events {
-            assert_eq!(online.push(event), None, "the run is without a fault");
+            assert_eq!(online.push(event), None, "the history is valid");
         }
         let seconds = (cpu() - start).as_secs_f64();
         println!(
             "{:<44} {:.0} events/s, {} remembered at the end",
-            format!("online: 1,000,000 operations, 100 clients a key, {keys} keys"),
+            format!("online: 1,000,000 operations, 100 clients per key, {keys} keys"),
             f64::from(u32::try_from(events.len()).expect("a few million")) / seconds,
             online.remembered(),
         );
     }
 }
 
-/// All files of a folder: together, and the longest.
-fn folder(name: &str, files: &[PathBuf], format: Format, judge: fn(&History) -> Verdict) {
+/// Prints the total and the longest time for a set of files.
+fn time_files(name: &str, files: &[PathBuf], format: Format, checker: fn(&History) -> Verdict) {
     if files.is_empty() {
         println!("{name:<44} skipped: no ../shared/data");
         return;
@@ -365,7 +372,7 @@ fn folder(name: &str, files: &[PathBuf], format: Format, judge: fn(&History) -> 
             let mut runs: Vec<(Duration, Verdict)> = (0..5)
                 .map(|_| {
                     let start = cpu();
-                    let verdict = judge(&history);
+                    let verdict = checker(&history);
                     (cpu() - start, verdict)
                 })
                 .collect();
@@ -381,19 +388,19 @@ fn folder(name: &str, files: &[PathBuf], format: Format, judge: fn(&History) -> 
     println!("{name:<44} {valid} of {} valid, {:.2} ms together, longest {longest}", times.len(), ms(all));
 }
 
-fn files(below: &str, ending: &str) -> Vec<PathBuf> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data").join(below);
-    let mut files: Vec<PathBuf> = fs::read_dir(beside)
+fn files(subdirectory: &str, suffix: &str) -> Vec<PathBuf> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data").join(subdirectory);
+    let mut files: Vec<PathBuf> = fs::read_dir(directory)
         .into_iter()
         .flatten()
         .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.extension().is_some_and(|extension| extension == ending))
+        .filter(|path| path.extension().is_some_and(|extension| extension == suffix))
         .collect();
     files.sort();
     files
 }
 
-/// Porcupine's logs of ten keys as one trace of one store, which is not told that it has keys.
+/// Checks a Porcupine log of ten keys as the trace of a single store, without partitioning it first.
 fn unpartitioned(path: &Path) {
     let Ok(imported) = load(path, Some(Format::PorcupineKv)) else { return };
     let operations = imported.loaded.history.operations;
@@ -426,27 +433,33 @@ fn unpartitioned(path: &Path) {
 fn appends_on_many_keys() -> History {
     let mut all = History::default();
     for key in 0..2_000 {
-        let how =
-            Loop { mix: Mix::Append, clients: 10, operations: 500, crashed: 5, is_stale: false, seed: key };
-        all.operations.extend(how.history(&format!("k{key}")).operations);
+        let workload = Workload {
+            mix: Mix::Append,
+            clients: 10,
+            operations: 500,
+            crashed: 5,
+            is_stale: false,
+            seed: key,
+        };
+        all.operations.extend(workload.history(&format!("k{key}")).operations);
     }
     (0..).zip(&mut all.operations).for_each(|(id, operation)| operation.id = OpId(id));
     all
 }
 
-/// That of the binary, so that the figures are those of `ordeal check`.
+/// The allocator of the binary, so that the results match those of `ordeal check`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     rayon::ThreadPoolBuilder::new().num_threads(1).build_global().expect("one core");
     let names: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
-    let run = |name: &str, what: &dyn Fn()| {
+    let run = |name: &str, benchmark: &dyn Fn()| {
         if names.is_empty() || names.iter().any(|wanted| name.starts_with(wanted.as_str())) {
-            what();
+            benchmark();
         }
     };
-    let append = |clients, operations| Loop {
+    let append = |clients, operations| Workload {
         mix: Mix::Append,
         clients,
         operations,
@@ -454,7 +467,7 @@ fn main() {
         is_stale: false,
         seed: 3,
     };
-    let cas = |is_stale| Loop { mix: Mix::UniqueCas, ..unique(1_000_000, 100, 50, is_stale) };
+    let cas = |is_stale| Workload { mix: Mix::UniqueCas, ..unique(1_000_000, 100, 50, is_stale) };
     run("million", &|| {
         from_file("million: binary file, valid", Format::Binary, &unique(1_000_000, 100, 50, false));
         from_file("million: binary file, one stale read", Format::Binary, &unique(1_000_000, 100, 50, true));
@@ -485,16 +498,16 @@ fn main() {
     let explained = |history: &History| check(history, &budget(), &|_| {}).verdict;
     run("etcd", &|| {
         let logs = files("porcupine/etcd", "log");
-        folder("etcd: Porcupine's logs, verdicts alone", &logs, Format::JepsenLog, alone);
-        folder("etcd: the same, explained", &logs, Format::JepsenLog, explained);
+        time_files("etcd: Porcupine's logs, verdicts alone", &logs, Format::JepsenLog, alone);
+        time_files("etcd: the same, explained", &logs, Format::JepsenLog, explained);
     });
     run("kv", &|| {
         let logs = files("porcupine/kv", "txt");
-        folder("kv: Porcupine's c01 and c10, explained", &logs, Format::PorcupineKv, explained);
+        time_files("kv: Porcupine's c01 and c10, explained", &logs, Format::PorcupineKv, explained);
         logs.iter().for_each(|log| unpartitioned(log));
     });
     run("knossos", &|| {
-        folder("knossos: good", &files("knossos/good", "edn"), Format::Jepsen, explained);
-        folder("knossos: bad, explained", &files("knossos/bad", "edn"), Format::Jepsen, explained);
+        time_files("knossos: good", &files("knossos/good", "edn"), Format::Jepsen, explained);
+        time_files("knossos: bad, explained", &files("knossos/bad", "edn"), Format::Jepsen, explained);
     });
 }

@@ -16,29 +16,29 @@ use rustc_hash::FxHashMap;
 use crate::check::fast::zones::{Zone, order};
 use crate::operation::{Answer, Call, Event, OpId, Outcome, Value};
 
-/// A fault that was seen.
+/// A violation found by the online checker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The key.
     pub key: Arc<str>,
     /// The operation whose return revealed the violation.
     pub op: OpId,
-    /// One that it contradicts, if one is known.
+    /// The operation that it contradicts, if known.
     pub other: Option<OpId>,
-    /// When it showed, in nanoseconds since the start of the recording.
+    /// The time of that return, in nanoseconds since the start of the recording.
     pub time_ns: u64,
     /// A short description.
     pub what: &'static str,
 }
 
-/// Values that a key has at least before it is looked for some to forget.
-const FORGET_MIN: usize = 64;
+/// The number of values that a key must have before old ones are pruned.
+const PRUNE_MIN: usize = 64;
 
 /// The online checker.
 #[derive(Debug, Default)]
 pub struct Online {
     keys: FxHashMap<Arc<str>, Key>,
-    /// What is open, by operation.
+    /// The pending operations.
     open: FxHashMap<OpId, Open>,
 }
 
@@ -49,22 +49,22 @@ struct Open {
     call: Call,
 }
 
-/// Where a value is in its life.
+/// The state of a written value.
 #[derive(Debug, Clone)]
-struct Life {
-    /// The write of it, and its call.
+struct Written {
+    /// The write, and its invocation time.
     op: OpId,
     called: u64,
-    /// Its place among those that were there, from the first return on that tells so.
-    place: Option<usize>,
+    /// Its index in `Key::present`, once a return shows that the write took effect.
+    index: Option<usize>,
     is_failed: bool,
 }
 
-/// A value that was there for sure.
+/// A value that the key certainly held.
 #[derive(Debug)]
-struct There {
+struct Present {
     value: Value,
-    /// The write of it.
+    /// Its write.
     op: OpId,
     zone: Zone,
 }
@@ -72,16 +72,16 @@ struct There {
 #[derive(Debug)]
 struct Key {
     is_left_out: bool,
-    values: FxHashMap<Value, Life>,
-    /// Those that were there for sure.
-    there: Vec<There>,
-    /// When the first of them was.
-    first_there: Option<(u64, OpId)>,
-    /// Calls that are open and will return.
+    values: FxHashMap<Value, Written>,
+    /// The values that the key certainly held.
+    present: Vec<Present>,
+    /// The first return that showed a value: its time and operation.
+    first_present: Option<(u64, OpId)>,
+    /// The pending operations, by invocation time.
     open: BTreeSet<(u64, OpId)>,
-    /// What compare-and-sets may have written that have not said otherwise.
-    perhaps: FxHashMap<OpId, Value>,
-    forget_at: usize,
+    /// The values that pending or indeterminate compare-and-sets may have written.
+    maybe_written: FxHashMap<OpId, Value>,
+    prune_at: usize,
 }
 
 impl Key {
@@ -89,18 +89,18 @@ impl Key {
         Key {
             is_left_out: false,
             values: FxHashMap::default(),
-            there: Vec::new(),
-            first_there: None,
+            present: Vec::new(),
+            first_present: None,
             open: BTreeSet::new(),
-            perhaps: FxHashMap::default(),
-            forget_at: FORGET_MIN,
+            maybe_written: FxHashMap::default(),
+            prune_at: PRUNE_MIN,
         }
     }
 }
 
 impl Online {
-    /// Takes the next event; events come in the order of time, calls before returns of the same time. Returns the fault that
-    /// shows with it.
+    /// Processes the next event, and returns the violation that it reveals. Events must be in time order,
+    /// with calls before returns at equal times.
     pub fn push(&mut self, event: &Event) -> Option<Finding> {
         match event {
             Event::Invoke { op, key, call, time_ns, .. } => {
@@ -119,9 +119,9 @@ impl Online {
                 if state.is_left_out {
                     return None;
                 }
-                let fault = state.returned(*op, &call, called, *time_ns, outcome);
-                state.forget_some();
-                fault.map(|(what, other)| Finding { key, op: *op, other, time_ns: *time_ns, what })
+                let violation = state.returned(*op, &call, called, *time_ns, outcome);
+                state.prune();
+                violation.map(|(what, other)| Finding { key, op: *op, other, time_ns: *time_ns, what })
             }
         }
     }
@@ -135,15 +135,15 @@ impl Online {
         keys
     }
 
-    /// How many values and open operations are remembered.
+    /// Returns the number of values and pending operations in memory.
     #[must_use]
     pub fn remembered(&self) -> usize {
         self.open.len() + self.keys.values().map(|key| key.values.len()).sum::<usize>()
     }
 }
 
-/// What is wrong, and with whom.
-type Fault = (&'static str, Option<OpId>);
+/// The description of a violation, and the contradicting operation.
+type Violation = (&'static str, Option<OpId>);
 
 impl Key {
     fn invoke(&mut self, op: OpId, call: &Call, called: u64) {
@@ -153,14 +153,14 @@ impl Key {
         match call {
             Call::Read => {}
             Call::Write(value) => {
-                let life = Life { op, called, place: None, is_failed: false };
-                // One that was forgotten cannot be mistaken for this one: nobody can show it any more.
-                if self.values.insert(value.clone(), life).is_some() {
+                let written = Written { op, called, index: None, is_failed: false };
+                // A pruned value can no longer be read validly, so it cannot be confused with this one.
+                if self.values.insert(value.clone(), written).is_some() {
                     self.leave_out();
                 }
             }
-            // One that succeeds is no read: what it does is seen when it returns, if nobody has seen it before.
-            Call::Cas { new, .. } => drop(self.perhaps.insert(op, new.clone())),
+            // A successful one makes the checker skip the key, when it returns or when its value is read.
+            Call::Cas { new, .. } => drop(self.maybe_written.insert(op, new.clone())),
             Call::Append(_) | Call::Delete | Call::Txn(_) => self.leave_out(),
         }
         if !self.is_left_out {
@@ -179,11 +179,11 @@ impl Key {
         called: u64,
         returned: u64,
         outcome: &Outcome,
-    ) -> Option<Fault> {
+    ) -> Option<Violation> {
         if !matches!(outcome, Outcome::Unknown(_)) {
-            self.perhaps.remove(&op);
+            self.maybe_written.remove(&op);
         }
-        let shown = match (call, outcome) {
+        let observed = match (call, outcome) {
             (Call::Write(value), Outcome::Ok(..)) => Some(value),
             (Call::Write(value), Outcome::Failed(_)) => return self.failed(value),
             (Call::Cas { .. }, Outcome::Failed(_)) | (Call::Read | Call::Write(_), _)
@@ -191,93 +191,93 @@ impl Key {
             {
                 return None;
             }
-            (_, Outcome::Ok(Answer::Value(shown), _)) => shown.as_ref(),
-            (_, Outcome::Ok(Answer::CasFailed(Some(shown)), _)) => Some(shown),
+            (_, Outcome::Ok(Answer::Value(observed), _)) => observed.as_ref(),
+            (_, Outcome::Ok(Answer::CasFailed(Some(observed)), _)) => Some(observed),
             (_, Outcome::Ok(Answer::CasFailedAbsent, _)) => None,
-            // A compare-and-set that took effect, or may have, or does not say what it found.
+            // A compare-and-set that succeeded, may have succeeded, or failed without reporting a value.
             (_, _) => {
                 self.leave_out();
                 return None;
             }
         };
-        match shown {
-            Some(value) => self.show(value, op, called, returned),
+        match observed {
+            Some(value) => self.observe(value, op, called, returned),
             None => {
-                let (_, first) = self.first_there.filter(|&(ns, _)| ns < called)?;
-                Some(("the key was seen absent after a value had been there", Some(first)))
+                let (_, first) = self.first_present.filter(|&(ns, _)| ns < called)?;
+                Some(("the key was read as absent after a value had been written", Some(first)))
             }
         }
     }
 
-    /// A write surely had no effect.
-    fn failed(&mut self, value: &Value) -> Option<Fault> {
-        let life = self.values.get_mut(value)?;
-        life.is_failed = true;
-        if life.place.is_some() {
-            return Some(("a value was seen whose write failed", None));
+    /// Handles a write that definitely had no effect.
+    fn failed(&mut self, value: &Value) -> Option<Violation> {
+        let written = self.values.get_mut(value)?;
+        written.is_failed = true;
+        if written.index.is_some() {
+            return Some(("the value of a failed write was read", None));
         }
         self.values.remove(value);
         None
     }
 
-    /// A value was there between a call and its return.
-    fn show(&mut self, value: &Value, op: OpId, called: u64, returned: u64) -> Option<Fault> {
-        if !self.values.contains_key(value) && self.perhaps.values().any(|new| new == value) {
+    /// Records that the key held a value at some time between `called` and `returned`.
+    fn observe(&mut self, value: &Value, op: OpId, called: u64, returned: u64) -> Option<Violation> {
+        if !self.values.contains_key(value) && self.maybe_written.values().any(|new| new == value) {
             self.leave_out();
             return None;
         }
-        let Some(life) = self.values.get_mut(value) else {
-            return Some(("a value was seen that nobody wrote, or that was overwritten before", None));
+        let Some(written) = self.values.get_mut(value) else {
+            return Some(("a value was read that was never written or already overwritten", None));
         };
-        if life.is_failed {
-            return Some(("a value was seen whose write failed", Some(life.op)));
+        if written.is_failed {
+            return Some(("the value of a failed write was read", Some(written.op)));
         }
-        let place = *life.place.get_or_insert(self.there.len());
-        if place == self.there.len() {
-            let zone = Zone { first_return: returned, last_call: life.called };
-            self.there.push(There { value: value.clone(), op: life.op, zone });
-            self.first_there = self.first_there.or(Some((returned, op)));
+        let index = *written.index.get_or_insert(self.present.len());
+        if index == self.present.len() {
+            let zone = Zone { first_return: returned, last_call: written.called };
+            self.present.push(Present { value: value.clone(), op: written.op, zone });
+            self.first_present = self.first_present.or(Some((returned, op)));
         }
-        let own = &mut self.there[place].zone;
+        let own = &mut self.present[index].zone;
         own.add(called, returned);
         let own = *own;
-        let quarrels = |other: &There| other.zone.is_before(own) && own.is_before(other.zone);
-        let mut others = self.there.iter().enumerate().filter(|(at, _)| *at != place);
-        let quarrel = others.find(|(_, other)| quarrels(other));
-        quarrel.map(|(_, other)| ("a value was there before and after another one", Some(other.op)))
+        let conflicts = |other: &Present| other.zone.is_before(own) && own.is_before(other.zone);
+        let mut others = self.present.iter().enumerate().filter(|(at, _)| *at != index);
+        let conflict = others.find(|(_, other)| conflicts(other));
+        conflict.map(|(_, other)| ("a value was observed both before and after another one", Some(other.op)))
     }
 
-    /// Forgets the values that nobody can show any more.
-    fn forget_some(&mut self) {
-        if self.there.len() < self.forget_at {
+    /// Forgets the values that no valid read can return any more.
+    fn prune(&mut self) {
+        if self.present.len() < self.prune_at {
             return;
         }
         let oldest = self.open.first().map_or(u64::MAX, |(called, _)| *called);
-        let zones: Vec<Zone> = self.there.iter().map(|there| there.zone).collect();
-        // After a fault there is no order; then nothing is forgotten, and the run is over anyway.
+        let zones: Vec<Zone> = self.present.iter().map(|present| present.zone).collect();
+        // After a violation there is no order and nothing is pruned, but the run is about to stop.
         if let Ok(order) = order(&zones) {
-            // Of those that were there before the oldest open call: how late they were called, the latest two.
+            // The two latest last calls among the values that were present before the oldest pending call.
             let mut latest: Vec<(u64, u32)> = order
                 .iter()
                 .filter(|at| zones[**at as usize].first_return < oldest)
                 .map(|&at| (zones[at as usize].last_call, at))
                 .collect();
             latest.sort_unstable_by(|a, b| b.cmp(a));
-            let is_late = |at: u32| {
+            let is_obsolete = |at: u32| {
                 let other = latest.iter().take(2).find(|(_, other)| *other != at);
                 other.is_some_and(|(called, _)| zones[at as usize].first_return < *called)
             };
-            let gone: BTreeSet<u32> = order.into_iter().take_while(|&at| is_late(at)).collect();
-            let there = std::mem::take(&mut self.there);
-            for (at, there) in (0..).zip(there) {
-                if gone.contains(&at) {
-                    self.values.remove(&there.value);
-                } else if let Some(life) = self.values.get_mut(&there.value) {
-                    life.place = Some(self.there.len());
-                    self.there.push(there);
+            let obsolete: BTreeSet<u32> = order.into_iter().take_while(|&at| is_obsolete(at)).collect();
+            let present = std::mem::take(&mut self.present);
+            for (at, present) in (0..).zip(present) {
+                if obsolete.contains(&at) {
+                    self.values.remove(&present.value);
+                } else if let Some(written) = self.values.get_mut(&present.value) {
+                    written.index = Some(self.present.len());
+                    self.present.push(present);
                 }
             }
         }
-        self.forget_at = FORGET_MIN.max(2 * self.there.len());
+        self.prune_at = PRUNE_MIN.max(2 * self.present.len());
     }
 }

@@ -8,18 +8,18 @@ use std::collections::{HashMap, HashSet};
 use crate::linear::Entry;
 use crate::operation::{Answer, Call, OpId, Operation, Outcome};
 
-/// An operation as it is seen at some moment of the history: at its end, or earlier.
+/// An operation as it appears in a prefix of the history, or in the whole.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct View<'a> {
-    /// Its place among the operations of the key.
+    /// Its position among the operations of the key.
     pub(crate) at: usize,
     pub(crate) operation: &'a Operation,
-    /// Whether it had been answered before the moment.
+    /// Whether it completed within the prefix.
     is_answered: bool,
 }
 
 impl<'a> View<'a> {
-    /// When it had been answered, and with what, if that is before the moment.
+    /// Returns the completion time and result, if the operation completed within the prefix.
     pub(crate) fn answer(&self) -> Option<(u64, &'a Answer)> {
         match &self.operation.returned {
             Some((ns, Outcome::Ok(answer, _))) if self.is_answered => Some((*ns, answer)),
@@ -27,20 +27,20 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The same view of the same operation with other times.
+    /// Returns the same view of a copy of the operation that has different times.
     pub(crate) fn with<'b>(&self, operation: &'b Operation) -> View<'b> {
         View { at: self.at, operation, is_answered: self.is_answered }
     }
 }
 
-/// The operations as they are seen at the end of the history. Those that surely had no effect are left out.
+/// Returns views of the whole history, without the operations that definitely failed.
 pub(crate) fn at_the_end<'a>(operations: &[&'a Operation]) -> Vec<View<'a>> {
     views(operations, |_| true, |_| true)
 }
 
-/// The operations as they were seen just after the return of `last` at `last_ns`: what was called later is left out, what
-/// returned later is open.
-pub(crate) fn at_return<'a>(operations: &[&'a Operation], last_ns: u64, last: OpId) -> Vec<View<'a>> {
+/// Returns views of the prefix that ends with the return of `last` at `last_ns`. Later invocations are
+/// dropped, and operations that return later are open.
+pub(crate) fn prefix_views<'a>(operations: &[&'a Operation], last_ns: u64, last: OpId) -> Vec<View<'a>> {
     views(
         operations,
         |operation| operation.invoked_ns <= last_ns,
@@ -60,14 +60,14 @@ fn views<'a>(
         operation,
         is_answered: is_answered(operation),
     };
-    // All but those that failed, and those are few.
+    // Few operations fail, so reserve space for all.
     let mut views = Vec::with_capacity(operations.len());
     views.extend(counted.map(view));
     views
 }
 
-/// The operations as the search takes them, each with its place among those of the key: without those that need not take
-/// effect; with a return for those that surely did.
+/// Returns the trace for the search, and each entry's position in the key. Open operations are dropped if
+/// they need not take effect, and get a return if they certainly did.
 pub(crate) fn entries(views: &[View<'_>]) -> (Vec<Entry<Call, Answer>>, Vec<usize>) {
     let kind = KeyKind::of(views);
     let observations = Observations::of(views);
@@ -79,11 +79,11 @@ fn entry_of(view: &View<'_>, kind: &KeyKind, observations: &Observations<'_>) ->
     let operation = view.operation;
     let returned = match view.answer() {
         Some((time_ns, answer)) => Some((time_ns, answer.clone())),
-        None => match observations.fate(&operation.call, kind) {
-            Fate::NeedNotHappen => return None,
-            Fate::MayHappen => None,
-            // Where an answer comes before the only call that explains it, the search finds that out.
-            Fate::HappenedBy(time_ns) => {
+        None => match observations.effect(&operation.call, kind) {
+            Effect::NeedNotHappen => return None,
+            Effect::MayHappen => None,
+            // If the value was observed before its only write was invoked, the search detects that.
+            Effect::HappenedBy(time_ns) => {
                 let answer = match operation.call {
                     Call::Cas { .. } => Answer::CasDone,
                     Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete | Call::Txn(_) => {
@@ -98,34 +98,34 @@ fn entry_of(view: &View<'_>, kind: &KeyKind, observations: &Observations<'_>) ->
     Some(Entry { op: operation.call.clone(), called: operation.invoked_ns, returned })
 }
 
-/// Which calls there are on the key.
+/// The kinds of operations on a key that limit the reductions.
 struct KeyKind {
     appends: bool,
-    /// An answered compare-and-set failed without saying what it found, or one found the key absent.
-    vague_failures: bool,
+    /// Whether a compare-and-set failed without reporting the current value.
+    valueless_failures: bool,
 }
 
 impl KeyKind {
     fn of(views: &[View<'_>]) -> Self {
         let calls = || views.iter().map(|view| &view.operation.call);
         let appends = calls().any(|call| matches!(call, Call::Append(_)));
-        let vague_failures =
+        let valueless_failures =
             views.iter().any(|view| matches!(view.answer(), Some((_, Answer::CasFailed(None)))));
-        KeyKind { appends, vague_failures }
+        KeyKind { appends, valueless_failures }
     }
 }
 
-/// What answers say about values, and how many calls could have made them.
+/// The values that results show, and the number of calls that could have written each.
 struct Observations<'a> {
-    /// For each value that an answer shows: the earliest return of such an answer.
-    shown_by_ns: HashMap<&'a str, u64>,
-    /// Values that an open compare-and-set expects: it can only take effect on them.
-    hoped_for: HashSet<&'a str>,
-    /// How many calls set each value.
-    makers: HashMap<&'a str, usize>,
+    /// The earliest return that shows each value.
+    observed_by_ns: HashMap<&'a str, u64>,
+    /// The values that open compare-and-sets expect, and need in order to take effect.
+    expected_by_cas: HashSet<&'a str>,
+    /// The number of calls that write each value.
+    writers: HashMap<&'a str, usize>,
 }
 
-enum Fate {
+enum Effect {
     NeedNotHappen,
     MayHappen,
     HappenedBy(u64),
@@ -133,20 +133,23 @@ enum Fate {
 
 impl<'a> Observations<'a> {
     fn of(views: &[View<'a>]) -> Self {
-        let mut observations =
-            Observations { shown_by_ns: HashMap::new(), hoped_for: HashSet::new(), makers: HashMap::new() };
+        let mut observations = Observations {
+            observed_by_ns: HashMap::new(),
+            expected_by_cas: HashSet::new(),
+            writers: HashMap::new(),
+        };
         for view in views {
             let call = &view.operation.call;
             if let Call::Write(value) | Call::Cas { new: value, .. } = call {
-                *observations.makers.entry(value.as_str()).or_default() += 1;
+                *observations.writers.entry(value.as_str()).or_default() += 1;
             }
             match (view.answer(), call) {
                 (Some((time_ns, Answer::Value(Some(value)) | Answer::CasFailed(Some(value)))), _)
                 | (Some((time_ns, Answer::CasDone)), Call::Cas { expected: Some(value), .. }) => {
-                    observations.show(value, time_ns);
+                    observations.observe(value, time_ns);
                 }
                 (None, Call::Cas { expected: Some(value), .. }) => {
-                    observations.hoped_for.insert(value);
+                    observations.expected_by_cas.insert(value);
                 }
                 (Some(_), _)
                 | (None, Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete | Call::Txn(_))
@@ -156,37 +159,34 @@ impl<'a> Observations<'a> {
         observations
     }
 
-    fn show(&mut self, value: &'a str, time_ns: u64) {
-        let earliest = self.shown_by_ns.entry(value).or_insert(time_ns);
+    fn observe(&mut self, value: &'a str, time_ns: u64) {
+        let earliest = self.observed_by_ns.entry(value).or_insert(time_ns);
         *earliest = time_ns.min(*earliest);
     }
 
-    /// What is known of a call without an answer.
-    fn fate(&self, call: &Call, kind: &KeyKind) -> Fate {
+    /// Infers whether a call without a result took effect.
+    fn effect(&self, call: &Call, kind: &KeyKind) -> Effect {
         match call {
-            // Nobody saw its answer, and it has no effect.
-            Call::Read => Fate::NeedNotHappen,
-            // A value that only this call can make was seen: the call took effect, and before that answer returned.
-            // Appends could make the value in other ways.
+            // An open read has neither a result nor an effect.
+            Call::Read => Effect::NeedNotHappen,
+            // If a value that only this call writes was observed, the call took effect before the observer
+            // returned. Appends could produce the value in other ways.
             //
-            // A value that no answer shows and no compare-and-set hopes for: whatever stands right behind this call in an
-            // order can be no answered read, no compare-and-set that succeeds, and none that fails and says what it found,
-            // for they would have to show the value. So it is a call that does not look (a write, a delete), or nothing,
-            // and the order without this call is as good. A failure that does not say what it found could need the
-            // value, and an append would carry it along: then nothing is concluded.
+            // If the value was neither observed nor expected, the call can be dropped: see
+            // `KeyModel::is_out_of_sight` for the argument and its conditions.
             Call::Write(value) | Call::Cas { new: value, .. } if !kind.appends => {
-                match self.shown_by_ns.get(value.as_str()) {
-                    Some(&time_ns) if self.makers.get(value.as_str()) == Some(&1) => {
-                        Fate::HappenedBy(time_ns)
+                match self.observed_by_ns.get(value.as_str()) {
+                    Some(&time_ns) if self.writers.get(value.as_str()) == Some(&1) => {
+                        Effect::HappenedBy(time_ns)
                     }
-                    None if !kind.vague_failures && !self.hoped_for.contains(value.as_str()) => {
-                        Fate::NeedNotHappen
+                    None if !kind.valueless_failures && !self.expected_by_cas.contains(value.as_str()) => {
+                        Effect::NeedNotHappen
                     }
-                    Some(_) | None => Fate::MayHappen,
+                    Some(_) | None => Effect::MayHappen,
                 }
             }
             Call::Write(_) | Call::Append(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => {
-                Fate::MayHappen
+                Effect::MayHappen
             }
         }
     }

@@ -8,7 +8,7 @@ use super::{Analysis, Budget};
 use crate::display::{Row, Status, moment, shortened};
 use crate::formats::Caveats;
 use crate::formats::jepsen::operations::Op;
-use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, replay, smallest_core};
+use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, minimize, replay};
 
 /// The steps of all searches that minimize one counterexample: a few seconds.
 const MINIMIZE_STEPS_MAX: u64 = 5_000_000;
@@ -47,8 +47,7 @@ pub(super) fn search<M: Model>(
 ) -> Found {
     confirmed(initial, trace, decide(initial, trace, limits).0, |stuck| {
         let limits = Limits { steps: MINIMIZE_STEPS_MAX, ..*limits };
-        let mut core =
-            may_minimize.then(|| smallest_core(initial, trace, &limits)).flatten().unwrap_or_default();
+        let mut core = may_minimize.then(|| minimize(initial, trace, &limits)).flatten().unwrap_or_default();
         // The completion that makes the minimized history fail is its last one.
         core.answered
             .sort_by_key(|&at| std::cmp::Reverse(trace[at].returned.as_ref().map(|(time, _)| *time)));
@@ -82,7 +81,7 @@ pub(super) fn confirmed<M: Model>(
 }
 
 impl Found {
-    /// Describes a result other than `Valid`. `ops` has the operation behind each position of the trace.
+    /// Describes a result other than `Valid`. `ops` has the operation at each position of the trace.
     pub(super) fn problem(self, ops: &[&Op], caveats: &Caveats) -> Option<Analysis> {
         let (reason, culprits, open) = match self {
             Found::Valid => return None,

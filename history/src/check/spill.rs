@@ -16,30 +16,34 @@ use crate::formats::{BinaryWriter, Caveats, Format, FormatError, Input, Reader, 
 use crate::history::{Client, History, HistoryError, Tags, tag_of};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Operation, Outcome, Value};
 
-/// Files that are open at once: each has a buffer of a frame, 16 KiB and its names.
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::SplitOptions as Division;
+
+/// The most part files that are open at once. Each buffers a frame of 16 KiB and its name table.
 const PARTS_MAX: usize = 128;
 
-/// Names of their folders begin with this and the number of the process.
+/// The prefix of the temporary directory's name, which the process id follows.
 const PREFIX: &str = "ordeal-parts-";
 
-/// How often a part is divided again: 128³ parts of any size are beyond any disk.
+/// The most times that a part is split again. 128³ parts exceed any disk.
 const DEPTH_MAX: u32 = 2;
 
-/// Bytes on the heap beside a text: two counts and what the allocator rounds up to.
+/// The heap overhead of a string: two reference counts and allocator padding.
 const TEXT_BYTES: usize = 32;
 
-/// What an operation takes in memory beside its texts: itself, and what the judge notes of it.
+/// The memory of an operation without its strings, including the checker's data about it.
 const OPERATION_BYTES: usize = size_of::<Operation>() + 128;
 
-/// What a compare, an operation or an answer of a transaction takes in memory, with texts of a few bytes.
+/// The memory of a transaction's guard, operation or result, assuming short strings.
 const TXN_PART_BYTES: usize = 64 + 2 * TEXT_BYTES;
 
-/// A history in files, each with all operations of some keys. They vanish with this.
+/// A history split by key into temporary files, which are deleted on drop.
 #[derive(Debug)]
 pub struct Parts {
     dir: tempfile::TempDir,
     files: Vec<PathBuf>,
-    /// Operations of all parts.
+    /// The total number of operations.
     pub operations: usize,
     /// Warnings about the file.
     pub warnings: Vec<String>,
@@ -48,14 +52,14 @@ pub struct Parts {
 }
 
 /// The arguments of [`Parts::of`].
-pub struct Division<'a> {
-    /// The history.
+pub struct SplitOptions<'a> {
+    /// The history file.
     pub path: &'a Path,
-    /// Its format, or the one that it begins like.
+    /// Its format, or `None` to detect it.
     pub format: Option<Format>,
-    /// Bytes of memory that a part may take.
+    /// The memory limit for one part.
     pub part_bytes: usize,
-    /// Is shown every call before it is written; an error ends it all. `false`: this one is left out.
+    /// A filter that sees each call before it is written. The operation is dropped if it returns `false`.
     pub look: &'a mut dyn FnMut(OpId, &str, &Call) -> bool,
 }
 
@@ -68,31 +72,32 @@ pub fn bytes_in_memory(path: &Path, format: Option<Format>) -> Result<usize, For
 }
 
 impl Parts {
-    /// Divides a file. The parts lie in the folder for temporary files (`TMPDIR`).
+    /// Splits a file into parts in the temporary directory (`TMPDIR`).
     ///
     /// # Errors
-    /// [`FormatError`] of the file, as reading it into memory would give it; or of the parts, when they cannot be written.
-    pub fn of(division: Division<'_>) -> Result<Parts, FormatError> {
-        let Division { path, format, part_bytes, look } = division;
-        Parts::of_input(&Input::new(path, format), part_bytes, look)
+    /// [`FormatError`] if the file is invalid, as when loading it into memory, or if a part cannot be
+    /// written.
+    pub fn of(options: SplitOptions<'_>) -> Result<Parts, FormatError> {
+        let SplitOptions { path, format, part_bytes, look: filter } = options;
+        Parts::of_input(&Input::new(path, format), part_bytes, filter)
     }
 
-    /// Like [`Parts::of`], with the options of an [`Input`]. `look` may see a call more than once.
+    /// Like [`Parts::of`], with the options of an [`Input`]. `filter` may see a call more than once.
     ///
     /// # Errors
     /// See [`Parts::of`].
     pub fn of_input(
         input: &Input,
         part_bytes: usize,
-        look: &mut dyn FnMut(OpId, &str, &Call) -> bool,
+        filter: &mut dyn FnMut(OpId, &str, &Call) -> bool,
     ) -> Result<Parts, FormatError> {
-        input.retrying(|input| Parts::divide(input, part_bytes, look))
+        input.retrying(|input| Parts::split(input, part_bytes, filter))
     }
 
-    fn divide(
+    fn split(
         input: &Input,
         part_bytes: usize,
-        look: &mut dyn FnMut(OpId, &str, &Call) -> bool,
+        filter: &mut dyn FnMut(OpId, &str, &Call) -> bool,
     ) -> Result<Parts, FormatError> {
         let (path, format) = (&input.path, input.format);
         let temporary = std::env::temp_dir();
@@ -109,13 +114,14 @@ impl Parts {
         };
         let count = bytes_in_memory(path, format)?.div_ceil(part_bytes.max(1)).saturating_mul(2);
         let mut reader = Reader::of(input)?;
-        let mut gate = Gate::default();
+        let mut validator = Validator::default();
         let mut files = Files::new(&parts.dir, 0, count)?;
         while let Some(record) = reader.next_record()? {
             let Record::Event(event) = record else { continue };
-            let passed = gate.pass(&event, look);
-            let passed = passed.map_err(|error| reader.impossible(gate.in_full(error, path, format)))?;
-            let Some(part) = passed.map(|key| files.part_of(&key)) else { continue };
+            let validated = validator.validate(&event, filter);
+            let validated =
+                validated.map_err(|error| reader.impossible(validator.refine_error(error, path, format)))?;
+            let Some(part) = validated.map(|key| files.part_of(&key)) else { continue };
             parts.operations += usize::from(matches!(event, Event::Invoke { .. }));
             files.push(part, event)?;
         }
@@ -123,12 +129,12 @@ impl Parts {
         if parts.operations == 0 {
             parts.warnings.push(format!("{}: the history has no operations", path.display()));
         }
-        parts.settle(files, part_bytes, 0)?;
+        parts.keep_or_split(files, part_bytes, 0)?;
         Ok(parts)
     }
 
-    /// Takes files over that are small enough, and divides the others again.
-    fn settle(&mut self, files: Files, part_bytes: usize, depth: u32) -> Result<(), FormatError> {
+    /// Keeps the files that are small enough, and splits the others again.
+    fn keep_or_split(&mut self, files: Files, part_bytes: usize, depth: u32) -> Result<(), FormatError> {
         for Finished { path, bytes, .. } in files.finish()? {
             if bytes <= part_bytes || depth == DEPTH_MAX {
                 self.files.push(path);
@@ -146,30 +152,30 @@ impl Parts {
                         part
                     }
                     Event::Return { op, .. } => {
-                        part_of.remove(op).expect("the gate let a call through first")
+                        part_of.remove(op).expect("every validated return follows its call")
                     }
                 };
                 smaller.push(part, event)?;
             }
             std::fs::remove_file(&path).map_err(|error| io_error(&path, error))?;
-            self.settle(smaller, part_bytes, depth + 1)?;
+            self.keep_or_split(smaller, part_bytes, depth + 1)?;
         }
         Ok(())
     }
 
-    /// How many there are.
+    /// Returns the number of parts.
     #[must_use]
     pub fn len(&self) -> usize {
         self.files.len()
     }
 
-    /// Whether there are none: the history has no operations.
+    /// Whether there are no parts, because the history has no operations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// The operations of one.
+    /// Loads one part.
     ///
     /// # Errors
     /// [`FormatError`], when it cannot be read.
@@ -179,14 +185,14 @@ impl Parts {
     }
 }
 
-/// Removes what processes left that were interrupted: they are gone, and nobody else will.
+/// Removes the temporary directories of processes that no longer exist.
 fn remove_orphans(temporary: &Path) {
     let entries = std::fs::read_dir(temporary).into_iter().flatten().flatten();
     for entry in entries {
         let name = entry.file_name();
         let owner = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split('-').next()?.parse().ok());
         if owner.is_some_and(|owner: u32| !Path::new(&format!("/proc/{owner}")).exists()) {
-            // Of somebody else, perhaps: then it is not ours to remove.
+            // This fails if the directory belongs to another user, which is fine.
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }
@@ -195,11 +201,11 @@ fn remove_orphans(temporary: &Path) {
 /// A part on disk.
 struct Finished {
     path: PathBuf,
-    /// About what it takes in memory.
+    /// Its estimated size in memory.
     bytes: usize,
 }
 
-/// Parts that are being written. Those without an event have no file.
+/// The parts that are being written. A part's file is created with its first event.
 struct Files {
     dir: PathBuf,
     depth: u32,
@@ -212,7 +218,7 @@ impl Files {
             .prefix("part-")
             .tempdir_in(dir.path())
             .map_err(|error| io_error(dir.path(), error))?;
-        // It goes with the folder around it.
+        // The directory is deleted with its parent.
         let open = std::iter::repeat_with(|| None).take(count.clamp(1, PARTS_MAX)).collect();
         Ok(Files { dir: dir.keep(), depth, open })
     }
@@ -225,13 +231,13 @@ impl Files {
     }
 
     fn push(&mut self, part: usize, event: Event) -> Result<(), FormatError> {
-        let place = &mut self.open[part];
-        let (writer, finished) = match place {
+        let slot = &mut self.open[part];
+        let (writer, finished) = match slot {
             Some(open) => open,
             None => {
                 let path = self.dir.join(part.to_string());
                 let writer = BinaryWriter::create(&path, &Header::default())?;
-                place.insert((writer, Finished { path, bytes: 0 }))
+                slot.insert((writer, Finished { path, bytes: 0 }))
             }
         };
         finished.bytes += bytes_of(&event);
@@ -244,7 +250,7 @@ impl Files {
     }
 }
 
-/// About what an event takes in memory.
+/// Estimates the size of an event in memory.
 fn bytes_of(event: &Event) -> usize {
     let text = |text: Option<&Value>| text.map_or(0, |text| text.len() + TEXT_BYTES);
     match event {
@@ -266,9 +272,9 @@ fn bytes_of(event: &Event) -> usize {
     }
 }
 
-/// Lets events through that can follow those before them, as a history in memory takes them in.
+/// Validates a stream of events by the same rules as an in-memory history.
 #[derive(Default)]
-struct Gate {
+struct Validator {
     last: Option<OpId>,
     open: FxHashMap<OpId, Open>,
     clients: FxHashMap<ClientId, Client>,
@@ -278,17 +284,17 @@ struct Gate {
 /// A call that has not returned.
 struct Open {
     client: ClientId,
-    /// `None`: it is left out.
+    /// `None` if the operation is filtered out.
     key: Option<Arc<str>>,
     call: Call,
 }
 
-impl Gate {
-    /// The key of an event that is wanted.
-    fn pass(
+impl Validator {
+    /// Validates an event. Returns its key, or `None` if it is filtered out.
+    fn validate(
         &mut self,
         event: &Event,
-        look: &mut dyn FnMut(OpId, &str, &Call) -> bool,
+        filter: &mut dyn FnMut(OpId, &str, &Call) -> bool,
     ) -> Result<Option<Arc<str>>, HistoryError> {
         match event {
             Event::Invoke { op, client, key, call, time_ns } => {
@@ -302,7 +308,7 @@ impl Gate {
                 }
                 state.advance(*client, *op, *time_ns)?;
                 (state.open, self.last) = (Some(*op), Some(*op));
-                let key = look(*op, key, call).then(|| key.clone());
+                let key = filter(*op, key, call).then(|| key.clone());
                 self.open.insert(*op, Open { client: *client, key: key.clone(), call: call.clone() });
                 Ok(key)
             }
@@ -321,8 +327,9 @@ impl Gate {
         }
     }
 
-    /// What has returned is not remembered: whether a return without a call is a second one is looked up in the file.
-    fn in_full(&self, error: HistoryError, path: &Path, format: Option<Format>) -> HistoryError {
+    /// Completed operations are not kept, so this rereads the file to distinguish a duplicate return from one
+    /// without a call.
+    fn refine_error(&self, error: HistoryError, path: &Path, format: Option<Format>) -> HistoryError {
         let HistoryError::ReturnWithoutCall(op) = error else { return error };
         if self.last.is_none_or(|last| last < op) {
             return error;
@@ -346,12 +353,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_interrupted_process_left_is_removed() {
+    fn directories_of_dead_processes_are_removed() {
         let dir = tempfile::tempdir().expect("a directory");
         let of = |process: u32| dir.path().join(format!("{PREFIX}{process}-x"));
         let (gone, own) = (of(u32::MAX), of(std::process::id()));
-        for folder in [&gone, &own] {
-            std::fs::create_dir_all(folder.join("part-1")).expect("a folder");
+        for directory in [&gone, &own] {
+            std::fs::create_dir_all(directory.join("part-1")).expect("a directory");
         }
         remove_orphans(dir.path());
         assert!(!gone.exists() && own.exists());

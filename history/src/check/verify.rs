@@ -4,41 +4,42 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::check::program_order::Turns;
+use crate::check::program_order::ProgramOrder;
 use crate::models::{Compare, Test, Told, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, Operation, Value, Version};
 
-/// Whether an order, in places of the operations, has every operation that was answered once, and none that failed,
-/// contradicts no time, and gives every answer; the error says what is wrong with it.
+/// Verifies that an order, given as positions in `operations`, contains every completed operation once and no
+/// failed one, respects real time and program order, and yields every result. The error describes the first
+/// violation.
 pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), String> {
     let mut is_placed = vec![false; operations.len()];
     let mut value: Option<Cow<'_, str>> = None;
-    let mut tied = Tied::default();
-    // The latest call so far: what comes behind it must not have returned before it.
+    let mut tag = TagState::default();
+    // The latest invocation so far. No later operation in the order may have returned before it.
     let mut latest_ns = 0;
-    let mut turns = Turns::default();
+    let mut program_order = ProgramOrder::default();
     for &at in order {
         let operation = operations.get(at).ok_or_else(|| format!("there is no operation {at}"))?;
         let id = operation.id;
         if std::mem::replace(&mut is_placed[at], true) {
-            return Err(format!("{id} stands in the order twice"));
+            return Err(format!("{id} appears twice in the order"));
         }
         if operation.is_failed() {
-            return Err(format!("{id} failed, but stands in the order"));
+            return Err(format!("{id} failed, but appears in the order"));
         }
         if operation.answered_ns().is_some_and(|ns| ns < latest_ns) {
-            return Err(format!("{id} returned before one that stands before it was called"));
+            return Err(format!("{id} returned before its predecessor was invoked"));
         }
         latest_ns = latest_ns.max(operation.invoked_ns);
-        if !turns.take(operation, operation.answered_ns()) {
-            return Err(format!("{id} was answered before its client called one that stands before it"));
+        if !program_order.take(operation, operation.answered_ns()) {
+            return Err(format!("{id} violates its client's program order"));
         }
         let is_right = match &operation.call {
-            Call::Txn(txn) => tied.takes_effect(txn, operation.answer()),
-            call => takes_effect(&mut value, call, operation.answer()),
+            Call::Txn(txn) => tag.execute(txn, operation.answer()),
+            call => execute(&mut value, call, operation.answer()),
         };
         if !is_right {
-            return Err(format!("{id} is answered otherwise"));
+            return Err(format!("{id} has the wrong result"));
         }
     }
     let missing =
@@ -46,8 +47,8 @@ pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), 
     missing.map_or(Ok(()), |(operation, _)| Err(format!("{} is missing", operation.id)))
 }
 
-/// Lets a call take effect; false: this is not its answer there.
-fn takes_effect<'a>(value: &mut Option<Cow<'a, str>>, call: &'a Call, answer: Option<&Answer>) -> bool {
+/// Applies a call, and returns whether `answer` is its result in this state.
+fn execute<'a>(value: &mut Option<Cow<'a, str>>, call: &'a Call, answer: Option<&Answer>) -> bool {
     match call {
         Call::Read => match answer {
             Some(Answer::Value(seen)) => seen.as_deref() == value.as_deref(),
@@ -85,9 +86,9 @@ fn takes_effect<'a>(value: &mut Option<Cow<'a, str>>, call: &'a Call, answer: Op
     }
 }
 
-/// Keys under a tag: of each its value and, where an answer told it, its version; else the last one that was told before.
+/// The keys under a tag, each with its value and what is known of its version.
 #[derive(Default)]
-struct Tied<'a>(BTreeMap<&'a str, (String, Known)>);
+struct TagState<'a>(BTreeMap<&'a str, (String, Known)>);
 
 /// What is known of a version.
 #[derive(Clone, Copy)]
@@ -98,7 +99,7 @@ enum Known {
 }
 
 impl Known {
-    /// Of a write behind this one, with the version that its answer told.
+    /// Returns what is known after another write, which reported the version `made`.
     fn then(self, made: Option<Version>) -> Known {
         match (made, self) {
             (Some(made), _) => Known::Exactly(made),
@@ -108,55 +109,54 @@ impl Known {
     }
 }
 
-impl<'a> Tied<'a> {
-    fn takes_effect(&mut self, txn: &'a KeyTxn, answer: Option<&Answer>) -> bool {
+impl<'a> TagState<'a> {
+    fn execute(&mut self, txn: &'a KeyTxn, answer: Option<&Answer>) -> bool {
         let ret = match answer {
             Some(Answer::Txn(ret)) => Some(ret),
             Some(_) => return false,
             None => None,
         };
         let holds = txn.compares.iter().all(|Compare { key, test }| {
-            let there = self.0.get(&**key);
-            let value = there.map(|(value, _)| value.as_str());
+            let current = self.0.get(&**key);
+            let value = current.map(|(value, _)| value.as_str());
             match test {
                 Test::Is(wanted) => value == wanted.as_deref(),
                 Test::IsNot(unwanted) => value != unwanted.as_deref(),
-                Test::HasVersion(wanted) => {
-                    there.is_some_and(|(_, known)| matches!(known, Known::Exactly(it) if it == wanted))
-                }
+                Test::HasVersion(wanted) => current
+                    .is_some_and(|(_, known)| matches!(known, Known::Exactly(exact) if exact == wanted)),
             }
         });
         let ops = if holds { &txn.then } else { &txn.or_else };
         if ret.is_some_and(|ret| ret.succeeded != holds || ret.told.len() != ops.len()) {
             return false;
         }
-        ops.iter().enumerate().all(|(at, op)| self.does(op, ret.map(|ret| &ret.told[at])))
+        ops.iter().enumerate().all(|(at, op)| self.apply(op, ret.map(|ret| &ret.told[at])))
     }
 
-    fn does(&mut self, op: &'a TxnOp<Value, Value>, told: Option<&Told<Value>>) -> bool {
-        let made = match told {
+    fn apply(&mut self, op: &'a TxnOp<Value, Value>, result: Option<&Told<Value>>) -> bool {
+        let made = match result {
             Some(Told::Made(version)) => *version,
             Some(Told::Value(_)) | None => None,
         };
         let is_read = matches!(op, TxnOp::Get(_));
-        if told.is_some_and(|told| matches!(told, Told::Value(_)) != is_read) {
+        if result.is_some_and(|result| matches!(result, Told::Value(_)) != is_read) {
             return false;
         }
         match op {
-            TxnOp::Get(key) => match (told, self.0.get_mut(&**key)) {
+            TxnOp::Get(key) => match (result, self.0.get_mut(&**key)) {
                 (Some(Told::Value(Some((seen, version)))), Some((value, known))) => {
-                    let can_be = version.is_none_or(|version| match *known {
+                    let is_consistent = version.is_none_or(|version| match *known {
                         Known::Nothing => true,
                         Known::Newer(before) => version > before,
-                        Known::Exactly(it) => version == it,
+                        Known::Exactly(exact) => version == exact,
                     });
                     if let (Some(version), Known::Nothing | Known::Newer(_)) = (version, *known) {
                         *known = Known::Exactly(*version);
                     }
-                    **seen == **value && can_be
+                    **seen == **value && is_consistent
                 }
-                (Some(Told::Value(seen)), there) => seen.is_none() && there.is_none(),
-                (Some(Told::Made(_)) | None, _) => told.is_none(),
+                (Some(Told::Value(seen)), current) => seen.is_none() && current.is_none(),
+                (Some(Told::Made(_)) | None, _) => result.is_none(),
             },
             TxnOp::Put(key, new) => {
                 let before = self.0.get(&**key).map_or(Known::Nothing, |(_, known)| *known);
@@ -187,9 +187,9 @@ mod tests {
     use crate::models::key::KeyModel;
     use crate::operation::{Claim, ClientId, OpId, Outcome, Value};
 
-    /// Every answer to every call on every value of a small world: the replayer and the model say the same.
+    /// Compares the replay with the model for every state, call and result over a few values.
     #[test]
-    fn it_believes_in_the_same_store_as_the_model() {
+    fn replay_agrees_with_the_model() {
         let values: Vec<Option<Value>> = vec![None, Some("a".into()), Some("b".into()), Some("ab".into())];
         let texts: Vec<Value> = values.iter().flatten().cloned().collect();
         let mut calls = vec![Call::Read, Call::Delete];
@@ -213,11 +213,7 @@ mod tests {
                         }
                     };
                     let mut value = before.as_deref().map(Cow::Borrowed);
-                    assert_eq!(
-                        takes_effect(&mut value, call, answer),
-                        is_right,
-                        "{before:?} {call:?} {answer:?}"
-                    );
+                    assert_eq!(execute(&mut value, call, answer), is_right, "{before:?} {call:?} {answer:?}");
                     if is_right {
                         assert_eq!(value.as_deref(), model.value.as_deref(), "{before:?} {call:?}");
                     }
@@ -232,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_has_every_answered_operation_once_in_time() {
+    fn invalid_orders_are_rejected() {
         let ok = |ns: u64, answer: Answer| Some((ns, Outcome::Ok(answer, Claim::default())));
         let all = [
             operation(0, Call::Write("a".into()), 0, ok(10, Answer::Done)),
@@ -247,12 +243,12 @@ mod tests {
         };
         check(&[0, 1, 2], Ok(()));
         check(&[0, 1, 2, 3], Ok(()));
-        check(&[1, 0, 2], Err("#2 is answered otherwise"));
-        check(&[0, 1, 3, 2], Err("#2 is answered otherwise"));
-        check(&[0, 2, 1], Err("#2 is answered otherwise"));
-        check(&[0, 3, 1, 2], Err("#1 returned before one that stands before it was called"));
-        check(&[0, 1, 2, 1], Err("#1 stands in the order twice"));
-        check(&[0, 1, 4, 2], Err("#4 failed, but stands in the order"));
+        check(&[1, 0, 2], Err("#2 has the wrong result"));
+        check(&[0, 1, 3, 2], Err("#2 has the wrong result"));
+        check(&[0, 2, 1], Err("#2 has the wrong result"));
+        check(&[0, 3, 1, 2], Err("#1 returned before its predecessor was invoked"));
+        check(&[0, 1, 2, 1], Err("#1 appears twice in the order"));
+        check(&[0, 1, 4, 2], Err("#4 failed, but appears in the order"));
         check(&[0, 1], Err("#2 is missing"));
         check(&[0, 1, 2, 5], Err("there is no operation 5"));
     }

@@ -7,10 +7,10 @@ use crate::check::report::{Anomaly, AnomalyKind, lateness};
 use crate::display::{deed, from_node, left_behind, moment, observed, quoted, shown, sight, span};
 use crate::operation::{Answer, Call, Claim, OpId, Operation, Version, Versions};
 
-/// Broken claims reported for one key. One lost write often breaks many: the first few tell the story.
+/// The most anomalies reported per key. One lost write often causes many, and the first few explain it.
 const PER_KEY_MAX: usize = 5;
 
-/// Looks for claims on one key that cannot all be true; at most one for an operation.
+/// Finds contradictions among the versions reported for one key, at most one per operation.
 pub(crate) fn broken(operations: &[&Operation]) -> Vec<Anomaly> {
     let has_claims =
         |operation: &&Operation| operation.claim().is_some_and(|claim| *claim != Claim::default());
@@ -21,14 +21,14 @@ pub(crate) fn broken(operations: &[&Operation]) -> Vec<Anomaly> {
     let mut found = Vec::new();
     let mut known: HashSet<OpId> = HashSet::new();
     let checks: [(AnomalyKind, Check); 8] = [
-        (AnomalyKind::BrokenClaim, against_itself),
-        (AnomalyKind::BrokenClaim, made_twice),
+        (AnomalyKind::BrokenClaim, replaced_newer),
+        (AnomalyKind::BrokenClaim, duplicate_version),
         (AnomalyKind::LostUpdate, out_of_chain),
-        (AnomalyKind::BrokenClaim, unheard_of),
-        (AnomalyKind::BrokenClaim, other_value),
-        (AnomalyKind::StaleRead, misses),
-        (AnomalyKind::NonMonotonicRead, back_in_time),
-        (AnomalyKind::BrokenClaim, against_time),
+        (AnomalyKind::BrokenClaim, unknown_version),
+        (AnomalyKind::BrokenClaim, value_mismatch),
+        (AnomalyKind::StaleRead, stale_reads),
+        (AnomalyKind::NonMonotonicRead, read_regressions),
+        (AnomalyKind::BrokenClaim, write_regressions),
     ];
     for (kind, check) in checks {
         for (operation, others, sentence) in check(&chain) {
@@ -42,11 +42,11 @@ pub(crate) fn broken(operations: &[&Operation]) -> Vec<Anomaly> {
     found
 }
 
-/// An operation whose claim is broken, those that contradict it, and why.
-type Break<'a> = (&'a Operation, Vec<&'a Operation>, String);
+/// An operation whose reported version is wrong, the operations that contradict it, and a description.
+type Violation<'a> = (&'a Operation, Vec<&'a Operation>, String);
 
-/// Finds all breaks of one sort.
-type Check = for<'a> fn(&Chain<'a>) -> Vec<Break<'a>>;
+/// Finds all violations of one kind.
+type Check = for<'a> fn(&Chain<'a>) -> Vec<Violation<'a>>;
 
 fn anomaly(kind: AnomalyKind, operation: &Operation, others: &[&Operation], sentence: &str) -> Anomaly {
     let preposition = if kind == AnomalyKind::BrokenClaim { "on" } else { "of" };
@@ -60,24 +60,24 @@ fn anomaly(kind: AnomalyKind, operation: &Operation, others: &[&Operation], sent
     }
 }
 
-/// The claims on one key.
+/// The versions reported for one key.
 struct Chain<'a> {
-    /// Acknowledged writes and the version that each made, ascending.
+    /// The acknowledged writes with the versions that they created, by ascending version.
     writes: Vec<(Version, &'a Operation)>,
-    /// Answers and the version that each saw, in the order of the calls. Only those that saw one.
-    sights: Vec<(Version, &'a Operation)>,
-    /// Writes whose version nobody knows: unknown outcome, or acknowledged without a claim.
+    /// The reads and failed compare-and-sets that reported a version, by invocation time.
+    reads: Vec<(Version, &'a Operation)>,
+    /// The writes of unknown version: indeterminate, or acknowledged without one.
     unclaimed: Vec<&'a Operation>,
 }
 
 impl<'a> Chain<'a> {
     fn of(operations: &[&'a Operation]) -> Self {
-        let mut chain = Chain { writes: Vec::new(), sights: Vec::new(), unclaimed: Vec::new() };
+        let mut chain = Chain { writes: Vec::new(), reads: Vec::new(), unclaimed: Vec::new() };
         for &operation in operations {
             let Versions { made, seen, .. } = claims(operation);
             let fails = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
             if matches!(operation.call, Call::Read) || fails {
-                chain.sights.extend(seen.map(|seen| (seen, operation)));
+                chain.reads.extend(seen.map(|seen| (seen, operation)));
             } else if let Some(made) = made {
                 chain.writes.push((made, operation));
             } else if !operation.is_failed() {
@@ -85,11 +85,11 @@ impl<'a> Chain<'a> {
             }
         }
         chain.writes.sort_by_key(|&(made, operation)| (made, operation.id));
-        chain.sights.sort_by_key(|&(_, operation)| (operation.invoked_ns, operation.id));
+        chain.reads.sort_by_key(|&(_, operation)| (operation.invoked_ns, operation.id));
         chain
     }
 
-    /// Whether a delete that nobody knows the version of can have emptied the key before this operation returned.
+    /// Whether a delete of unknown version can have removed the key before this operation returned.
     fn may_be_deleted(&self, before: &Operation) -> bool {
         self.unclaimed
             .iter()
@@ -105,8 +105,8 @@ fn claims(operation: &Operation) -> Versions {
     operation.claim().map(|claim| **claim).unwrap_or_default()
 }
 
-/// A write that replaced a version not older than the one that it made.
-fn against_itself<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
+/// Finds writes that replaced a version not older than their own.
+fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let broken = chain.writes.iter().filter_map(|&(made, write)| {
         let replaced = claims(write).replaced.filter(|&replaced| replaced >= made)?;
         let sentence = format!("{}, says it replaced version {replaced}", acknowledged(write, made));
@@ -115,19 +115,19 @@ fn against_itself<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
     broken.collect()
 }
 
-/// Two writes of one version.
-fn made_twice<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
+/// Finds pairs of writes that created the same version.
+fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let pairs = chain.writes.windows(2).filter(|pair| pair[0].0 == pair[1].0);
-    let told = pairs.map(|pair| {
+    let violations = pairs.map(|pair| {
         let [(made, write), (_, next)] = [pair[0], pair[1]];
-        let sentence = format!("version {made} was made twice, by {} and by {}", deed(write), deed(next));
+        let sentence = format!("version {made} was created twice, by {} and by {}", deed(write), deed(next));
         (next, vec![write], sentence)
     });
-    told.collect()
+    violations.collect()
 }
 
-/// A write that the next one in the chain did not replace: it is lost, whatever is read later.
-fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
+/// Finds writes that the next one in the chain did not replace. They are lost, regardless of later reads.
+fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let mut broken = Vec::new();
     for pair in chain.writes.windows(2) {
         let [(made, write), (next_made, next)] = [pair[0], pair[1]];
@@ -138,13 +138,13 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
         let replaced = claims(next).replaced;
         let says = match replaced {
             Some(replaced) if replaced < made => {
-                let twin = chain
+                let sibling = chain
                     .writes
                     .iter()
                     .map(|&(_, other)| other)
                     .find(|other| other.id != next.id && claims(other).replaced == Some(replaced));
-                match twin.filter(|twin| twin.id != write.id) {
-                    Some(twin) => format!("it replaced {replaced}, which {} had replaced", deed(twin)),
+                match sibling.filter(|sibling| sibling.id != write.id) {
+                    Some(sibling) => format!("it replaced {replaced}, which {} had replaced", deed(sibling)),
                     None => format!("it replaced {replaced}"),
                 }
             }
@@ -158,29 +158,29 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
     broken
 }
 
-/// A version that was replaced or seen, and that nobody can have made.
-fn unheard_of<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
+/// Finds replaced or observed versions that no write can have created.
+fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let is_made = |version: Version| chain.writes.binary_search_by_key(&version, |&(made, _)| made).is_ok();
     let can_be_made =
         |by: &Operation| chain.unclaimed.iter().any(|write| Some(write.invoked_ns) <= by.answered_ns());
     let replaced = chain.writes.iter().filter_map(|&(made, write)| {
         Some((claims(write).replaced?, write, format!("version {made} says it replaced")))
     });
-    let seen = chain.sights.iter().map(|&(seen, read)| (seen, read, format!("{}, as version", sight(read))));
+    let seen = chain.reads.iter().map(|&(seen, read)| (seen, read, format!("{}, as version", sight(read))));
     let named: Vec<(Version, &Operation, String)> = replaced.chain(seen).collect();
-    let unheard = named.into_iter().filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
-    unheard
+    let unknown = named.into_iter().filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
+    unknown
         .map(|(version, by, says)| {
-            (by, Vec::new(), format!("{says} {version}, which no write can have made"))
+            (by, Vec::new(), format!("{says} {version}, which no write can have created"))
         })
         .collect()
 }
 
-/// A read that saw a version with another value than was written with it, or than another had seen.
-fn other_value<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
+/// Finds reads whose value differs from that of the write, or of another read, of the same version.
+fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let made: HashMap<Version, &Operation> = chain.writes.iter().copied().collect();
     let mut first: HashMap<Version, &Operation> = HashMap::new();
-    let broken = chain.sights.iter().filter_map(|&(seen, read)| {
+    let broken = chain.reads.iter().filter_map(|&(seen, read)| {
         let Some(&write) = made.get(&seen) else {
             let value = observed(read)?;
             let other = *first.entry(seen).or_insert(read);
@@ -200,17 +200,17 @@ fn other_value<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
     broken.collect()
 }
 
-/// A read that saw an older version than that of a write acknowledged before it was called: told with the first such
-/// write, after whose acknowledgement it was out of date.
-fn misses<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
-    // For each write the first acknowledgement among those of its version and newer ones.
+/// Finds reads of a version older than a write that was acknowledged before their invocation. Each cites the
+/// first such acknowledgement, which made the version stale.
+fn stale_reads<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
+    // For each write, the earliest acknowledgement of its version or a newer one.
     let mut first_from: Vec<(u64, Version, &Operation)> = Vec::with_capacity(chain.writes.len());
     for &(made, write) in chain.writes.iter().rev() {
         let own = (write.answered_ns().unwrap_or(u64::MAX), made, write);
         first_from.push(first_from.last().copied().filter(|&(ns, ..)| ns <= own.0).unwrap_or(own));
     }
     first_from.reverse();
-    let broken = chain.sights.iter().filter_map(|&(seen, read)| {
+    let broken = chain.reads.iter().filter_map(|&(seen, read)| {
         let newer = chain.writes.partition_point(|&(made, _)| made <= seen);
         let &(acknowledged_ns, made, write) = first_from.get(newer)?;
         let late_ns = read.invoked_ns.checked_sub(acknowledged_ns).filter(|&late_ns| late_ns > 0)?;
@@ -226,63 +226,66 @@ fn misses<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
     broken.collect()
 }
 
-/// A write whose version is not newer than one that had been given to somebody before its call.
-fn against_time<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
-    too_old_ones(chain).filter(|(_, makes)| *makes).map(|(broken, _)| broken).collect()
+/// Finds writes whose version is not newer than one returned before their invocation.
+fn write_regressions<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
+    regressions(chain).filter(|(_, is_write)| *is_write).map(|(broken, _)| broken).collect()
 }
 
-/// A read whose version is older than one that had been seen before its call. (Those that miss a write are stale.)
-fn back_in_time<'a>(chain: &Chain<'a>) -> Vec<Break<'a>> {
-    too_old_ones(chain).filter(|(_, makes)| !makes).map(|(broken, _)| broken).collect()
+/// Finds reads whose version is older than one returned before their invocation. Those that miss an
+/// acknowledged write are reported as stale instead.
+fn read_regressions<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
+    regressions(chain).filter(|(_, is_write)| !is_write).map(|(broken, _)| broken).collect()
 }
 
-/// Both of them, each with whether it makes a version.
-fn too_old_ones<'a>(chain: &Chain<'a>) -> impl Iterator<Item = (Break<'a>, bool)> + use<'a> {
+/// Finds both kinds of version regression, each with whether the operation is a write.
+fn regressions<'a>(chain: &Chain<'a>) -> impl Iterator<Item = (Violation<'a>, bool)> + use<'a> {
     let claimed = || {
         let writes = chain.writes.iter().map(|&(made, write)| (made, write, true));
-        writes.chain(chain.sights.iter().map(|&(seen, read)| (seen, read, false)))
+        writes.chain(chain.reads.iter().map(|&(seen, read)| (seen, read, false)))
     };
     let mut returns: Vec<(u64, Version, &Operation)> = claimed()
         .filter_map(|(version, operation, _)| Some((operation.answered_ns()?, version, operation)))
         .collect();
     returns.sort_by_key(|&(ns, _, operation)| (ns, operation.id));
     let mut calls: Vec<(u64, OpId, Version, &Operation, bool)> = claimed()
-        .map(|(version, operation, makes)| (operation.invoked_ns, operation.id, version, operation, makes))
+        .map(|(version, operation, is_write)| {
+            (operation.invoked_ns, operation.id, version, operation, is_write)
+        })
         .collect();
     calls.sort_by_key(|&(ns, id, ..)| (ns, id));
     let mut returned = returns.into_iter().peekable();
     let mut newest: Option<(Version, &Operation)> = None;
     let mut broken = Vec::new();
-    for (invoked_ns, _, version, operation, makes) in calls {
+    for (invoked_ns, _, version, operation, is_write) in calls {
         while let Some((_, version, earlier)) = returned.next_if(|&(ns, ..)| ns < invoked_ns) {
             newest = newest.filter(|&(newest, _)| newest >= version).or(Some((version, earlier)));
         }
         let Some((known, earlier)) = newest else { continue };
-        let is_right = if makes { version > known } else { version >= known };
+        let is_right = if is_write { version > known } else { version >= known };
         if !is_right {
-            let sentence = too_old(operation, version, makes, earlier, known);
-            broken.push(((operation, vec![earlier], sentence), makes));
+            let sentence = describe_regression(operation, version, is_write, earlier, known);
+            broken.push(((operation, vec![earlier], sentence), is_write));
         }
     }
     broken.into_iter()
 }
 
-fn too_old(
+fn describe_regression(
     operation: &Operation,
     version: Version,
-    makes: bool,
+    is_write: bool,
     earlier: &Operation,
     known: Version,
 ) -> String {
-    let claim = if makes {
+    let claim = if is_write {
         let (at, node) = (moment(operation.invoked_ns), from_node(operation));
-        format!("{} at {at}{node} made version {version}", deed(operation))
+        format!("{} at {at}{node} created version {version}", deed(operation))
     } else {
         format!("{}, as version {version}", sight(operation))
     };
     let returned = moment(earlier.answered_ns().unwrap_or_default());
-    // What had that version: what was seen of it, or what was left behind by who made it. A compare-and-set that failed
-    // saw a value, and left none.
+    // Describe the earlier version by the value that was read or written. A failed compare-and-set only
+    // reads.
     let client = earlier.client;
     let what = match (&earlier.call, observed(earlier)) {
         (Call::Read, Some(seen)) => shown(seen),
@@ -292,5 +295,5 @@ fn too_old(
         (Call::Delete, _) => "a delete".to_owned(),
         (Call::Txn(_), _) => "a transaction".to_owned(),
     };
-    format!("{claim}, although version {known} ({what}) had been given to {client} at {returned}")
+    format!("{claim}, although version {known} ({what}) had been returned to {client} at {returned}")
 }

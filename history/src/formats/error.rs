@@ -11,14 +11,14 @@ use crate::history::HistoryError;
 /// A position in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// In a text: the line, and the byte in it, both from 1.
+    /// A position in a text file. Both numbers start at 1.
     Text {
         /// The line.
         line: usize,
         /// The byte in the line.
         column: usize,
     },
-    /// In a binary file: the byte, from 0.
+    /// A byte offset in a binary file, starting at 0.
     Byte(u64),
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// A file that cannot be read, or not as a history.
+/// A file that is unreadable or not a valid history.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// The file cannot be opened or read.
@@ -48,15 +48,15 @@ pub enum FormatError {
         /// A suggested fix.
         hint: &'static str,
     },
-    /// No format that is known begins like this.
+    /// The format could not be detected.
     #[error("{path}: {detail}\nhint: name its format with --format: {}", crate::formats::Format::NAMES)]
     Unrecognised {
         /// The file.
         path: PathBuf,
-        /// How it begins.
+        /// A description of the start of the file.
         detail: String,
     },
-    /// Something in it cannot be understood.
+    /// The file is malformed.
     #[error("{path}: {place}: {detail}\nhint: {hint}")]
     Damaged {
         /// The file.
@@ -68,7 +68,7 @@ pub enum FormatError {
         /// A suggested fix.
         hint: &'static str,
     },
-    /// An event that cannot follow those before it.
+    /// An event that is inconsistent with the earlier ones.
     #[error("{path}: {place}: {source}\nhint: {}", crate::formats::jsonl::history_hint(.source))]
     Impossible {
         /// The file.
@@ -78,7 +78,7 @@ pub enum FormatError {
         /// The cause.
         source: HistoryError,
     },
-    /// Something that the format to be written cannot say.
+    /// The output format cannot represent the history.
     #[error("{path}: {detail}\nhint: choose another format with --to")]
     Unwritable {
         /// The file to be written.
@@ -86,13 +86,13 @@ pub enum FormatError {
         /// The problem.
         detail: String,
     },
-    /// Our own format has errors of its own.
+    /// An error in Ordeal's JSON Lines format.
     #[error(transparent)]
     Own(#[from] ReadError),
 }
 
 impl FormatError {
-    /// The file that it is about.
+    /// Returns the file that the error refers to.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {
@@ -126,7 +126,7 @@ impl ParseError {
         ParseError::Damaged { place, detail: detail.into(), hint }
     }
 
-    /// A well-formed entry that makes no sense.
+    /// Returns the error for an entry that is well-formed but invalid.
     pub(crate) fn invalid(place: Place, detail: impl Into<String>) -> Self {
         ParseError::at(
             place,

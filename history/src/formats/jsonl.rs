@@ -1,7 +1,7 @@
 //! Ordeal's own format: a header and then one JSON event per line. docs/formats.md specifies it.
 //!
-//! A killed recorder leaves a readable prefix: a torn last line is a warning. Any other damage is an error that
-//! names the file, line and column.
+//! A killed recorder leaves a readable prefix: a torn last line is a warning. Any other damage is an error
+//! that names the file, line and column.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,7 +22,7 @@ pub use crate::recorder::{RecordError, Recorder};
 /// The version of the format that is written. Version 1, which has no transactions, is read as well.
 pub const FORMAT_VERSION: u64 = 2;
 
-/// The one model that there is: a store of keys with text values, all absent at first.
+/// The only model name in a header: a store of keys with string values, all initially absent.
 pub const MODEL: &str = "key-value";
 
 /// The longest line. A fully escaped value of 1 MiB takes 6 MiB, which leaves space for the other fields.
@@ -37,7 +37,7 @@ pub struct Header {
     pub version: u64,
     /// The model; always [`MODEL`].
     pub model: String,
-    /// Whatever the recorder wants to remember: the run, the seed.
+    /// Free-form metadata, such as the run and its seed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<String, String>,
 }
@@ -48,12 +48,12 @@ impl Default for Header {
     }
 }
 
-/// A file that was read.
+/// A history loaded from a file.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// Its first line.
+    /// The header.
     pub header: Header,
-    /// Its operations.
+    /// The operations.
     pub history: History,
     /// Warnings about the file, such as a torn last record.
     pub warnings: Vec<String>,
@@ -72,13 +72,13 @@ pub enum ReadError {
         /// A suggested fix.
         hint: &'static str,
     },
-    /// Nothing in it.
-    #[error("{path}: the file is empty, it has not even a first line\nhint: record the history again")]
+    /// The file is empty.
+    #[error("{path}: the file is empty\nhint: record the history again")]
     Empty {
         /// The file.
         path: PathBuf,
     },
-    /// Not our format.
+    /// The header is not that of an Ordeal history.
     #[error(
         "{path}: line 1, column {column}: not an ordeal history: {detail}\n\
          hint: the first line must be {{\"ordeal-history\":{FORMAT_VERSION},\"model\":\"{MODEL}\"}}"
@@ -91,9 +91,9 @@ pub enum ReadError {
         /// The problem.
         detail: String,
     },
-    /// Our format, in a version that this build does not know.
+    /// The format version is not supported by this build.
     #[error(
-        "{path}: line 1: history format {found}, this build reads 1 to {FORMAT_VERSION}\nhint: use the ordeal that wrote it"
+        "{path}: line 1: history format {found}, this build reads 1 to {FORMAT_VERSION}\nhint: use the version of ordeal that wrote it"
     )]
     UnknownVersion {
         /// The file.
@@ -101,7 +101,7 @@ pub enum ReadError {
         /// Its version.
         found: u64,
     },
-    /// A line that cannot be understood.
+    /// A malformed line.
     #[error("{path}: line {line}, column {column}: {detail}\nhint: {hint}")]
     Damaged {
         /// The file.
@@ -115,7 +115,7 @@ pub enum ReadError {
         /// A suggested fix.
         hint: &'static str,
     },
-    /// A line that is well-formed, but cannot follow those before it.
+    /// A line that is well-formed but inconsistent with the earlier ones.
     #[error("{path}: line {line}, column 1: {source}\nhint: {}", history_hint(.source))]
     Impossible {
         /// The file.
@@ -131,19 +131,19 @@ pub(crate) fn history_hint(error: &HistoryError) -> &'static str {
     match error {
         HistoryError::IdNotAscending { .. } => "number the calls 0, 1, 2, … in the order of the file",
         HistoryError::ClientBusy { .. } => {
-            "a client waits for one call at a time: add the return, with \"unknown\" if nobody knows, or use another client"
+            "a client has one pending call at a time: add its return (\"unknown\" if indeterminate), or use another client"
         }
         HistoryError::ReturnWithoutCall(_) => "add the line with its \"invoke\" before it",
         HistoryError::SecondReturn(_) => "a call returns once: remove one of the two returns",
         HistoryError::TimeBackwards { .. } => "all times must come from one monotonic clock, in nanoseconds",
         HistoryError::NoTag { .. } => {
-            "the key of a transaction is a tag like {b3}; where it is, a0 within it is the key {b3}a0"
+            "the key of a transaction is a tag like {b3}, and a0 in that transaction means the key {b3}a0"
         }
         HistoryError::Mixed { .. } => {
             "write the other calls on this tag as transactions of one operation, or rename the tag of one of them"
         }
         HistoryError::AnswerDoesNotFit(_) => {
-            "a read is answered by {\"value\":…}, a write, append or delete by \"done\", a cas by \"cas_done\" or {\"cas_failed\":…}, a txn by {\"txn\":…}"
+            "a read returns {\"value\":…}; a write, append or delete \"done\"; a cas \"cas_done\" or {\"cas_failed\":…}; a txn {\"txn\":…}"
         }
     }
 }
@@ -151,14 +151,14 @@ pub(crate) fn history_hint(error: &HistoryError) -> &'static str {
 /// Reads a history.
 ///
 /// # Errors
-/// [`ReadError`]; its text names the file and, where there is one, the line and column, and ends with a hint.
+/// [`ReadError`], whose message names the file and any position, and ends with a hint.
 pub fn read_file(path: &Path) -> Result<Loaded, ReadError> {
     let io_error = |source: io::Error| ReadError::Io {
         path: path.to_owned(),
         hint: match source.kind() {
             io::ErrorKind::NotFound => "check the path; a run keeps its history in its own directory",
             io::ErrorKind::PermissionDenied => "make the file readable for this user",
-            _ => "check that it is a plain file on a healthy disk",
+            _ => "check that it is a regular file on a healthy disk",
         },
         source,
     };
@@ -260,35 +260,38 @@ pub(super) fn read_line(
     Ok(!line.is_empty())
 }
 
-/// Just enough of a first line to tell another version from another format.
+/// The version field of a header, which distinguishes an unsupported version from another format.
 #[derive(Deserialize)]
-struct AnyHeader {
+struct VersionOnly {
     #[serde(rename = "ordeal-history")]
     version: u64,
 }
 
 pub(crate) fn header_of(path: &Path, line: &[u8]) -> Result<Header, ReadError> {
-    let not_ours = |column: usize, detail: String| ReadError::NotAHistory {
+    let invalid_header = |column: usize, detail: String| ReadError::NotAHistory {
         path: path.to_owned(),
         column,
         detail: printable(&detail),
     };
     let text = line.strip_suffix(b"\n").unwrap_or(line);
-    let any: AnyHeader =
-        serde_json::from_slice(text).map_err(|error| not_ours(error.column().max(1), words(&error)))?;
+    let any: VersionOnly = serde_json::from_slice(text)
+        .map_err(|error| invalid_header(error.column().max(1), message(&error)))?;
     if !(1..=FORMAT_VERSION).contains(&any.version) {
         return Err(ReadError::UnknownVersion { path: path.to_owned(), found: any.version });
     }
-    let header: Header =
-        serde_json::from_slice(text).map_err(|error| not_ours(error.column().max(1), words(&error)))?;
+    let header: Header = serde_json::from_slice(text)
+        .map_err(|error| invalid_header(error.column().max(1), message(&error)))?;
     if header.model != MODEL {
-        return Err(not_ours(1, format!("the model is `{}`, this build checks `{MODEL}`", header.model)));
+        return Err(invalid_header(
+            1,
+            format!("the model is `{}`, this build checks `{MODEL}`", header.model),
+        ));
     }
     Ok(header)
 }
 
-/// The words of an error of serde_json without its own line and column: the line is always 1 there.
-fn words(error: &serde_json::Error) -> String {
+/// Returns a serde_json error message without its position, whose line is always 1.
+fn message(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(text.clone(), |(before, _)| before.to_owned())
 }
@@ -335,7 +338,7 @@ struct ReturnLine {
     node: Option<String>,
 }
 
-/// The line of an event with its checksum and line end.
+/// Serializes an event as a line with a checksum and a newline.
 pub(crate) fn line_of(event: &Event) -> Vec<u8> {
     let line = match event {
         Event::Invoke { op, client, key, call, time_ns } => Line {
@@ -379,7 +382,7 @@ pub(crate) fn line_of(event: &Event) -> Vec<u8> {
     bytes
 }
 
-/// What a line holds.
+/// The result of parsing a line.
 #[derive(Debug)]
 pub(crate) enum Parsed {
     Blank,
@@ -388,23 +391,23 @@ pub(crate) enum Parsed {
     Damaged { column: usize, detail: String, hint: &'static str },
 }
 
-/// Length of `,"crc":"0a1b2c3d"}`.
+/// The length of `,"crc":"0a1b2c3d"}`.
 const CRC_TAIL_BYTES: usize = 18;
 
 pub(crate) fn parse_line(line: &[u8]) -> Parsed {
-    let (text, is_whole) = match line.strip_suffix(b"\n") {
+    let (text, is_terminated) = match line.strip_suffix(b"\n") {
         Some(text) => (text.trim_ascii_end(), true),
-        // A power failure can leave a tail of zeros where the rest of the record was to be.
+        // A power failure can leave zeros in place of the rest of the record.
         None => (line.strip_suffix(b"\0").map_or(line, trim_zeros), false),
     };
     if text.trim_ascii().is_empty() {
-        return if text.len() == line.len() || is_whole { Parsed::Blank } else { Parsed::Torn };
+        return if text.len() == line.len() || is_terminated { Parsed::Blank } else { Parsed::Torn };
     }
     let parsed: Line = match serde_json::from_slice(text) {
         Ok(parsed) => parsed,
-        Err(error) if error.is_eof() && !is_whole => return Parsed::Torn,
+        Err(error) if error.is_eof() && !is_terminated => return Parsed::Torn,
         Err(error) => {
-            return damaged(error.column().max(1), words(&error), "restore the file, or remove the line");
+            return damaged(error.column().max(1), message(&error), "restore the file, or remove the line");
         }
     };
     if let Some(crc) = &parsed.crc {

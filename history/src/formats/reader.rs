@@ -56,7 +56,8 @@ pub fn collect(reader: Reader) -> Result<Imported, FormatError> {
 }
 
 impl Reader {
-    /// Opens a file, or the directory of a Jepsen test or an etcd report. Detects the format unless it is given.
+    /// Opens a file, or the directory of a Jepsen test or an etcd report. Detects the format unless it is
+    /// given.
     ///
     /// # Errors
     /// If the file is unreadable or its format unknown.

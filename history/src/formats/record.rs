@@ -14,7 +14,7 @@ pub enum Record {
 /// A nemesis entry. Its fields are EDN texts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FaultNote {
-    /// When, in nanoseconds since the start of the recording.
+    /// The time in nanoseconds since the start of the recording.
     pub time_ns: u64,
     /// The process, usually `:nemesis`.
     pub process: String,
@@ -25,7 +25,7 @@ pub struct FaultNote {
 }
 
 impl Record {
-    /// When, in nanoseconds since the start of the recording.
+    /// Returns the time in nanoseconds since the start of the recording.
     #[must_use]
     pub fn time_ns(&self) -> u64 {
         match self {

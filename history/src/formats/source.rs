@@ -5,22 +5,22 @@ use super::jsonl::Header;
 use super::record::{FaultNote, Record};
 use crate::history::{HistoryBuilder, HistoryError};
 
-/// Why a file could not be taken into a history.
+/// The reason why a file could not be loaded into a history.
 pub(crate) enum Halt {
-    /// It is damaged.
+    /// The file is unreadable or malformed.
     Parse(ParseError),
-    /// The record that was handed out last cannot follow those before it.
+    /// The last record is inconsistent with the earlier ones.
     Impossible(HistoryError),
 }
 
 /// A file that is read record by record.
 pub(crate) trait Source {
-    /// The next record; `None` at the end.
+    /// Returns the next record, or `None` at the end.
     fn next(&mut self) -> Result<Option<Record>, ParseError>;
 
     /// Adds all remaining events to a history, and the faults to a list.
     fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
-        // Not in `formats`: here the loop knows whose `next` it calls.
+        // As a trait method, this loop calls `next` without dynamic dispatch.
         while let Some(record) = self.next().map_err(Halt::Parse)? {
             record.add_to(builder, faults)?;
         }
@@ -73,7 +73,8 @@ pub struct Caveats {
 }
 
 impl Caveats {
-    /// Returns the timestamp in the file for a time that may have been adjusted to follow the order of the lines.
+    /// Returns the timestamp in the file for a time that may have been adjusted to follow the order of the
+    /// lines.
     #[must_use]
     pub fn written_ns(&self, time_ns: u64) -> u64 {
         let found = self.written_times.binary_search_by_key(&time_ns, |times| times.0);

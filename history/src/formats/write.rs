@@ -17,12 +17,12 @@ use super::record::Record;
 pub struct Writer {
     path: PathBuf,
     target: Target,
-    left_out: usize,
+    skipped_faults: usize,
     lines: usize,
 }
 
 enum Target {
-    Own(BufWriter<File>),
+    Jsonl(BufWriter<File>),
     Binary(BinaryWriter),
     Foreign { file: BufWriter<File>, order: InOrder, export: Export },
 }
@@ -31,7 +31,7 @@ impl Writer {
     /// Creates the file, which must not exist yet.
     ///
     /// # Errors
-    /// [`FormatError`], also where the format can only be read.
+    /// [`FormatError`] if the file cannot be created or the format is read-only.
     pub fn create(path: &Path, format: Format, header: &Header) -> Result<Self, FormatError> {
         let target = match Shape::of(format) {
             _ if format == Format::Binary => Target::Binary(BinaryWriter::create(path, header)?),
@@ -41,7 +41,7 @@ impl Writer {
                     .map_err(|error| io_error(path, std::io::Error::from(error)))?;
                 line.push(b'\n');
                 file.write_all(&line).map_err(|error| io_error(path, error))?;
-                Target::Own(file)
+                Target::Jsonl(file)
             }
             Some(shape) => {
                 Target::Foreign { file: create(path)?, order: InOrder::default(), export: Export::new(shape) }
@@ -51,7 +51,7 @@ impl Writer {
                 return Err(FormatError::Unwritable { path: path.to_owned(), detail });
             }
         };
-        Ok(Writer { path: path.to_owned(), target, left_out: 0, lines: 0 })
+        Ok(Writer { path: path.to_owned(), target, skipped_faults: 0, lines: 0 })
     }
 
     /// Adds a record.
@@ -61,10 +61,10 @@ impl Writer {
     pub fn push(&mut self, record: Record) -> Result<(), FormatError> {
         let io = |error| io_error(&self.path, error);
         match &mut self.target {
-            Target::Own(file) => match record {
+            Target::Jsonl(file) => match record {
                 Record::Event(event) => file.write_all(&line_of(&event)).map_err(io),
                 Record::Fault(_) => {
-                    self.left_out += 1;
+                    self.skipped_faults += 1;
                     Ok(())
                 }
             },
@@ -107,7 +107,7 @@ impl Writer {
         }
         let io = |error| io_error(&self.path, error);
         match &mut self.target {
-            Target::Own(file) => {
+            Target::Jsonl(file) => {
                 file.flush().map_err(io)?;
                 file.get_ref().sync_all().map_err(io)?;
             }
@@ -118,9 +118,10 @@ impl Writer {
                 file.get_ref().sync_all().map_err(io)?;
             }
         }
-        let left_out = (self.left_out > 0)
-            .then(|| format!("{} faults are left out: this format has no place for them", self.left_out));
-        Ok(left_out.into_iter().collect())
+        let skipped_faults = (self.skipped_faults > 0).then(|| {
+            format!("{} faults are left out: this format has no place for them", self.skipped_faults)
+        });
+        Ok(skipped_faults.into_iter().collect())
     }
 }
 

@@ -4,14 +4,14 @@ use rustc_hash::FxHashMap;
 
 use super::{Model, Trace};
 
-/// Operations that ask the same and are answered the same.
+/// Operations with the same call and the same result.
 pub(super) struct Class<M: Model> {
     pub(super) op: M::Op,
-    /// `None`: never answered.
+    /// `None` if the operation never completed.
     pub(super) ret: Option<M::Ret>,
     pub(super) is_pure: bool,
     pub(super) is_blind: bool,
-    /// Blind, or at least answered the same whatever was there.
+    /// Whether the result is independent of the state. Every blind operation is quiet.
     pub(super) is_quiet: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Classes<'a, M: Model> {
 }
 
 impl<'a, M: Model> Classes<'a, M> {
-    /// With the operations of the trace, as they are.
+    /// Returns the classes of a trace, and each operation as a member of its class.
     pub(super) fn of(initial: &'a M, trace: &'a Trace<M>) -> (Self, Vec<Member>) {
         let mut classes = Classes { all: Vec::new(), numbers: FxHashMap::default(), initial };
         let member = |entry: &'a super::Entry<M::Op, M::Ret>| Member {
@@ -43,12 +43,12 @@ impl<'a, M: Model> Classes<'a, M> {
         (classes, members)
     }
 
-    /// The class of an operation with this answer.
+    /// Returns the class of an operation with this result, creating it if necessary.
     pub(super) fn number(&mut self, op: &'a M::Op, ret: Option<&'a M::Ret>) -> usize {
         if let Some(&number) = self.numbers.get(&(op, ret)) {
             return number;
         }
-        // A quiet one with a wrong answer has it wrong in every state.
+        // If the result of a quiet operation is wrong in one state, it is wrong in all.
         let is_right = self.initial.step(op, ret).is_some();
         let is_blind = M::is_blind(op) && is_right;
         let is_quiet = is_blind || (M::is_quiet(op) && is_right);

@@ -8,28 +8,28 @@
 //! one was linearized since its call: it can be placed, unobserved, just before that one. Absorbable
 //! therefore dominates done.
 
-use std::collections::hash_map::Entry as Place;
+use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-/// No configuration, no step.
-pub(super) const NOTHING: u32 = u32::MAX;
+/// The null index of a configuration or a step.
+pub(super) const NULL: u32 = u32::MAX;
 
-/// Up to so many configurations are compared one by one; beyond, through tables.
+/// The largest set that is scanned linearly. Larger sets are indexed by hash tables.
 const LINEAR_MAX: usize = 8;
 
-/// With so many others of the same state one is compared, the newest first. Not to find the one that can do more costs
-/// time, never truth.
+/// The number of configurations with the same state that a new one is compared with, newest first. Missing a
+/// dominating configuration costs time but not correctness.
 const COMPARED_MAX: usize = 64;
 
-/// Bytes of a configuration beside its words: its item, its places in two tables, and that among those to be looked at.
+/// The memory overhead of a configuration: its item, two hash table entries and a work queue entry.
 const ITEM_BYTES: usize = size_of::<Item>() + 64;
 
-/// Reads the words of a configuration.
+/// The layout of a configuration's words.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
-    /// Words of a set of slots.
+    /// The number of words in a slot bitset.
     pub(super) words: usize,
 }
 
@@ -58,7 +58,7 @@ impl Shape {
         self.absorbable(config)[slot / 64] & 1 << (slot % 64) != 0
     }
 
-    /// Puts an operation into the order.
+    /// Marks the operation in `slot` as linearized.
     pub(super) fn set_done(self, config: &mut [u64], slot: usize) {
         let (word, bit) = (1 + slot / 64, 1 << (slot % 64));
         config[word] |= bit;
@@ -72,26 +72,26 @@ impl Shape {
         config[word + self.words] &= !bit;
     }
 
-    /// A blind operation was put into the order: those that are pending can hide behind it.
+    /// Makes all pending quiet operations absorbable, after a blind operation was linearized.
     pub(super) fn absorb(self, config: &mut [u64], quiet_slots: &[u64]) {
         for (word, &slots) in quiet_slots.iter().enumerate() {
             config[1 + self.words + word] |= slots & !config[1 + word];
         }
     }
 
-    /// How many of an optional class are used.
+    /// Returns the number of linearized operations of an optional class.
     pub(super) fn count_used(self, config: &[u64], optional: usize) -> usize {
         let used = self.used(config);
-        let place = used.binary_search_by_key(&(optional as u64), |pair| pair >> 32);
-        place.map_or(0, |at| usize::try_from(used[at] & u64::from(u32::MAX)).expect("a count of operations"))
+        let entry = used.binary_search_by_key(&(optional as u64), |pair| pair >> 32);
+        entry.map_or(0, |at| usize::try_from(used[at] & u64::from(u32::MAX)).expect("a count of operations"))
     }
 
-    /// How many optional operations are used.
+    /// Returns the total number of linearized optional operations.
     pub(super) fn count_all_used(self, config: &[u64]) -> u64 {
         self.used(config).iter().map(|pair| pair & u64::from(u32::MAX)).sum()
     }
 
-    /// Uses one more of an optional class.
+    /// Counts one more linearized operation of an optional class.
     pub(super) fn use_one(self, config: &mut Vec<u64>, optional: usize) {
         let class = optional as u64;
         match self.used(config).binary_search_by_key(&class, |pair| pair >> 32) {
@@ -100,16 +100,16 @@ impl Shape {
         }
     }
 
-    /// Whether whatever can come after the second can come after the first as well. Both have the same state.
-    fn covers(self, more: &[u64], less: &[u64]) -> bool {
+    /// Whether every continuation of `less` is also one of `more`. Both must have the same state.
+    fn dominates(self, more: &[u64], less: &[u64]) -> bool {
         for word in 1..=self.words {
             let (done, absorbable) = (more[word], more[word + self.words]);
             let (less_done, less_absorbable) = (less[word], less[word + self.words]);
-            // Absorbable covers everything, done and pending cover themselves.
-            let is_covered = less_absorbable & !absorbable == 0
+            // Absorbable dominates every status. Done and pending dominate only themselves.
+            let is_dominated = less_absorbable & !absorbable == 0
                 && less_done & !(done | absorbable) == 0
                 && done & !less_done == 0;
-            if !is_covered {
+            if !is_dominated {
                 return false;
             }
         }
@@ -128,21 +128,21 @@ struct Item {
     end: u32,
     /// The last step of the order that led here.
     trail: u32,
-    /// The item of the same state, and of the same hash, before this one.
+    /// The previous item with the same state, and the previous one with the same hash.
     same_state: u32,
     same_hash: u32,
     /// See [`Configs::insert`].
     is_idle: bool,
-    is_covered: bool,
-    is_looked_at: bool,
+    is_dominated: bool,
+    is_expanded: bool,
 }
 
-/// Configurations at one moment, none of which is known to be covered by another that was there before it.
+/// The configurations of one level. None is known to be dominated by an earlier one.
 #[derive(Debug, Default)]
 pub(super) struct Configs {
     cells: Vec<u64>,
     items: Vec<Item>,
-    /// The newest item of each state, and of each hash; filled when there are more than a few.
+    /// The newest item for each state and for each hash. Filled only above `LINEAR_MAX` items.
     by_state: FxHashMap<u32, u32>,
     by_hash: FxHashMap<u64, u32>,
 }
@@ -161,17 +161,17 @@ impl Configs {
         self.items[id as usize].trail = trail;
     }
 
-    /// Whether it is to be looked at: it was not yet, and none that came later can do all that it can.
-    pub(super) fn is_due(&self, id: u32) -> bool {
+    /// Whether a configuration still needs expanding: it is neither expanded nor dominated by a later one.
+    pub(super) fn needs_expanding(&self, id: u32) -> bool {
         let item = &self.items[id as usize];
-        !item.is_looked_at && !item.is_covered
+        !item.is_expanded && !item.is_dominated
     }
 
-    pub(super) fn set_looked_at(&mut self, id: u32) {
-        self.items[id as usize].is_looked_at = true;
+    pub(super) fn set_expanded(&mut self, id: u32) {
+        self.items[id as usize].is_expanded = true;
     }
 
-    /// Whether this one may go on only in some ways, as it was said when it was put in.
+    /// Whether a configuration was inserted as idle. See [`Configs::insert`].
     pub(super) fn is_idle(&self, id: u32) -> bool {
         self.items[id as usize].is_idle
     }
@@ -187,8 +187,8 @@ impl Configs {
         self.cells.len() * 8 + self.items.len() * ITEM_BYTES
     }
 
-    /// Puts one in, unless another is known to cover it; those that it covers are marked. An idle one may go on only in
-    /// some ways, so it covers none but idle ones.
+    /// Inserts a configuration unless a known one dominates it, and marks those that it dominates. An idle
+    /// configuration has restricted continuations, so it dominates only other idle ones.
     pub(super) fn insert(&mut self, shape: Shape, config: &[u64], is_idle: bool) -> Option<u32> {
         let state = Shape::state(config);
         let has_tables = self.items.len() > LINEAR_MAX;
@@ -196,26 +196,26 @@ impl Configs {
         if has_tables && self.has_equal(config, hash, is_idle) {
             return None;
         }
-        let newest = self.items.len().checked_sub(1).map_or(NOTHING, index);
-        let mut at = if has_tables { self.by_state.get(&state).copied().unwrap_or(NOTHING) } else { newest };
+        let newest = self.items.len().checked_sub(1).map_or(NULL, index);
+        let mut at = if has_tables { self.by_state.get(&state).copied().unwrap_or(NULL) } else { newest };
         for _ in 0..COMPARED_MAX {
             let Some(&item) = self.items.get(at as usize) else { break };
             let other = &self.cells[item.begin as usize..item.end as usize];
             if other[0] == config[0] {
-                if (!item.is_idle || is_idle) && shape.covers(other, config) {
+                if (!item.is_idle || is_idle) && shape.dominates(other, config) {
                     return None;
                 }
-                if (!is_idle || item.is_idle) && shape.covers(config, other) {
-                    self.items[at as usize].is_covered = true;
+                if (!is_idle || item.is_idle) && shape.dominates(config, other) {
+                    self.items[at as usize].is_dominated = true;
                 }
             }
-            at = if has_tables { item.same_state } else { at.checked_sub(1).unwrap_or(NOTHING) };
+            at = if has_tables { item.same_state } else { at.checked_sub(1).unwrap_or(NULL) };
         }
         Some(self.push(config, is_idle))
     }
 
     fn has_equal(&self, config: &[u64], hash: u64, is_idle: bool) -> bool {
-        let mut at = self.by_hash.get(&hash).copied().unwrap_or(NOTHING);
+        let mut at = self.by_hash.get(&hash).copied().unwrap_or(NULL);
         while let Some(item) = self.items.get(at as usize) {
             if (!item.is_idle || is_idle) && self.config(at) == config {
                 return true;
@@ -230,28 +230,28 @@ impl Configs {
         let begin = index(self.cells.len());
         self.cells.extend_from_slice(config);
         let end = index(self.cells.len());
-        let (same_state, same_hash) = (NOTHING, NOTHING);
+        let (same_state, same_hash) = (NULL, NULL);
         let item = Item {
             begin,
             end,
-            trail: NOTHING,
+            trail: NULL,
             same_state,
             same_hash,
             is_idle,
-            is_covered: false,
-            is_looked_at: false,
+            is_dominated: false,
+            is_expanded: false,
         };
         self.items.push(item);
         match self.items.len() {
             0..=LINEAR_MAX => {}
-            count if count == LINEAR_MAX + 1 => (0..=id).for_each(|id| self.note(id)),
-            _ => self.note(id),
+            count if count == LINEAR_MAX + 1 => (0..=id).for_each(|id| self.add_to_tables(id)),
+            _ => self.add_to_tables(id),
         }
         id
     }
 
-    /// Enters an item into the tables.
-    fn note(&mut self, id: u32) {
+    /// Adds an item to the hash tables.
+    fn add_to_tables(&mut self, id: u32) {
         let hash = FxBuildHasher.hash_one(self.config(id));
         let state = Shape::state(self.config(id));
         let item = &mut self.items[id as usize];
@@ -260,16 +260,16 @@ impl Configs {
     }
 }
 
-fn replace<K>(place: Place<'_, K, u32>, id: u32) -> u32 {
-    match place {
-        Place::Occupied(mut place) => place.insert(id),
-        Place::Vacant(place) => {
-            place.insert(id);
-            NOTHING
+fn replace<K>(entry: Entry<'_, K, u32>, id: u32) -> u32 {
+    match entry {
+        Entry::Occupied(mut entry) => entry.insert(id),
+        Entry::Vacant(entry) => {
+            entry.insert(id);
+            NULL
         }
     }
 }
 
 fn index(count: usize) -> u32 {
-    u32::try_from(count).expect("4 G of anything is beyond any memory limit")
+    u32::try_from(count).expect("the memory limit keeps counts below 2^32")
 }

@@ -4,8 +4,8 @@
 //! * Among equal optional operations, the earliest is used first (see `plan`). One that changes nothing is
 //!   skipped, unless it is blind and makes another one absorbable.
 //! * An optional operation is skipped if it leads to a state that nothing observes
-//!   ([`Sights`](super::Sights)). A required quiet one that does so waits until its return, since it can be
-//!   absorbed later.
+//!   ([`ObservedStates`](super::ObservedStates)). A required quiet one that does so waits until its return,
+//!   since it can be absorbed later.
 //! * A blind operation is not tried directly after an unobserved quiet one: leaving that one out, or
 //!   absorbable, is at least as good.
 //! * An operation is linearized only when it returns or is needed by one that does.
@@ -16,30 +16,33 @@ use super::plan::{NONE, slots_of};
 use super::search::{ABSORBED, Search};
 use super::{Limit, Model};
 
-/// A configuration that is looked at.
+/// A configuration that is being expanded.
 pub(super) struct Node {
     pub(super) level: usize,
     pub(super) config: Vec<u64>,
     /// The last step of its order.
     pub(super) trail: u32,
-    /// Whether its last step was a quiet operation that nobody made use of.
+    /// Whether its last step was a quiet operation whose effect was not observed.
     pub(super) is_idle: bool,
 }
 
-/// The configuration that is being made, and its steps since the node that it is made from.
+/// The successor configuration under construction, with the steps that lead to it from its parent.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) config: Vec<u64>,
     pub(super) steps: Vec<u32>,
 }
 
-/// What may come next: its place in the order of the calls, the operation, and its optional class if it is of one.
+/// A candidate for the next step: its rank by invocation, the operation, and its optional class if it has
+/// one.
 pub(super) type Choice = (u32, u32, Option<usize>);
 
 impl<M: Model> Search<'_, M> {
-    /// Everything that may come next. Those that were called first are put in last, as the newest configurations are looked at
-    /// first: operations mostly take effect in the order of their calls, also those that never returned. Returns the last step of
-    /// an order of all operations, if one was found.
+    /// Generates all successors of a node. Returns the last step of a complete linearization, if one is
+    /// found.
+    ///
+    /// The operations that were invoked first are inserted last, because the newest configuration is expanded
+    /// first. Operations usually take effect in invocation order, even those that never return.
     pub(super) fn expand(&mut self, node: &Node) -> Result<Option<u32>, Limit> {
         self.window.move_to(self.plan, node.level);
         let mut choices = std::mem::take(&mut self.choices);
@@ -58,7 +61,7 @@ impl<M: Model> Search<'_, M> {
         }
         choices.sort_unstable_by(|one, other| other.cmp(one));
         for (_, operation, optional) in choices.drain(..) {
-            if let Some(found) = self.put_in(node, operation, optional)? {
+            if let Some(found) = self.linearize(node, operation, optional)? {
                 return Ok(Some(found));
             }
         }
@@ -66,8 +69,13 @@ impl<M: Model> Search<'_, M> {
         Ok(None)
     }
 
-    /// Puts one more operation in.
-    fn put_in(&mut self, node: &Node, operation: u32, optional: Option<usize>) -> Result<Option<u32>, Limit> {
+    /// Generates the successor in which `operation` is linearized next.
+    fn linearize(
+        &mut self,
+        node: &Node,
+        operation: u32,
+        optional: Option<usize>,
+    ) -> Result<Option<u32>, Limit> {
         let class = self.plan.class_of[operation as usize];
         let (is_blind, is_quiet) = (self.plan.classes[class].is_blind, self.plan.classes[class].is_quiet);
         if is_blind && node.is_idle {
@@ -76,11 +84,11 @@ impl<M: Model> Search<'_, M> {
         self.tick()?;
         let state = Shape::state(&node.config);
         let Some(next) = self.states.step(state, class, self.plan.classes) else { return Ok(None) };
-        if optional.is_some() && next == state && !(is_blind && self.hides_more(&node.config)) {
+        if optional.is_some() && next == state && !(is_blind && self.absorbs_more(&node.config)) {
             return Ok(None);
         }
-        let is_due = operation == self.plan.levels[node.level].target;
-        if (optional.is_some() || is_quiet && !is_due) && self.states.is_of_no_use(state, next) {
+        let is_returning = operation == self.plan.levels[node.level].target;
+        if (optional.is_some() || is_quiet && !is_returning) && self.states.is_irrelevant(state, next) {
             return Ok(None);
         }
         self.draft.config.clear();
@@ -96,7 +104,7 @@ impl<M: Model> Search<'_, M> {
             self.shape.absorb(&mut self.draft.config, &self.window.quiet_slots);
         }
         if next != state {
-            self.settle_all()?;
+            self.try_all_pure()?;
         }
         let slot = self.plan.slot_of[self.plan.levels[node.level].target as usize];
         if self.shape.is_done(&self.draft.config, slot) {
@@ -108,14 +116,15 @@ impl<M: Model> Search<'_, M> {
         Ok(None)
     }
 
-    /// The draft comes to a level: what was called since the level before may be put in, and the operation that returns may be
-    /// in the order already. Returns the last step of an order of all operations, if the draft has them all.
+    /// Advances the draft to `level`, and further while the returning operation is already linearized. Newly
+    /// invoked pure operations are linearized on the way. Returns the last step if the linearization is
+    /// complete.
     pub(super) fn arrive(&mut self, level: usize, trail: u32) -> Result<Option<u32>, Limit> {
         let plan = self.plan;
         for level in level..plan.levels.len() {
             for &operation in &plan.calls[plan.calls_begin(level)..plan.levels[level].calls_end] {
                 if plan.classes[plan.class_of[operation as usize]].is_pure {
-                    self.settle(operation)?;
+                    self.try_pure(operation)?;
                 }
             }
             let target = plan.levels[level].target;
@@ -126,7 +135,7 @@ impl<M: Model> Search<'_, M> {
                 if !self.shape.is_absorbable(&self.draft.config, slot) {
                     return Ok(None);
                 }
-                // It may also have been right before the last blind one, where nobody saw it.
+                // The operation can also be placed, unobserved, just before the last blind one.
                 self.draft.steps.push(target | ABSORBED);
             }
             self.shape.clear(&mut self.draft.config, slot);
@@ -134,8 +143,8 @@ impl<M: Model> Search<'_, M> {
         Ok(Some(self.steps_taken(trail)))
     }
 
-    /// Puts a pure operation into the draft, if its answer is right there.
-    fn settle(&mut self, operation: u32) -> Result<(), Limit> {
+    /// Linearizes a pure operation if its result matches the draft's state.
+    fn try_pure(&mut self, operation: u32) -> Result<(), Limit> {
         self.tick()?;
         let state = Shape::state(&self.draft.config);
         let class = self.plan.class_of[operation as usize];
@@ -146,21 +155,21 @@ impl<M: Model> Search<'_, M> {
         Ok(())
     }
 
-    /// Whether a blind operation would make one absorbable that is not.
-    fn hides_more(&self, config: &[u64]) -> bool {
+    /// Whether a blind operation would make another operation absorbable.
+    fn absorbs_more(&self, config: &[u64]) -> bool {
         let (done, absorbable) = (self.shape.done(config), self.shape.absorbable(config));
         let slots = self.window.quiet_slots.iter().zip(done).zip(absorbable);
         slots.into_iter().any(|((slots, done), absorbable)| slots & !done & !absorbable != 0)
     }
 
-    /// Puts every pending pure operation into the draft whose answer is right there.
-    fn settle_all(&mut self) -> Result<(), Limit> {
+    /// Linearizes every pending pure operation whose result matches the draft's state.
+    fn try_all_pure(&mut self) -> Result<(), Limit> {
         for word in 0..self.shape.words {
             let pending = self.window.pure_slots[word] & !self.shape.done(&self.draft.config)[word];
             for bit in slots_of([pending]) {
                 let operation = self.window.operation[word * 64 + bit];
-                assert!(operation != NONE, "a slot that is taken has an operation");
-                self.settle(operation)?;
+                assert!(operation != NONE, "an occupied slot has an operation");
+                self.try_pure(operation)?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 //!   nondeterministic one.
 //! * [`Entry`] is an operation with its times.
 //! * [`decide`] searches by just-in-time linearization (Lowe, "Testing for linearizability", 2017).
-//! * [`replay`] verifies an order, [`all_orders`] is brute force, and [`smallest_core`] minimizes a
+//! * [`replay`] verifies an order, [`all_orders`] is brute force, and [`minimize()`] minimizes a
 //!   counterexample.
 
 mod brute;
@@ -28,10 +28,14 @@ use std::time::Instant;
 use stateright::semantics::SequentialSpec;
 
 pub use self::brute::{all_orders, replay};
-pub use self::minimize::{Core, smallest_core};
+pub use self::minimize::{Counterexample, minimize};
 pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{Counterexample as Core, ObservedStates as Sights, minimize::minimize as smallest_core};
 
 /// The hash map of the crate's internal tables. It does not resist chosen keys.
 pub(crate) mod fast_hash {
@@ -45,11 +49,12 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
     /// The result of an operation.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
 
-    /// The state after an operation, if this can be its answer; without an answer: if it can take effect at all.
+    /// Returns the state after an operation, or `None` if it cannot return `ret` in this state. Without
+    /// `ret`, any result is accepted, and `None` means that the operation cannot take effect.
     fn step(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self>;
 
-    /// Whether an operation with this answer leaves every state as it is in which the answer is right. An operation that
-    /// never returned and is pure with any answer is of no consequence.
+    /// Whether an operation with this result leaves the state unchanged wherever the result is valid. A pure
+    /// operation that never returned is ignored.
     #[must_use]
     fn is_pure(_op: &Self::Op, _ret: Option<&Self::Ret>) -> bool {
         false
@@ -76,18 +81,20 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
 
     /// Returns the states that the results in a trace distinguish, if the model can determine them.
     #[must_use]
-    fn sights(_trace: &Trace<Self>) -> Option<Sights<Self>> {
+    fn sights(_trace: &Trace<Self>) -> Option<ObservedStates<Self>> {
         None
     }
 
-    /// Whether one of these states, which ascend, is this one or can follow from it without a blind operation between.
+    /// Whether one of `states`, which are sorted, equals this state or is reachable from it without a blind
+    /// operation.
     #[must_use]
     fn leads_to_any(&self, _states: &[Self]) -> bool {
         true
     }
 
-    /// Decides a trace that starts from this state, where it is of a kind that needs no search: an order that explains all
-    /// answers, as places in the trace, or the operation to blame for that there is none. `None`: it is of no such kind.
+    /// A fast path that decides a trace from this state without a search. Returns a linearization as
+    /// positions in the trace, or the operation to blame if there is none. Returns `None` if the fast path
+    /// does not apply.
     #[must_use]
     fn at_once(&self, _trace: &Trace<Self>) -> Option<Result<Vec<usize>, usize>> {
         None
@@ -100,7 +107,7 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
         None
     }
 
-    /// Bytes that a state has on the heap, for the memory budget.
+    /// Returns the heap size of a state, for the memory budget.
     #[must_use]
     fn heap_bytes(&self) -> usize {
         0
@@ -109,15 +116,16 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
 
 /// The states that the results in a trace distinguish.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sights<M> {
+pub struct ObservedStates<M> {
     /// The states that some operation observes, in ascending order. All states that lead to none of them are
-    /// equivalent, and admit only quiet operations and those that deny other states.
+    /// equivalent, and admit only quiet operations and those that rule out other states.
     pub told: Vec<M>,
-    /// Those of them that some answer merely denies, ascending: it can be given in every other state.
+    /// The subset that some result only rules out, in ascending order. Such a result is valid in every other
+    /// state.
     pub denied: Vec<M>,
 }
 
-/// Any stateright specification as a model, without the short cuts that a model of its own can offer.
+/// Adapts a stateright specification to [`Model`], without any of the trait's optional optimizations.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Spec<S>(pub S);
 
@@ -135,7 +143,7 @@ where
     }
 }
 
-/// [`Model::step`] by way of a stateright specification.
+/// Implements [`Model::step`] with a stateright specification.
 pub fn step_of_spec<S: SequentialSpec + Clone>(state: &S, op: &S::Op, ret: Option<&S::Ret>) -> Option<S> {
     let mut next = state.clone();
     match ret {
@@ -155,7 +163,8 @@ pub trait Nondeterministic: Clone + Ord + Hash + Send + Sync {
     /// The result of an operation.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
 
-    /// Every state that may follow an operation with this answer; without an answer: with any.
+    /// Returns every possible state after an operation with this result, or with any result if `ret` is
+    /// `None`.
     fn steps(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Vec<Self>;
 }
 
@@ -204,33 +213,33 @@ pub type Trace<M> = [Entry<<M as Model>::Op, <M as Model>::Ret>];
 /// Bounds of one search.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits<'a> {
-    /// Steps of the model.
+    /// The maximum number of model steps.
     pub steps: u64,
-    /// Wall time.
+    /// The wall-clock deadline.
     pub deadline: Instant,
-    /// Bytes of remembered configurations, states and orders.
+    /// The maximum memory for stored configurations, states and orders.
     pub memory_bytes: usize,
-    /// Set from outside: gives up at once.
+    /// A cancellation flag. The search stops as soon as it is set.
     pub stop: &'a AtomicBool,
 }
 
 /// The result of a search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// An order that explains all answers, as places in the trace.
+    /// A linearization, as positions in the trace.
     Order(Vec<usize>),
-    /// There is none.
+    /// The trace is not linearizable.
     NoOrder(Stuck),
     /// A limit was reached.
     GaveUp(Limit, Stuck),
 }
 
-/// How far a search got. Where none was needed only the culprit is known.
+/// The progress of a failed search. If a fast path decided, only the culprit is known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stuck {
     /// The number of returns in the longest linearizable prefix.
     pub returns: usize,
-    /// The longest such order, as places in the trace: it explains all answers given until then.
+    /// A linearization of that prefix, as positions in the trace.
     pub order: Vec<usize>,
     /// The operation whose return ends the linearizable prefix.
     pub culprit: Option<usize>,

@@ -12,9 +12,9 @@ use super::{Decision, Entry, Limits, Model, Stuck, Trace, decide};
 /// A map of independent objects as one model. An operation is a key and an operation on that object.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Keyed<K: Ord, M> {
-    /// What every object is at first.
+    /// The initial state of every object.
     initial: M,
-    /// Those that are something else.
+    /// The objects that are not in the initial state.
     objects: BTreeMap<K, M>,
 }
 
@@ -36,7 +36,7 @@ where
     fn step(&self, (key, op): &(K, M::Op), ret: Option<&M::Ret>) -> Option<Self> {
         let next = self.objects.get(key).unwrap_or(&self.initial).step(op, ret)?;
         let mut all = self.clone();
-        // One that is as it was at first is not kept, so that equal states are equal.
+        // Objects in the initial state are not stored, so that equal states compare equal.
         if next == self.initial {
             all.objects.remove(key);
         } else {
@@ -61,7 +61,7 @@ where
     }
 }
 
-/// Judges each group of a trace for itself, one after the other, and puts their orders together. The steps are those of all.
+/// Checks the groups of a trace in sequence and merges their linearizations. Also returns the total steps.
 pub(super) fn decide_groups<M: Model>(
     initial: &M,
     trace: &Trace<M>,
@@ -70,18 +70,18 @@ pub(super) fn decide_groups<M: Model>(
 ) -> (Decision, u64) {
     let mut steps = 0;
     let mut gave_up = None;
-    // Each operation with a moment at which it can take effect: none before it in its order was called later.
-    let mut moments: Vec<(u64, usize)> = Vec::with_capacity(trace.len());
+    // Each operation with its linearization point: the latest invocation up to it in its group's order.
+    let mut points: Vec<(u64, usize)> = Vec::with_capacity(trace.len());
     for group in groups {
-        let few: Vec<Entry<M::Op, M::Ret>> = group.iter().map(|&at| trace[at].clone()).collect();
-        let left = Limits { steps: limits.steps.saturating_sub(steps), ..*limits };
-        let (decision, taken) = decide(initial, &few, &left);
+        let entries: Vec<Entry<M::Op, M::Ret>> = group.iter().map(|&at| trace[at].clone()).collect();
+        let remaining = Limits { steps: limits.steps.saturating_sub(steps), ..*limits };
+        let (decision, taken) = decide(initial, &entries, &remaining);
         steps += taken;
         match decision {
             Decision::Order(order) => {
                 let mut latest = 0;
-                moments.extend(order.into_iter().map(|at| {
-                    latest = few[at].called.max(latest);
+                points.extend(order.into_iter().map(|at| {
+                    latest = entries[at].called.max(latest);
                     (latest, group[at])
                 }));
             }
@@ -91,18 +91,18 @@ pub(super) fn decide_groups<M: Model>(
             }
         }
     }
-    // Those of one group at one moment stay in their order.
-    moments.sort_by_key(|&(moment, _)| moment);
-    let order = || Decision::Order(moments.into_iter().map(|(_, at)| at).collect());
+    // The stable sort keeps a group's order among equal linearization points.
+    points.sort_by_key(|&(point, _)| point);
+    let order = || Decision::Order(points.into_iter().map(|(_, at)| at).collect());
     (gave_up.unwrap_or_else(order), steps)
 }
 
-/// With places of the whole trace for those of a part of it.
-fn in_whole(stuck: Stuck, places: &[usize]) -> Stuck {
+/// Maps positions in a group to positions in the whole trace.
+fn in_whole(stuck: Stuck, positions: &[usize]) -> Stuck {
     Stuck {
         returns: stuck.returns,
-        culprit: stuck.culprit.map(|at| places[at]),
-        order: stuck.order.into_iter().map(|at| places[at]).collect(),
+        culprit: stuck.culprit.map(|at| positions[at]),
+        order: stuck.order.into_iter().map(|at| positions[at]).collect(),
     }
 }
 
@@ -121,8 +121,8 @@ where
         parts.entry(&entry.op.0).or_default().push(at);
     }
     let parts: Vec<(&K, Vec<usize>)> = parts.into_iter().collect();
-    let decided = parts.par_iter().map(|(key, places)| {
-        let entries: Vec<Entry<M::Op, M::Ret>> = places
+    let decided = parts.par_iter().map(|(key, positions)| {
+        let entries: Vec<Entry<M::Op, M::Ret>> = positions
             .iter()
             .map(|&at| Entry {
                 op: trace[at].op.1.clone(),
@@ -131,9 +131,9 @@ where
             })
             .collect();
         let decision = match decide(initial, &entries, limits).0 {
-            Decision::Order(order) => Decision::Order(order.into_iter().map(|at| places[at]).collect()),
-            Decision::NoOrder(stuck) => Decision::NoOrder(in_whole(stuck, places)),
-            Decision::GaveUp(limit, stuck) => Decision::GaveUp(limit, in_whole(stuck, places)),
+            Decision::Order(order) => Decision::Order(order.into_iter().map(|at| positions[at]).collect()),
+            Decision::NoOrder(stuck) => Decision::NoOrder(in_whole(stuck, positions)),
+            Decision::GaveUp(limit, stuck) => Decision::GaveUp(limit, in_whole(stuck, positions)),
         };
         ((*key).clone(), decision)
     });

@@ -15,13 +15,13 @@ pub(super) const NONE: u32 = u32::MAX;
 pub(super) struct Level {
     /// The operation.
     pub(super) target: u32,
-    /// Where in [`Plan::calls`] those end that were called before this return.
+    /// The end of the range of [`Plan::calls`] that was invoked before this return.
     pub(super) calls_end: usize,
 }
 
-/// Operations of one class that never returned, by ascending call, each with the first level that it can be used at.
-/// They are interchangeable, so the one called first is used first: in any order that uses a later one and not that one,
-/// the two can be swapped, since both are open for ever.
+/// The operations of one class that never returned, by invocation time, each with the first level at which it
+/// is available. They stay pending forever and so are interchangeable: an order that uses a later one but not
+/// an earlier one can swap the two. The search therefore uses the earliest first.
 pub(super) struct Optional {
     pub(super) members: Vec<(usize, u32)>,
 }
@@ -32,14 +32,14 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) class_of: Vec<usize>,
     /// The slot of each operation that returned.
     pub(super) slot_of: Vec<usize>,
-    /// The place of each operation in the order of the calls.
+    /// The rank of each operation by invocation time.
     pub(super) rank_of: Vec<u32>,
     pub(super) levels: Vec<Level>,
     /// Operations that returned, in the order of their calls.
     pub(super) calls: Vec<u32>,
     /// By ascending first level.
     pub(super) optional: Vec<Optional>,
-    /// Words that a set of slots needs.
+    /// The number of words in a slot bitset.
     pub(super) words: usize,
 }
 
@@ -60,7 +60,8 @@ impl<'a, M: Model> Plan<'a, M> {
         plan
     }
 
-    /// Goes through calls and returns in the order of time, calls before returns of the same time: those overlap.
+    /// Processes calls and returns in time order. At equal times calls come first, so those operations
+    /// overlap.
     fn walk(&mut self, members: &[Member]) {
         let mut events: Vec<(u64, bool, usize)> = Vec::with_capacity(members.len() * 2);
         for (at, member) in members.iter().enumerate() {
@@ -73,7 +74,7 @@ impl<'a, M: Model> Plan<'a, M> {
         let mut optional_of: HashMap<usize, usize> = HashMap::new();
         let mut calls = 0;
         for (_, is_return, at) in events {
-            let number = u32::try_from(at).expect("4 G operations are beyond any memory limit");
+            let number = u32::try_from(at).expect("the memory limit keeps operations below 2^32");
             let class = self.class_of[at];
             if !is_return {
                 self.rank_of[at] = calls;
@@ -100,12 +101,12 @@ impl<'a, M: Model> Plan<'a, M> {
         self.words = slots.div_ceil(64).max(1);
     }
 
-    /// Where in [`Plan::calls`] those of a level begin.
+    /// Returns the start of a level's range in [`Plan::calls`].
     pub(super) fn calls_begin(&self, level: usize) -> usize {
         level.checked_sub(1).map_or(0, |before| self.levels[before].calls_end)
     }
 
-    /// How many of the optional classes have a member at a level.
+    /// Returns the number of optional classes that have a member available at a level.
     pub(super) fn optional_at(&self, level: usize) -> usize {
         self.optional.partition_point(|optional| optional.members[0].0 <= level)
     }
@@ -125,7 +126,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// At the first level.
+    /// Returns the window of the first level.
     pub(super) fn new<M: Model>(plan: &Plan<'_, M>) -> Self {
         let empty = vec![0; plan.words];
         let mut window = Window {
@@ -141,7 +142,7 @@ impl Window {
         window
     }
 
-    /// Goes to a level, from wherever it is.
+    /// Moves the window forward or backward to a level.
     pub(super) fn move_to<M: Model>(&mut self, plan: &Plan<'_, M>, level: usize) {
         while self.level < level {
             self.set(plan, plan.levels[self.level].target, false);
@@ -155,16 +156,16 @@ impl Window {
         }
     }
 
-    fn calls<M: Model>(&mut self, plan: &Plan<'_, M>, level: usize, is_there: bool) {
+    fn calls<M: Model>(&mut self, plan: &Plan<'_, M>, level: usize, is_pending: bool) {
         for &operation in &plan.calls[plan.calls_begin(level)..plan.levels[level].calls_end] {
-            self.set(plan, operation, is_there);
+            self.set(plan, operation, is_pending);
         }
     }
 
-    fn set<M: Model>(&mut self, plan: &Plan<'_, M>, operation: u32, is_there: bool) {
+    fn set<M: Model>(&mut self, plan: &Plan<'_, M>, operation: u32, is_pending: bool) {
         let slot = plan.slot_of[operation as usize];
         let class = &plan.classes[plan.class_of[operation as usize]];
-        self.operation[slot] = if is_there { operation } else { NONE };
+        self.operation[slot] = if is_pending { operation } else { NONE };
         let (word, bit) = (slot / 64, 1 << (slot % 64));
         let kinds = [
             (&mut self.pure_slots, class.is_pure),
@@ -172,7 +173,7 @@ impl Window {
             (&mut self.other_slots, !class.is_pure),
         ];
         for (slots, is_of_kind) in kinds {
-            if is_there && is_of_kind {
+            if is_pending && is_of_kind {
                 slots[word] |= bit;
             } else {
                 slots[word] &= !bit;
@@ -181,13 +182,13 @@ impl Window {
     }
 }
 
-/// The members of a set of slots, ascending.
+/// Returns the members of a slot bitset in ascending order.
 pub(super) fn slots_of(words: impl IntoIterator<Item = u64>) -> impl Iterator<Item = usize> {
     words.into_iter().enumerate().flat_map(|(at, word)| {
-        let mut left = word;
+        let mut remaining = word;
         std::iter::from_fn(move || {
-            let bit = (left != 0).then(|| left.trailing_zeros() as usize)?;
-            left &= left - 1;
+            let bit = (remaining != 0).then(|| remaining.trailing_zeros() as usize)?;
+            remaining &= remaining - 1;
             Some(at * 64 + bit)
         })
     })

@@ -13,30 +13,30 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::classes::{Class, Classes, Member};
-use super::configs::{Configs, NOTHING, Shape};
+use super::configs::{Configs, NULL, Shape};
 use super::expand::{Choice, Draft, Node};
-use super::pair::{ALONE_STEPS, decide_as_pair};
+use super::pair::{SOLO_STEPS, decide_as_pair};
 use super::parts::decide_groups;
 use super::plan::{Plan, Window};
 use super::states::States;
 use super::{Decision, Limit, Limits, Model, Stuck, Trace};
 
-/// How often the clock is read: a step takes some 50 ns, so about every 50 µs.
-const STEPS_PER_LOOK: u64 = 1024;
+/// The steps between checks of the limits. A step takes about 50 ns, so the clock is read about every 50 µs.
+const STEPS_PER_CHECK: u64 = 1024;
 
-/// Configurations of the first dive beside one for each level.
+/// The number of configurations in the first dive, in addition to one per level.
 const FIRST_DIVE: u64 = 4096;
 
-/// Configurations of a level in the first sweep: of one alone most of the way is that of the first dive.
+/// The beam width of the first sweep. A width of one would mostly repeat the first dive.
 const FIRST_SWEEP: u64 = 4;
 
-/// Larger levels are not kept to be used again: what they took would stay taken.
+/// The largest level that is kept for reuse. Keeping larger ones would pin their memory.
 const SPARE_BYTES_MAX: usize = 4096;
 
-/// Marks a step that puts a blind operation right before the last blind one.
+/// Flags a step that places an absorbable operation just before the last blind one.
 pub(super) const ABSORBED: u32 = 1 << 31;
 
-/// Decides whether any order explains a trace that starts from this state; also gives the number of steps.
+/// Decides whether a trace is linearizable from the state `initial`. Also returns the number of steps.
 pub fn decide<M: Model>(initial: &M, trace: &Trace<M>, limits: &Limits<'_>) -> (Decision, u64) {
     if let Some(decided) = at_once(initial, trace) {
         return (decided, trace.len() as u64);
@@ -48,7 +48,7 @@ pub fn decide<M: Model>(initial: &M, trace: &Trace<M>, limits: &Limits<'_>) -> (
     search(&classes.all, &members, &mut States::new(initial, trace), limits)
 }
 
-/// The decision on a trace that needs no search.
+/// Tries the model's fast path.
 pub(super) fn at_once<M: Model>(initial: &M, trace: &Trace<M>) -> Option<Decision> {
     Some(match initial.at_once(trace)? {
         Ok(order) => Decision::Order(order),
@@ -56,8 +56,8 @@ pub(super) fn at_once<M: Model>(initial: &M, trace: &Trace<M>) -> Option<Decisio
     })
 }
 
-/// As [`decide`], for operations whose classes are known. The states may be those of an earlier search with these classes, for a
-/// trace that held all of these operations: it could tell as many states from each other.
+/// Like [`decide`], for operations whose classes are known. `states` may come from an earlier search with the
+/// same classes on a superset of these operations, since that distinguishes at least as many states.
 pub(super) fn search<M: Model>(
     classes: &[Class<M>],
     members: &[Member],
@@ -66,8 +66,8 @@ pub(super) fn search<M: Model>(
 ) -> (Decision, u64) {
     let plan = Plan::new(classes, members);
     let first = FIRST_DIVE + plan.levels.len() as u64;
-    let mut search = Search::new(&plan, states, limits, Turn::of(&Way::ALL, first));
-    match search.go_on(ALONE_STEPS) {
+    let mut search = Search::new(&plan, states, limits, Turn::of(&Strategy::ALL, first));
+    match search.resume(SOLO_STEPS) {
         Some(decision) => (decision, search.steps),
         None => decide_as_pair(search),
     }
@@ -79,95 +79,95 @@ pub(super) struct Search<'a, M: Model> {
     pub(super) shape: Shape,
     pub(super) states: &'a mut States<M>,
     pub(super) window: Window,
-    levels: Vec<Option<Box<AtLevel>>>,
-    /// Levels that were finished, empty, to be used again.
-    spare: Vec<AtLevel>,
-    /// Every configuration that may not have been looked at yet, the newest last: where a dive goes on.
+    levels: Vec<Option<Box<LevelConfigs>>>,
+    /// Finished levels, cleared for reuse.
+    spare: Vec<LevelConfigs>,
+    /// The stack of the depth-first search: every configuration that may still be unexpanded, newest last.
     stack: Vec<(u32, u32)>,
-    /// Nothing is left to do below the first, nor above the second.
+    /// All unexpanded configurations are in levels `lowest..=highest`.
     lowest: usize,
     highest: usize,
     pub(super) turn: Turn,
     sweep: Sweep,
-    /// The steps of all orders: what was put in, and the step before it.
+    /// The steps of all partial orders: the linearized operation, and the index of the previous step.
     pub(super) trails: Vec<(u32, u32)>,
     pub(super) draft: Draft,
     pub(super) choices: Vec<Choice>,
-    /// The highest level that was reached, and by which order.
+    /// The highest level reached, and the last step of the order that reached it.
     best: (usize, u32),
     level_bytes: usize,
     pub(super) steps: u64,
-    next_look: u64,
+    next_check: u64,
 }
 
-/// The configurations of a level, and those of them that are not looked at yet.
+/// The configurations of one level.
 #[derive(Default)]
-struct AtLevel {
+struct LevelConfigs {
     known: Configs,
-    /// With the number of optional operations that each has used.
+    /// The unexpanded configurations, each with the number of optional operations that it has used.
     todo: BinaryHeap<(Reverse<u64>, u32)>,
 }
 
-/// What a search has found.
+/// The outcome of a finished search.
 enum Found {
-    /// An order, which ends with this step.
+    /// A linearization that ends with this step.
     Order(u32),
-    /// That there is none.
+    /// The trace is not linearizable.
     NoOrder,
 }
 
-/// How it is chosen what to look at next.
+/// The rule that chooses the next configuration to expand.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Way {
+pub(super) enum Strategy {
     Dive,
     Sweep,
     Wide,
 }
 
-impl Way {
-    const ALL: [Way; 3] = [Way::Dive, Way::Sweep, Way::Wide];
+impl Strategy {
+    const ALL: [Strategy; 3] = [Strategy::Dive, Strategy::Sweep, Strategy::Wide];
 }
 
-/// Whose turn it is: so many configurations are left to it, of so many.
+/// The rotation of strategies. The current one may expand `left` more configurations out of `length`.
 pub(super) struct Turn {
-    ways: &'static [Way],
-    way: usize,
+    strategies: &'static [Strategy],
+    strategy: usize,
     left: u64,
     length: u64,
 }
 
 impl Turn {
-    /// Of these ways, one after the other, each time for twice as long.
-    pub(super) fn of(ways: &'static [Way], length: u64) -> Turn {
-        Turn { ways, way: 0, left: length, length }
+    /// Returns a rotation through `strategies` whose turns double in length after each cycle.
+    pub(super) fn of(strategies: &'static [Strategy], length: u64) -> Turn {
+        Turn { strategies, strategy: 0, left: length, length }
     }
 
-    fn next(&mut self) -> Way {
+    fn next(&mut self) -> Strategy {
         if self.left == 0 {
-            self.way += 1;
-            if self.way == self.ways.len() {
-                (self.way, self.length) = (0, self.length * 2);
+            self.strategy += 1;
+            if self.strategy == self.strategies.len() {
+                (self.strategy, self.length) = (0, self.length * 2);
             }
             self.left = self.length;
         }
         self.left -= 1;
-        self.ways[self.way]
+        self.strategies[self.strategy]
     }
 }
 
-/// Where a sweep is: so many are left to look at on this level, of so many on each.
+/// The position of a beam search. It may expand `left` more configurations on this level, out of `width`.
 struct Sweep {
     level: usize,
     left: u64,
     width: u64,
 }
 
-impl AtLevel {
-    /// That which used the fewest optional operations, and of these the newest, of those that are not looked at yet; it stays
-    /// where it is.
+impl LevelConfigs {
+    /// Returns the unexpanded configuration with the fewest optional operations used, preferring the newest.
+    /// It stays in the queue.
     fn next(&mut self) -> Option<u32> {
         while let Some(&(_, id)) = self.todo.peek() {
-            if self.known.is_due(id) {
+            if self.known.needs_expanding(id) {
                 return Some(id);
             }
             self.todo.pop();
@@ -199,15 +199,15 @@ impl<'a, M: Model> Search<'a, M> {
             trails: Vec::new(),
             draft: Draft::default(),
             choices: Vec::new(),
-            best: (0, NOTHING),
+            best: (0, NULL),
             level_bytes: 0,
             steps: 0,
-            next_look: 0,
+            next_check: 0,
         }
     }
 
-    /// Goes on until that is decided, or it has taken so many steps in all.
-    pub(super) fn go_on(&mut self, until: u64) -> Option<Decision> {
+    /// Continues until the trace is decided or the total number of steps reaches `until`.
+    pub(super) fn resume(&mut self, until: u64) -> Option<Decision> {
         match self.run(until) {
             Ok(Some(Found::Order(trail))) => Some(Decision::Order(self.order_of(trail))),
             Ok(Some(Found::NoOrder)) => Some(Decision::NoOrder(self.stuck())),
@@ -219,34 +219,34 @@ impl<'a, M: Model> Search<'a, M> {
     fn run(&mut self, until: u64) -> Result<Option<Found>, Limit> {
         if self.draft.config.is_empty() {
             if self.plan.levels.is_empty() {
-                return Ok(Some(Found::Order(NOTHING)));
+                return Ok(Some(Found::Order(NULL)));
             }
             self.draft.config = vec![0; 1 + 2 * self.shape.words];
-            if let Some(trail) = self.arrive(0, NOTHING)? {
+            if let Some(trail) = self.arrive(0, NULL)? {
                 return Ok(Some(Found::Order(trail)));
             }
         }
         while self.steps < until {
-            let way = self.turn.next();
-            let Some((level, id)) = self.next(way) else { return Ok(Some(Found::NoOrder)) };
-            if let Some(trail) = self.look_at(level, id)? {
+            let strategy = self.turn.next();
+            let Some((level, id)) = self.next(strategy) else { return Ok(Some(Found::NoOrder)) };
+            if let Some(trail) = self.visit(level, id)? {
                 return Ok(Some(Found::Order(trail)));
             }
         }
         Ok(None)
     }
 
-    /// The next configuration to look at; `None` when all were.
-    fn next(&mut self, way: Way) -> Option<(usize, u32)> {
-        // Nothing can come any more to where nothing is left to do, and nothing below.
+    /// Returns the next configuration to expand, or `None` if none remains.
+    fn next(&mut self, strategy: Strategy) -> Option<(usize, u32)> {
+        // A finished lowest level can receive no new configurations, so it can be freed.
         while self.lowest < self.highest && self.is_finished(self.lowest) {
             self.forget(self.lowest);
             self.lowest += 1;
         }
-        match way {
-            Way::Dive => self.next_of_dive(),
-            Way::Sweep => self.next_of_sweep(),
-            Way::Wide => self.next_at(self.lowest),
+        match strategy {
+            Strategy::Dive => self.next_of_dive(),
+            Strategy::Sweep => self.next_of_sweep(),
+            Strategy::Wide => self.next_at(self.lowest),
         }
     }
 
@@ -258,8 +258,8 @@ impl<'a, M: Model> Search<'a, M> {
     fn next_of_dive(&mut self) -> Option<(usize, u32)> {
         while let Some((level, id)) = self.stack.pop() {
             let level = level as usize;
-            let is_due = |at: &AtLevel| at.known.is_due(id);
-            if self.levels[level].as_deref().is_some_and(is_due) {
+            let needs_expanding = |at: &LevelConfigs| at.known.needs_expanding(id);
+            if self.levels[level].as_deref().is_some_and(needs_expanding) {
                 return Some((level, id));
             }
         }
@@ -267,7 +267,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn next_of_sweep(&mut self) -> Option<(usize, u32)> {
-        // Nothing is left anywhere if nothing is left at the lowest.
+        // If the lowest level is finished here, all levels are.
         self.next_at(self.lowest)?;
         loop {
             if self.sweep.level > self.highest {
@@ -303,14 +303,15 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    fn look_at(&mut self, level: usize, id: u32) -> Result<Option<u32>, Limit> {
-        let known = &mut self.levels[level].as_mut().expect("what is to be looked at is there").known;
-        known.set_looked_at(id);
+    fn visit(&mut self, level: usize, id: u32) -> Result<Option<u32>, Limit> {
+        let known =
+            &mut self.levels[level].as_mut().expect("the level of a queued configuration exists").known;
+        known.set_expanded(id);
         let (config, trail, is_idle) = (known.config(id).to_vec(), known.trail(id), known.is_idle(id));
         self.expand(&Node { level, config, trail, is_idle })
     }
 
-    /// Remembers the draft, unless another is known to cover it.
+    /// Stores the draft unless a known configuration dominates it.
     pub(super) fn keep(&mut self, level: usize, trail: u32, is_idle: bool) {
         let at = self.levels[level].get_or_insert_with(|| Box::new(self.spare.pop().unwrap_or_default()));
         let before = at.known.bytes();
@@ -323,28 +324,28 @@ impl<'a, M: Model> Search<'a, M> {
         if let Some(at) = &mut self.levels[level] {
             at.known.set_trail(id, trail);
         }
-        if level > self.best.0 || self.best.1 == NOTHING {
+        if level > self.best.0 || self.best.1 == NULL {
             self.best = (level, trail);
         }
     }
 
-    /// Takes the steps of the draft over into the orders; returns the last one.
+    /// Appends the draft's steps to a trail, and returns the last step.
     pub(super) fn steps_taken(&mut self, trail: u32) -> u32 {
         let mut trail = trail;
         for &operation in &self.draft.steps {
             self.trails.push((operation, trail));
-            trail = u32::try_from(self.trails.len() - 1).expect("4 G steps are beyond any memory limit");
+            trail = u32::try_from(self.trails.len() - 1).expect("the memory limit keeps steps below 2^32");
         }
         trail
     }
 
-    /// Counts a step, and sees whether it is one too many.
+    /// Counts a step, and periodically checks the limits.
     pub(super) fn tick(&mut self) -> Result<(), Limit> {
         self.steps += 1;
-        if self.steps < self.next_look {
+        if self.steps < self.next_check {
             return Ok(());
         }
-        self.next_look = self.steps + STEPS_PER_LOOK;
+        self.next_check = self.steps + STEPS_PER_CHECK;
         if self.steps >= self.limits.steps {
             return Err(Limit::Steps);
         }
@@ -357,7 +358,7 @@ impl<'a, M: Model> Search<'a, M> {
         if Instant::now() >= self.limits.deadline { Err(Limit::Time) } else { Ok(()) }
     }
 
-    /// Bytes of all that it remembers.
+    /// Returns the memory that the search holds.
     pub(super) fn bytes(&self) -> usize {
         self.level_bytes + self.states.bytes + 8 * (self.trails.len() + self.stack.len())
     }
@@ -368,18 +369,18 @@ impl<'a, M: Model> Search<'a, M> {
         Stuck { returns, order: self.order_of(trail), culprit }
     }
 
-    /// The order that a step ends.
+    /// Reconstructs the order that ends with the step `last`.
     fn order_of(&self, last: u32) -> Vec<usize> {
         let mut steps = Vec::new();
         let mut at = last;
-        while at != NOTHING {
+        while at != NULL {
             let (operation, before) = self.trails[at as usize];
             steps.push(operation);
             at = before;
         }
         steps.reverse();
         let is_blind = |operation: u32| self.plan.classes[self.plan.class_of[operation as usize]].is_blind;
-        // Each step with the place that it is put to: absorbed ones before the last blind one.
+        // Each step with its final position. Absorbed operations move before the last blind one.
         let mut placed: Vec<(usize, bool, usize)> = Vec::with_capacity(steps.len());
         let mut last_blind = 0;
         for (place, &step) in steps.iter().enumerate() {

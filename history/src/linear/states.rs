@@ -3,50 +3,50 @@
 use rustc_hash::FxHashMap;
 
 use super::classes::Class;
-use super::{Model, Sights, Trace};
+use super::{Model, ObservedStates, Trace};
 
-/// With so many different operations or fewer, what follows from a state is kept in a row of numbers: 1 KiB a state at
-/// most. With more, states seldom repeat, and nothing is kept.
+/// The largest number of classes for which transitions are cached, at up to 1 KiB per state. With more
+/// classes, states seldom repeat.
 const ROW_CLASSES_MAX: usize = 256;
 
 const UNTRIED: u32 = u32::MAX;
 const IMPOSSIBLE: u32 = u32::MAX - 1;
 
-/// Bytes of a state in the table beside what it has on the heap: it stands in a list and in a map that is half empty.
+/// The memory overhead of a state, which is stored in a vector and in a half-empty map.
 const TABLE_BYTES: usize = 32;
 
 #[derive(Clone)]
 pub(super) struct States<M> {
     states: Vec<M>,
     numbers: FxHashMap<M, u32>,
-    /// For each state, for each class, the state that follows.
+    /// The cached successor of each state for each class.
     rows: Vec<Box<[u32]>>,
-    sights: Option<Sights<M>>,
-    /// For each state, whether it leads to one that some answer denies.
+    observed: Option<ObservedStates<M>>,
+    /// For each state, whether it leads to one that some result rules out.
     is_denied: Vec<bool>,
-    /// Stands for all states of no use: the same can follow on each of them.
-    useless: Option<u32>,
+    /// The representative of all unobservable states, which have the same continuations.
+    unobservable: Option<u32>,
     pub(super) bytes: usize,
 }
 
 impl<M: Model> States<M> {
-    /// With the first state as number 0.
+    /// Returns a table in which the initial state has number 0.
     pub(super) fn new(initial: &M, trace: &Trace<M>) -> Self {
         let (states, numbers, rows) = (Vec::new(), FxHashMap::default(), Vec::new());
         let mut states = States {
             states,
             numbers,
             rows,
-            sights: M::sights(trace),
+            observed: M::sights(trace),
             is_denied: Vec::new(),
-            useless: None,
+            unobservable: None,
             bytes: 0,
         };
         states.intern(initial.clone());
         states
     }
 
-    /// The state that follows, if the answer is right.
+    /// Returns the next state, or `None` if the result is invalid in this state.
     pub(super) fn step(&mut self, state: u32, class: usize, classes: &[Class<M>]) -> Option<u32> {
         let has_rows = classes.len() <= ROW_CLASSES_MAX;
         if has_rows {
@@ -68,27 +68,28 @@ impl<M: Model> States<M> {
         next
     }
 
-    /// Whether what leads from one state to another can be left out, as far as all is concerned that comes up to the next
-    /// blind operation: the other leads to none that an answer tells from others, and the one to none that an answer denies.
-    pub(super) fn is_of_no_use(&self, before: u32, state: u32) -> bool {
-        self.useless == Some(state) && !self.is_denied[before as usize]
+    /// Whether a transition from `before` to `state` is irrelevant until the next blind operation: `state`
+    /// leads to no state that a result distinguishes, and `before` to none that a result rules out.
+    pub(super) fn is_irrelevant(&self, before: u32, state: u32) -> bool {
+        self.unobservable == Some(state) && !self.is_denied[before as usize]
     }
 
     fn intern(&mut self, state: M) -> u32 {
         if let Some(&number) = self.numbers.get(&state) {
             return number;
         }
-        let leads = |to: &dyn Fn(&Sights<M>) -> &Vec<M>| {
-            self.sights.as_ref().is_none_or(|sights| state.leads_to_any(to(sights)))
+        let leads = |to: &dyn Fn(&ObservedStates<M>) -> &Vec<M>| {
+            self.observed.as_ref().is_none_or(|observed| state.leads_to_any(to(observed)))
         };
-        let (is_of_use, is_denied) = (leads(&|sights| &sights.told), leads(&|sights| &sights.denied));
-        if !is_of_use && let Some(useless) = self.useless {
-            return useless;
+        let (is_observable, is_denied) =
+            (leads(&|observed| &observed.told), leads(&|observed| &observed.denied));
+        if !is_observable && let Some(unobservable) = self.unobservable {
+            return unobservable;
         }
-        let number = u32::try_from(self.states.len()).expect("4 G states are beyond any memory limit");
-        assert!(number < IMPOSSIBLE, "4 G states are beyond any memory limit");
+        let number = u32::try_from(self.states.len()).expect("the memory limit keeps states below 2^32");
+        assert!(number < IMPOSSIBLE, "the memory limit keeps states below 2^32");
         self.bytes += TABLE_BYTES + 2 * size_of::<M>() + state.heap_bytes();
-        self.useless = self.useless.or((!is_of_use).then_some(number));
+        self.unobservable = self.unobservable.or((!is_observable).then_some(number));
         self.is_denied.push(is_denied);
         self.states.push(state.clone());
         self.numbers.insert(state, number);

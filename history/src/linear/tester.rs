@@ -14,9 +14,9 @@ pub type Serialized<S> = Vec<(<S as SequentialSpec>::Op, Option<<S as Sequential
 
 /// Records the invocations and returns of threads, and checks them for linearizability.
 ///
-/// As with stateright's own tester a thread has one operation open at a time, and one that never returns may take effect or
-/// not. A thread that asks while it waits, or is answered unasked, makes the history ill-formed: an error, and never consistent
-/// from then on.
+/// As in stateright's tester, a thread has at most one pending operation, and one that never returns may or
+/// may not take effect. A second invocation while one is pending, or a return without an invocation, is an
+/// error and makes the history permanently inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tester<T, S: SequentialSpec>
 where
@@ -25,7 +25,7 @@ where
 {
     initial: S,
     entries: Vec<Entry<S::Op, S::Ret>>,
-    /// Who waits for what.
+    /// Each thread with a pending operation, and the position of that operation.
     open: Vec<(T, usize)>,
     clock: u64,
     is_well_formed: bool,
@@ -42,13 +42,13 @@ where
         Tester { initial, entries: Vec::new(), open: Vec::new(), clock: 0, is_well_formed: true }
     }
 
-    /// How many operations were asked for.
+    /// Returns the number of invoked operations.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether nothing was asked for yet.
+    /// Whether no operation has been invoked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -78,7 +78,7 @@ where
     fn on_invoke(&mut self, thread: T, op: S::Op) -> Result<&mut Self, String> {
         if let Some((_, at)) = self.open.iter().find(|(other, _)| *other == thread) {
             self.is_well_formed = false;
-            return Err(format!("{thread:?} asks {op:?} while it waits for {:?}", self.entries[*at].op));
+            return Err(format!("{thread:?} invoked {op:?} while {:?} is pending", self.entries[*at].op));
         }
         self.open.push((thread, self.entries.len()));
         self.clock += 1;
@@ -89,7 +89,7 @@ where
     fn on_return(&mut self, thread: T, ret: S::Ret) -> Result<&mut Self, String> {
         let Some(place) = self.open.iter().position(|(other, _)| *other == thread) else {
             self.is_well_formed = false;
-            return Err(format!("{thread:?} is answered {ret:?}, but asked nothing"));
+            return Err(format!("{thread:?} returned {ret:?} without a pending operation"));
         };
         let (_, at) = self.open.remove(place);
         self.clock += 1;

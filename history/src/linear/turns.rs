@@ -1,14 +1,15 @@
 //! Checks a forced sequence of groups of operations against real time.
 
-/// All of them in such an order, those of a group by ascending call. An error names two that stand the wrong way round: the second
-/// returned before the first was called. What never returned has `u64::MAX` for its return.
+/// Concatenates the groups, each sorted by invocation time. The error is a pair that violates real time: the
+/// second returned before the first was invoked. `returned` must be `u64::MAX` for an operation that never
+/// returned.
 pub(crate) fn in_turn(
     groups: Vec<Vec<u32>>,
     called: impl Fn(u32) -> u64,
     returned: impl Fn(u32) -> u64,
 ) -> Result<Vec<u32>, (u32, u32)> {
     let mut order = Vec::with_capacity(groups.iter().map(Vec::len).sum());
-    // The latest call in the groups so far: what comes behind must not have returned before it.
+    // The latest invocation in the groups so far. No later operation may have returned before it.
     let mut latest: Option<(u64, u32)> = None;
     for mut group in groups {
         group.sort_by_key(|&at| called(at));

@@ -1,4 +1,4 @@
-//! A bank: money moves between accounts, and none is made or lost.
+//! A bank: transfers between accounts preserve the total balance.
 
 use stateright::semantics::SequentialSpec;
 
@@ -14,11 +14,11 @@ pub enum BankOp {
     /// Moves money. Returns [`BankRet::Done`], or [`BankRet::Refused`] if the balance is too low or an
     /// account is missing.
     Transfer {
-        /// The account that it is taken from.
+        /// The source account.
         from: usize,
-        /// The account that it is given to.
+        /// The destination account.
         to: usize,
-        /// How much.
+        /// The amount to move.
         amount: u64,
     },
     /// Returns [`BankRet::Balances`].

@@ -1,5 +1,5 @@
-//! A queue with Jepsen's `:drain`, which is not atomic: it dequeues one element after another until it finds the
-//! queue empty, and other operations may come in between.
+//! A queue with Jepsen's `:drain`, which is not atomic: it dequeues one element after another until it finds
+//! the queue empty, and other operations may come in between.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! etcd's key-value and lease API as a sequential state machine.
 //!
-//! The store has one revision, which increases by one with each request that changes a key. Leases end only by
-//! revocation. The state keeps no old revisions: [`crate::check`] verifies reads of the past separately.
+//! The store has one revision, which increases by one with each request that changes a key. Leases end only
+//! by revocation. The state keeps no old revisions: [`crate::check`] verifies reads of the past separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,7 +34,8 @@ pub(crate) struct Range {
     pub(crate) keys_only: bool,
 }
 
-/// Compares a key's version if `version` is positive, and else its modification revision, which is 0 if it is absent.
+/// Compares a key's version if `version` is positive, and else its modification revision, which is 0 if it is
+/// absent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Guard {
     pub(crate) key: Value,

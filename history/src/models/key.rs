@@ -2,13 +2,13 @@
 
 use stateright::semantics::SequentialSpec;
 
-use crate::linear::{Entry, Model, Sights, Trace, step_of_spec};
+use crate::linear::{Entry, Model, ObservedStates, Trace, step_of_spec};
 use crate::operation::{Answer, Call, Value};
 
-/// One key: its value, or absent, as it is at first.
+/// The state of one key, which is initially absent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct KeyModel {
-    /// The value.
+    /// The value, or `None` if the key is absent.
     pub value: Option<Value>,
 }
 
@@ -42,15 +42,15 @@ impl SequentialSpec for KeyModel {
                 self.value = None;
                 Answer::Done
             }
-            Call::Txn(_) => unreachable!("keys that transactions tie are no key alone: see `txn_model`"),
+            Call::Txn(_) => unreachable!("transactions are checked with `TxnModel`"),
         }
     }
 
     fn is_valid_step(&mut self, call: &Call, answer: &Answer) -> bool {
-        let truth = self.invoke(call);
-        // A failure that does not say what was found fits every failure.
-        let is_failure = matches!(truth, Answer::CasFailed(_) | Answer::CasFailedAbsent);
-        truth == *answer || (is_failure && *answer == Answer::CasFailed(None))
+        let actual = self.invoke(call);
+        // A failure that does not report the current value matches every failure.
+        let is_failure = matches!(actual, Answer::CasFailed(_) | Answer::CasFailedAbsent);
+        actual == *answer || (is_failure && *answer == Answer::CasFailed(None))
     }
 }
 
@@ -81,11 +81,11 @@ impl Model for KeyModel {
         matches!(call, Call::Write(_) | Call::Append(_) | Call::Delete)
     }
 
-    /// A value that no answer shows and no compare-and-set hopes for: whatever stands right behind the call that makes it can
-    /// be no answered read, no compare-and-set that succeeds, and none that fails and says what it found, for they would have
-    /// to show the value. So it is a call that does not look (a write, a delete), or nothing, and the order without this
-    /// call is as good. A failure that does not say what it found could need the value, and an append would carry it
-    /// along: then nothing is concluded.
+    /// Holds for a write whose value no result shows and no compare-and-set expects. Its successor in a
+    /// linearization cannot be a completed read, a successful compare-and-set or a failed one that reports
+    /// the current value, since these would show the value. So the successor, if any, is a write or a delete,
+    /// and the order is also valid without this call. The argument fails if there is an append, which
+    /// preserves the value, or a failed compare-and-set that reports no value, which might depend on it.
     fn is_out_of_sight(call: &Call, others: &Trace<Self>) -> bool {
         let value = match call {
             Call::Read => return true,
@@ -94,24 +94,24 @@ impl Model for KeyModel {
         };
         !others.iter().any(|other| match (&other.op, other.returned.as_ref().map(|(_, answer)| answer)) {
             (Call::Append(_), _) | (_, Some(Answer::CasFailed(None))) => true,
-            (Call::Cas { expected: Some(hoped), .. }, None | Some(Answer::CasDone)) => hoped == value,
+            (Call::Cas { expected: Some(expected), .. }, None | Some(Answer::CasDone)) => expected == value,
             (_, Some(Answer::Value(Some(seen)) | Answer::CasFailed(Some(seen)))) => seen == value,
             (_, _) => false,
         })
     }
 
-    /// The values that answers show and that compare-and-sets expect. A failure that does not say what it found denies what it
-    /// expected.
-    fn sights(trace: &Trace<Self>) -> Option<Sights<Self>> {
-        let (mut told, mut denied) = (Vec::new(), Vec::new());
+    /// Returns the values that results show and that compare-and-sets expect. A failure that does not report
+    /// the current value rules out the expected one.
+    fn sights(trace: &Trace<Self>) -> Option<ObservedStates<Self>> {
+        let (mut observed, mut denied) = (Vec::new(), Vec::new());
         for Entry { op, returned, .. } in trace {
             let answer = returned.as_ref().map(|(_, answer)| answer);
             match answer {
-                Some(Answer::Value(value) | Answer::CasFailed(value)) => told.push(value),
+                Some(Answer::Value(value) | Answer::CasFailed(value)) => observed.push(value),
                 Some(Answer::Done | Answer::CasDone | Answer::CasFailedAbsent | Answer::Txn(_)) | None => {}
             }
             if let Call::Cas { expected, .. } = op {
-                told.push(expected);
+                observed.push(expected);
                 denied.extend((answer == Some(&Answer::CasFailed(None))).then_some(expected));
             }
         }
@@ -120,15 +120,14 @@ impl Model for KeyModel {
             values.dedup();
             values.into_iter().map(|value| KeyModel { value: value.clone() }).collect()
         };
-        Some(Sights { told: ascending(told), denied: ascending(denied) })
+        Some(ObservedStates { told: ascending(observed), denied: ascending(denied) })
     }
 
-    /// Until the next call that does not look (a write, a delete) the value only gets longer; an absent key may become
-    /// anything.
+    /// Until the next write or delete, a value can only be extended. An absent key can take any value.
     fn leads_to_any(&self, states: &[Self]) -> bool {
         let Some(value) = &self.value else { return !states.is_empty() };
-        let behind = states.partition_point(|other| other.value < self.value);
-        let next = states.get(behind).and_then(|other| other.value.as_ref());
+        let index = states.partition_point(|other| other.value < self.value);
+        let next = states.get(index).and_then(|other| other.value.as_ref());
         next.is_some_and(|other| other.starts_with(value.as_str()))
     }
 
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_absent_written_appended_to_and_deleted() {
+    fn write_append_and_delete_change_the_value() {
         check(&[(Call::Read, Answer::Value(None)), (Call::Delete, Answer::Done)], true);
         check(&[(Call::Append("a".into()), Answer::Done), (Call::Read, Answer::Value(value("a")))], true);
         check(
@@ -172,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn cas_compares_and_says_what_it_found() {
+    fn failed_cas_reports_the_current_value() {
         check(&[(cas(None, "a"), Answer::CasDone), (cas(Some("a"), "b"), Answer::CasDone)], true);
         check(&[(cas(Some("a"), "b"), Answer::CasFailedAbsent)], true);
         check(&[(cas(Some("a"), "b"), Answer::CasFailed(None))], true);

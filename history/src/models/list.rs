@@ -1,4 +1,4 @@
-//! A list that grows at its end.
+//! An append-only list.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -14,9 +14,9 @@ pub struct List<V>(pub Vec<V>);
 /// An operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ListOp<V> {
-    /// All elements. Answered by [`ListRet::All`].
+    /// Reads all elements. Returns [`ListRet::All`].
     Read,
-    /// One more. Answered by [`ListRet::Done`].
+    /// Appends an element. Returns [`ListRet::Done`].
     Append(V),
 }
 
@@ -56,7 +56,8 @@ impl<V: Clone + Eq + Hash + Debug + Send + Sync> Model for List<V> {
         *op == ListOp::Read
     }
 
-    /// An element that no answer shows stands in every later state, so no answered read comes behind it.
+    /// An appended element stays in every later state. If no result shows it, no completed read follows the
+    /// append.
     fn is_out_of_sight(op: &ListOp<V>, others: &Trace<Self>) -> bool {
         let ListOp::Append(element) = op else { return true };
         !others

@@ -1,4 +1,4 @@
-//! A lock that one client holds at a time, with fencing tokens that grow.
+//! A mutex with increasing fencing tokens.
 
 use stateright::semantics::SequentialSpec;
 
@@ -9,7 +9,7 @@ use crate::linear::{Model, step_of_spec};
 pub struct Lock {
     /// The client that holds the lock.
     pub holder: Option<u32>,
-    /// At least so large is the next token.
+    /// The lower bound of the next token.
     pub token: u64,
 }
 
@@ -26,7 +26,7 @@ pub enum LockOp {
 /// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockRet {
-    /// It is held now, with a token larger than all before.
+    /// The lock was acquired, with a token larger than all earlier ones.
     Granted(u64),
     /// The operation succeeded.
     Done,
@@ -56,13 +56,14 @@ impl SequentialSpec for Lock {
 
     fn is_valid_step(&mut self, op: &LockOp, ret: &LockRet) -> bool {
         match (op, self.invoke(op), ret) {
-            // Tokens need not be the next ones. Where an answer shows none, the smallest leaves all ways open.
+            // Tokens may have gaps. If a result has no token, assuming the smallest permits every
+            // continuation.
             (LockOp::Acquire(_), LockRet::Granted(smallest), LockRet::Granted(token)) => {
                 self.token = token.saturating_add(1);
                 *token >= smallest
             }
             (LockOp::Acquire(_), LockRet::Granted(_), LockRet::Done) => true,
-            (_, truth, ret) => truth == *ret,
+            (_, actual, ret) => actual == *ret,
         }
     }
 }

@@ -26,7 +26,7 @@ pub enum QueueOp<V> {
 pub enum QueueRet<V> {
     /// The operation succeeded.
     Done,
-    /// The oldest; `None`: it was empty.
+    /// The oldest element, or `None` if the queue was empty.
     Taken(Option<V>),
 }
 

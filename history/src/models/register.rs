@@ -14,7 +14,7 @@ pub struct Register<V>(pub V);
 /// An operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterOp<V> {
-    /// The value. Answered by [`RegisterRet::Value`].
+    /// Reads the value. Returns [`RegisterRet::Value`].
     Read,
     /// Sets the value. Returns [`RegisterRet::Done`].
     Write(V),
@@ -25,11 +25,11 @@ pub enum RegisterOp<V> {
 /// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterRet<V> {
-    /// The value that it holds.
+    /// The current value.
     Value(V),
     /// The operation succeeded.
     Done,
-    /// It held something else.
+    /// The current value was not the expected one.
     Refused,
 }
 
@@ -69,7 +69,7 @@ impl<V: Clone + Eq + Hash + Debug + Send + Sync> Model for Register<V> {
         matches!(op, RegisterOp::Write(_))
     }
 
-    /// Whatever stands behind such a write, or compare-and-set, cannot look: it would have to show the value.
+    /// If no result shows the written value, the next operation in a linearization cannot depend on it.
     fn is_out_of_sight(op: &RegisterOp<V>, others: &Trace<Self>) -> bool {
         let (RegisterOp::Write(new) | RegisterOp::Cas(_, new)) = op else { return true };
         !others.iter().any(|other| match (&other.op, &other.returned) {

@@ -14,37 +14,42 @@ use stateright::semantics::SequentialSpec;
 use crate::linear::Model;
 use crate::operation::{Value, Version};
 
-/// The keys that are there.
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{Appendable as Grows, OpResult as Told, independent_groups as tied};
+
+/// The keys that exist, with their values.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Store<K: Ord, V> {
     keys: BTreeMap<K, Cell<V>>,
-    /// Versions that it has made of itself, as a specification: the judge takes them from answers.
+    /// The number of versions that [`SequentialSpec::invoke`] has generated. The checker takes versions from
+    /// results instead.
     made: u64,
 }
 
-/// A value and its version, where an answer told it.
+/// A value and, if a result reported it, its version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Cell<V> {
     value: V,
     version: Option<Version>,
-    /// Where that is unknown: it is newer than this one, the last that was known.
-    above: Option<Version>,
+    /// The last known version, as an exclusive lower bound while `version` is unknown.
+    lower_bound: Option<Version>,
 }
 
 impl<V> Cell<V> {
-    /// Learns the version, if this can be it.
-    fn is_of(&mut self, version: Option<Version>) -> bool {
-        let can_be = match (version, self.version) {
-            (Some(told), Some(known)) => told == known,
-            (Some(told), None) => self.above.is_none_or(|above| told > above),
+    /// Records a reported version, and returns whether it is consistent with what is known.
+    fn learn_version(&mut self, version: Option<Version>) -> bool {
+        let is_consistent = match (version, self.version) {
+            (Some(reported), Some(known)) => reported == known,
+            (Some(reported), None) => self.lower_bound.is_none_or(|lower_bound| reported > lower_bound),
             (None, _) => true,
         };
         self.version = self.version.or(version);
-        can_be
+        is_consistent
     }
 }
 
-/// A transaction. One operation is one without compares.
+/// A guarded transaction. A single operation is a transaction without guards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Txn<K, V> {
@@ -61,7 +66,7 @@ pub struct Txn<K, V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare<K, V> {
-    /// Which.
+    /// The key to test.
     pub key: K,
     /// The condition.
     pub test: Test<V>,
@@ -71,11 +76,11 @@ pub struct Compare<K, V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Test<V> {
-    /// It has this value; `None`: it is absent.
+    /// The key has this value or, with `None`, is absent.
     Is(Option<V>),
-    /// It has not this value; `None`: it is there.
+    /// The key does not have this value or, with `None`, exists.
     IsNot(Option<V>),
-    /// It has the value of this version. See the top of this module.
+    /// The key has this version, which must have been returned before the transaction was invoked.
     HasVersion(Version),
 }
 
@@ -83,13 +88,13 @@ pub enum Test<V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TxnOp<K, V> {
-    /// Reads the key. Returns [`Told::Value`].
+    /// Reads the key. Returns [`OpResult::Value`].
     Get(K),
-    /// Sets the key. Returns [`Told::Made`].
+    /// Sets the key. Returns [`OpResult::Made`].
     Put(K, V),
-    /// Appends to the value; an absent key counts as empty. Returns [`Told::Made`].
+    /// Appends to the value; an absent key counts as empty. Returns [`OpResult::Made`].
     Append(K, V),
-    /// Removes the key if it exists. Returns [`Told::Made`] without a version.
+    /// Removes the key if it exists. Returns [`OpResult::Made`] without a version.
     Delete(K),
 }
 
@@ -97,57 +102,57 @@ pub enum TxnOp<K, V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TxnRet<V> {
-    /// Whether it was `then`, and not `or_else`.
+    /// Whether the guards held, so that `then` ran rather than `or_else`.
     pub succeeded: bool,
-    /// In the order of the operations.
-    pub told: Vec<Told<V>>,
+    /// The result of each operation, in order.
+    pub told: Vec<OpResult<V>>,
 }
 
 /// The outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Told<V> {
+pub enum OpResult<V> {
     /// The value and, if the store reports it, its version; `None` if the key is absent.
     Value(Option<(V, Option<Version>)>),
     /// The version that the write created, if the store reports it.
     Made(Option<Version>),
 }
 
-/// A value that can be added to.
-pub trait Grows {
+/// A value that supports appends.
+pub trait Appendable {
     /// Returns the value with `tail` appended.
     #[must_use]
     fn grown(&self, tail: &Self) -> Self;
 }
 
-impl Grows for Value {
+impl Appendable for Value {
     fn grown(&self, tail: &Self) -> Self {
         Value::from(format!("{self}{tail}"))
     }
 }
 
-impl Grows for String {
+impl Appendable for String {
     fn grown(&self, tail: &Self) -> Self {
         format!("{self}{tail}")
     }
 }
 
-/// A number grows by another.
-impl Grows for u8 {
+/// Appending to a number adds to it.
+impl Appendable for u8 {
     fn grown(&self, tail: &Self) -> Self {
         self.wrapping_add(*tail)
     }
 }
 
-/// A number grows by another.
-impl Grows for u32 {
+/// Appending to a number adds to it.
+impl Appendable for u32 {
     fn grown(&self, tail: &Self) -> Self {
         self.wrapping_add(*tail)
     }
 }
 
 impl<K, V> Txn<K, V> {
-    /// One operation, whatever is there.
+    /// Returns an unguarded transaction of one operation.
     pub fn of(op: TxnOp<K, V>) -> Self {
         Txn { compares: Vec::new(), then: vec![op], or_else: Vec::new() }
     }
@@ -162,19 +167,19 @@ impl<K, V> Txn<K, V> {
     #[must_use]
     pub fn takes(&self, ret: &TxnRet<V>) -> bool {
         let ops = self.branch(ret.succeeded);
-        let fits = |(op, told): (&TxnOp<K, V>, &Told<V>)| {
-            matches!(op, TxnOp::Get(_)) == matches!(told, Told::Value(_))
+        let fits = |(op, result): (&TxnOp<K, V>, &OpResult<V>)| {
+            matches!(op, TxnOp::Get(_)) == matches!(result, OpResult::Value(_))
         };
         ops.len() == ret.told.len() && ops.iter().zip(&ret.told).all(fits)
     }
 
-    /// The keys that it ties together.
+    /// Returns the keys in the guards and in both branches.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         let compared = self.compares.iter().map(|compare| &compare.key);
         compared.chain(self.then.iter().chain(&self.or_else).map(TxnOp::key))
     }
 
-    /// The versions that it compares with.
+    /// Returns the versions that the guards compare with.
     pub fn versions(&self) -> impl Iterator<Item = (&K, Version)> {
         self.compares.iter().filter_map(|compare| match compare.test {
             Test::HasVersion(version) => Some((&compare.key, version)),
@@ -184,7 +189,7 @@ impl<K, V> Txn<K, V> {
 }
 
 impl<K, V> TxnOp<K, V> {
-    /// The key that it is about.
+    /// Returns the key of the operation.
     pub fn key(&self) -> &K {
         match self {
             TxnOp::Get(key) | TxnOp::Put(key, _) | TxnOp::Append(key, _) | TxnOp::Delete(key) => key,
@@ -198,8 +203,8 @@ impl<K: Ord, V> Default for Store<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone + Eq + Grows> Store<K, V> {
-    /// The keys that are there, each with its value.
+impl<K: Ord + Clone, V: Clone + Eq + Appendable> Store<K, V> {
+    /// Returns the existing keys with their values.
     pub fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
         self.keys.iter().map(|(key, cell)| (key, &cell.value))
     }
@@ -224,9 +229,9 @@ impl<K: Ord + Clone, V: Clone + Eq + Grows> Store<K, V> {
     }
 
     fn put(&mut self, key: &K, value: &V, version: Option<Version>) {
-        let known = self.keys.get(key).and_then(|cell| cell.version.or(cell.above));
-        let above = known.filter(|_| version.is_none());
-        self.keys.insert(key.clone(), Cell { value: value.clone(), version, above });
+        let known = self.keys.get(key).and_then(|cell| cell.version.or(cell.lower_bound));
+        let lower_bound = known.filter(|_| version.is_none());
+        self.keys.insert(key.clone(), Cell { value: value.clone(), version, lower_bound });
     }
 
     fn append(&mut self, key: &K, tail: &V, version: Option<Version>) {
@@ -234,76 +239,78 @@ impl<K: Ord + Clone, V: Clone + Eq + Grows> Store<K, V> {
         self.put(key, &grown, version);
     }
 
-    /// Does an operation if this can be its answer.
-    fn follow(&mut self, op: &TxnOp<K, V>, told: &Told<V>) -> bool {
-        match (op, told) {
-            (TxnOp::Get(key), Told::Value(seen)) => match (self.keys.get_mut(key), seen) {
+    /// Applies an operation, and returns whether `result` is valid for it.
+    fn apply(&mut self, op: &TxnOp<K, V>, result: &OpResult<V>) -> bool {
+        match (op, result) {
+            (TxnOp::Get(key), OpResult::Value(seen)) => match (self.keys.get_mut(key), seen) {
                 (None, None) => true,
                 (Some(cell), Some((value, version))) => {
-                    let is_it = cell.is_of(*version);
-                    cell.value == *value && is_it
+                    let has_version = cell.learn_version(*version);
+                    cell.value == *value && has_version
                 }
                 (None, Some(_)) | (Some(_), None) => false,
             },
-            (TxnOp::Put(key, value), Told::Made(version)) => {
+            (TxnOp::Put(key, value), OpResult::Made(version)) => {
                 self.put(key, value, *version);
                 true
             }
-            (TxnOp::Append(key, tail), Told::Made(version)) => {
+            (TxnOp::Append(key, tail), OpResult::Made(version)) => {
                 self.append(key, tail, *version);
                 true
             }
-            (TxnOp::Delete(key), Told::Made(_)) => {
+            (TxnOp::Delete(key), OpResult::Made(_)) => {
                 self.keys.remove(key);
                 true
             }
-            (TxnOp::Get(_), Told::Made(_))
-            | (TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_), Told::Value(_)) => false,
+            (TxnOp::Get(_), OpResult::Made(_))
+            | (TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_), OpResult::Value(_)) => false,
         }
     }
 }
 
-impl<K: Ord + Clone + Debug, V: Clone + Eq + Grows + Debug> SequentialSpec for Store<K, V> {
+impl<K: Ord + Clone + Debug, V: Clone + Eq + Appendable + Debug> SequentialSpec for Store<K, V> {
     type Op = Txn<K, V>;
     type Ret = TxnRet<V>;
 
-    /// As a store that tells all versions.
+    /// Executes a transaction and reports all versions.
     fn invoke(&mut self, txn: &Txn<K, V>) -> TxnRet<V> {
         let succeeded = self.succeeds(txn);
         let told = txn.branch(succeeded).iter().map(|op| match op {
-            TxnOp::Get(key) => Told::Value(self.keys.get(key).map(|cell| (cell.value.clone(), cell.version))),
+            TxnOp::Get(key) => {
+                OpResult::Value(self.keys.get(key).map(|cell| (cell.value.clone(), cell.version)))
+            }
             TxnOp::Put(key, value) => {
                 let version = self.next_version();
                 self.put(key, value, version);
-                Told::Made(version)
+                OpResult::Made(version)
             }
             TxnOp::Append(key, tail) => {
                 let version = self.next_version();
                 self.append(key, tail, version);
-                Told::Made(version)
+                OpResult::Made(version)
             }
             TxnOp::Delete(key) => {
                 self.keys.remove(key);
-                Told::Made(None)
+                OpResult::Made(None)
             }
         });
         let told = told.collect();
         TxnRet { succeeded, told }
     }
 
-    /// Whether this can be the answer of a store that chose the versions that it tells.
+    /// Whether the result is valid for a store that chose the reported versions.
     fn is_valid_step(&mut self, txn: &Txn<K, V>, ret: &TxnRet<V>) -> bool {
         let ops = txn.branch(ret.succeeded);
         self.succeeds(txn) == ret.succeeded
             && ops.len() == ret.told.len()
-            && ops.iter().zip(&ret.told).all(|(op, told)| self.follow(op, told))
+            && ops.iter().zip(&ret.told).all(|(op, result)| self.apply(op, result))
     }
 }
 
 impl<K, V> Model for Store<K, V>
 where
     K: Ord + Clone + Hash + Debug + Send + Sync,
-    V: Clone + Eq + Hash + Debug + Grows + Send + Sync,
+    V: Clone + Eq + Hash + Debug + Appendable + Send + Sync,
 {
     type Op = Txn<K, V>;
     type Ret = TxnRet<V>;
@@ -311,7 +318,7 @@ where
     fn step(&self, txn: &Txn<K, V>, ret: Option<&TxnRet<V>>) -> Option<Self> {
         let mut next = self.clone();
         let Some(ret) = ret else {
-            // What it made nobody was told by it.
+            // The transaction has no reply, so the versions that it created are unknown.
             for op in txn.branch(self.succeeds(txn)) {
                 match op {
                     TxnOp::Get(_) => {}
@@ -327,13 +334,14 @@ where
         next.is_valid_step(txn, ret).then_some(next)
     }
 
-    /// One that only reads, and tells no version that the state may not know yet.
+    /// A transaction is pure if it only reads and reports no version, which the state might have to learn.
     fn is_pure(txn: &Txn<K, V>, ret: Option<&TxnRet<V>>) -> bool {
         let reads = |ops: &[TxnOp<K, V>]| ops.iter().all(|op| matches!(op, TxnOp::Get(_)));
         match ret {
             Some(ret) => {
-                let tells = |told: &Told<V>| matches!(told, Told::Value(Some((_, Some(_)))));
-                reads(txn.branch(ret.succeeded)) && !ret.told.iter().any(tells)
+                let has_version =
+                    |result: &OpResult<V>| matches!(result, OpResult::Value(Some((_, Some(_)))));
+                reads(txn.branch(ret.succeeded)) && !ret.told.iter().any(has_version)
             }
             None => reads(&txn.then) && reads(&txn.or_else),
         }
@@ -347,9 +355,11 @@ where
 /// Partitions transactions into groups that share no key, and so can be checked separately. Returns their
 /// positions.
 #[must_use]
-pub fn tied<'a, K: Ord + 'a, V: 'a>(txns: impl IntoIterator<Item = &'a Txn<K, V>>) -> Vec<Vec<usize>> {
+pub fn independent_groups<'a, K: Ord + 'a, V: 'a>(
+    txns: impl IntoIterator<Item = &'a Txn<K, V>>,
+) -> Vec<Vec<usize>> {
     let mut number_of: BTreeMap<&K, usize> = BTreeMap::new();
-    // Of each key another one of its group, or itself: the group's name.
+    // A union-find forest over the keys.
     let mut parents: Vec<usize> = Vec::new();
     let mut first_key = Vec::new();
     for txn in txns {
@@ -367,7 +377,7 @@ pub fn tied<'a, K: Ord + 'a, V: 'a>(txns: impl IntoIterator<Item = &'a Txn<K, V>
     }
     let mut groups: BTreeMap<Option<usize>, Vec<usize>> = BTreeMap::new();
     for (at, first) in first_key.into_iter().enumerate() {
-        // One without keys is alone: it is answered by itself.
+        // Transactions without keys form a group of their own.
         let group = first.map(|number| root(&mut parents, number));
         groups.entry(group).or_default().push(at);
     }
@@ -404,12 +414,12 @@ mod tests {
         Txn { compares, then, or_else }
     }
 
-    fn done(succeeded: bool, told: Vec<Told<u32>>) -> TxnRet<u32> {
+    fn done(succeeded: bool, told: Vec<OpResult<u32>>) -> TxnRet<u32> {
         TxnRet { succeeded, told }
     }
 
     #[test]
-    fn one_branch_is_taken_as_a_whole() {
+    fn one_branch_runs_atomically() {
         let mut store = Store::default();
         let swap = txn(
             vec![("a", Test::Is(None)), ("b", Test::IsNot(Some(7)))],
@@ -418,29 +428,31 @@ mod tests {
         );
         let first = store.invoke(&swap);
         let one = Version { epoch: 0, index: 1 };
-        assert_eq!((first.succeeded, &first.told[2]), (true, &Told::Value(Some((1, Some(one))))));
+        assert_eq!((first.succeeded, &first.told[2]), (true, &OpResult::Value(Some((1, Some(one))))));
         let second = store.invoke(&swap);
-        let grown = Told::Value(Some((5, Some(Version { epoch: 0, index: 3 }))));
+        let grown = OpResult::Value(Some((5, Some(Version { epoch: 0, index: 3 }))));
         assert_eq!((second.succeeded, &second.told[1], second.told.len()), (false, &grown, 3));
         let third = store.invoke(&txn(vec![("a", Test::Is(None))], vec![], vec![Op::Get("a")]));
         assert_eq!(third, done(true, vec![]));
     }
 
-    /// Each case: answered so, after a put of 1 to `a` that was told to be version 1.5 (or not), it is right or not.
+    /// Each case checks results that follow a put of 1 to `a`, which either reported version 1.5 or never
+    /// returned.
     #[test]
-    fn versions_are_the_stores_to_choose_and_the_answers_to_tell() {
-        let check = |told: Option<u64>, next: &[(Txn<&'static str, u32>, TxnRet<u32>)], expected: bool| {
-            let put = Txn::of(Op::Put("a", 1));
-            let ret = done(true, vec![Told::Made(told.map(version))]);
-            let mut state = Store::default().step(&put, told.map(|_| &ret));
-            for (txn, ret) in next {
-                state = state.and_then(|state| state.step(txn, Some(ret)));
-            }
-            assert_eq!(state.is_some(), expected, "{told:?} {next:?}");
-        };
+    fn versions_are_learned_from_results() {
+        let check =
+            |reported: Option<u64>, next: &[(Txn<&'static str, u32>, TxnRet<u32>)], expected: bool| {
+                let put = Txn::of(Op::Put("a", 1));
+                let ret = done(true, vec![OpResult::Made(reported.map(version))]);
+                let mut state = Store::default().step(&put, reported.map(|_| &ret));
+                for (txn, ret) in next {
+                    state = state.and_then(|state| state.step(txn, Some(ret)));
+                }
+                assert_eq!(state.is_some(), expected, "{reported:?} {next:?}");
+            };
         let has = |index: u64| txn(vec![("a", Test::HasVersion(version(index)))], vec![], vec![]);
         let get = |index: u64| {
-            let seen = Told::Value(Some((1, Some(version(index)))));
+            let seen = OpResult::Value(Some((1, Some(version(index)))));
             (Txn::of(Op::Get("a")), done(true, vec![seen]))
         };
         check(Some(5), &[(has(5), done(true, vec![]))], true);
@@ -448,7 +460,7 @@ mod tests {
         check(Some(5), &[(has(4), done(false, vec![]))], true);
         check(Some(5), &[get(5)], true);
         check(Some(5), &[get(6)], false);
-        // A crashed one told nobody: the first read does.
+        // The put never returned, so the first read reveals its version.
         check(None, &[get(6), (has(6), done(true, vec![]))], true);
         check(None, &[get(6), (has(6), done(false, vec![]))], false);
         check(None, &[get(6), get(7)], false);
@@ -456,10 +468,10 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_transaction_ties_are_judged_together() {
+    fn transactions_that_share_keys_are_grouped() {
         let of = |keys: &[&'static str]| txn(vec![], keys.iter().map(|key| Op::Get(key)).collect(), vec![]);
         let txns =
             [of(&["a"]), of(&["b"]), of(&["c", "d"]), of(&["a", "c"]), of(&["e"]), of(&["d"]), of(&[])];
-        assert_eq!(tied(&txns), [vec![0, 2, 3, 5], vec![1], vec![4], vec![6]]);
+        assert_eq!(independent_groups(&txns), [vec![0, 2, 3, 5], vec![1], vec![4], vec![6]]);
     }
 }

@@ -6,14 +6,14 @@ use crate::linear::{Model, Trace};
 use crate::models::{Compare, Store, Test, Told, Txn, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Value, Version};
 
-/// The keys of a tag: all absent, as they are at first, or some there.
+/// The keys under one tag, all initially absent.
 ///
-/// On such a tag nothing but transactions is asked: see [`HistoryError::Mixed`](crate::HistoryError::Mixed).
+/// A tag may have only transactions: see [`HistoryError::Mixed`](crate::HistoryError::Mixed).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct TxnModel(Store<Value, Value>);
 
 impl TxnModel {
-    /// The keys that are there, each with its value.
+    /// Returns the existing keys with their values.
     pub fn entries(&self) -> impl Iterator<Item = (&Value, &Value)> {
         self.0.entries()
     }
@@ -42,10 +42,12 @@ impl Model for TxnModel {
         Store::is_pure(txn, ret)
     }
 
-    /// A transaction that only reads; and one that nobody can have seen. Take an order with it. On each key that it writes
-    /// every other that looks at that key has told, or needs, another value than this one leaves: so none of them stands between
-    /// this one and the next that writes the key without a look. What is open and needs another value does nothing there, if it does
-    /// nothing else either: then it can be left out as well.
+    /// Holds for a read-only transaction, and for one whose writes cannot have been observed.
+    ///
+    /// Take a linearization that includes it. For each key that it writes, every other transaction that reads
+    /// the key reported or requires a different value, so none comes between this one and the next blind
+    /// write of that key. An open transaction that requires a different value and has a read-only else branch
+    /// has no effect there, and can be dropped too.
     fn is_out_of_sight(call: &Call, others: &Trace<Self>) -> bool {
         let Call::Txn(txn) = call else { return false };
         if !txn.or_else.iter().all(is_read) {
@@ -53,9 +55,9 @@ impl Model for TxnModel {
         }
         txn.then.iter().all(|op| match op {
             TxnOp::Get(_) => true,
-            TxnOp::Put(key, left) => others.iter().all(|other| {
+            TxnOp::Put(key, written) => others.iter().all(|other| {
                 let ret = other.returned.as_ref().map(|(_, answer)| answer);
-                cannot_have_seen(&other.op, ret, key, left)
+                cannot_have_seen(&other.op, ret, key, written)
             }),
             TxnOp::Append(..) | TxnOp::Delete(_) => false,
         })
@@ -70,35 +72,35 @@ fn is_read(op: &TxnOp<Value, Value>) -> bool {
     matches!(op, TxnOp::Get(_))
 }
 
-/// Whether an operation surely does nothing while a key has this value, or does not look at that key.
-fn cannot_have_seen(call: &Call, answer: Option<&Answer>, key: &Value, left: &Value) -> bool {
+/// Whether an operation does not read `key`, or certainly has no effect while the key holds `written`.
+fn cannot_have_seen(call: &Call, answer: Option<&Answer>, key: &Value, written: &Value) -> bool {
     let Call::Txn(txn) = call else { return false };
     if !txn.keys().any(|other| other == key) {
         return true;
     }
     let needs_another = txn.compares.iter().any(|compare| {
-        compare.key == *key && matches!(&compare.test, Test::Is(wanted) if wanted.as_ref() != Some(left))
+        compare.key == *key && matches!(&compare.test, Test::Is(wanted) if wanted.as_ref() != Some(written))
     });
     match answer {
         Some(Answer::Txn(ret)) => {
             if ret.succeeded && needs_another {
                 return true;
             }
-            let told = before(txn, ret);
-            match told.get(key) {
-                Some(seen) => seen.as_ref().map(|(value, _)| value) != Some(left),
+            let observed = before(txn, ret);
+            match observed.get(key) {
+                Some(seen) => seen.as_ref().map(|(value, _)| value) != Some(written),
                 None => is_blind_on(txn, key),
             }
         }
         Some(_) => false,
         None => {
-            let is_idle_else = txn.or_else.iter().all(is_read);
-            (needs_another && is_idle_else) || is_blind_on(txn, key)
+            let else_is_read_only = txn.or_else.iter().all(is_read);
+            (needs_another && else_is_read_only) || is_blind_on(txn, key)
         }
     }
 }
 
-/// Whether it gives a key a value without a look at the one before.
+/// Whether a transaction does not depend on the previous value of a key.
 fn is_blind_on(txn: &KeyTxn, key: &Value) -> bool {
     let first = txn.then.iter().find(|op| op.key() == key);
     txn.compares.is_empty() && matches!(first, None | Some(TxnOp::Put(..) | TxnOp::Delete(_)))
@@ -107,12 +109,12 @@ fn is_blind_on(txn: &KeyTxn, key: &Value) -> bool {
 /// A value with its version, if reported; `None` if the key is absent.
 pub type Seen = Option<(Value, Option<Version>)>;
 
-/// What an answered transaction told of its keys as they were before it.
+/// Returns the state of the keys before a completed transaction, as far as its result shows it.
 pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     let mut written = Vec::new();
     let mut seen = BTreeMap::new();
-    for (op, told) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
-        match told {
+    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+        match result {
             Told::Value(value) if !written.contains(&op.key()) => {
                 seen.entry(op.key().clone()).or_insert_with(|| value.clone());
             }
@@ -126,32 +128,32 @@ pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
 /// Returns the state of the keys after a completed transaction, as far as its result shows it.
 #[must_use]
 pub fn after(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
-    let mut left: BTreeMap<Value, Seen> = BTreeMap::new();
-    for (op, told) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+    let mut state: BTreeMap<Value, Seen> = BTreeMap::new();
+    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
         let key = op.key().clone();
-        match (op, told) {
+        match (op, result) {
             (TxnOp::Get(_), Told::Value(value)) => {
-                left.insert(key, value.clone());
+                state.insert(key, value.clone());
             }
             (TxnOp::Put(_, value), Told::Made(version)) => {
-                left.insert(key, Some((value.clone(), *version)));
+                state.insert(key, Some((value.clone(), *version)));
             }
             (TxnOp::Delete(_), Told::Made(_)) => {
-                left.insert(key, None);
+                state.insert(key, None);
             }
-            // To what nobody says.
+            // The value after an append is unknown.
             (TxnOp::Append(..), _) | (TxnOp::Get(_) | TxnOp::Put(..) | TxnOp::Delete(_), _) => {
-                left.remove(&key);
+                state.remove(&key);
             }
         }
     }
-    left
+    state
 }
 
-/// As if a transaction had given all keys the values that another left behind, whatever was there.
-pub(crate) fn as_left(left: &BTreeMap<Value, Seen>) -> (Call, Answer) {
+/// Returns an unguarded transaction that writes the given state, and its result.
+pub(crate) fn as_blind_write(state: &BTreeMap<Value, Seen>) -> (Call, Answer) {
     let (mut then, mut told) = (Vec::new(), Vec::new());
-    for (key, seen) in left {
+    for (key, seen) in state {
         match seen {
             Some((value, version)) => {
                 then.push(TxnOp::Put(key.clone(), value.clone()));
@@ -167,9 +169,11 @@ pub(crate) fn as_left(left: &BTreeMap<Value, Seen>) -> (Call, Answer) {
     (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told })))
 }
 
-/// The same without compares of versions, which mean nothing where the answer that told one is forgotten. In an order of
-/// the whole every compare of one that succeeded held, so the others did; one that failed did what it does else; and one that is open did
-/// nothing if it failed. `None`: it may have done something.
+/// Removes version guards, which are meaningless once the result that reported the version is dropped.
+///
+/// This preserves linearizability. If the transaction succeeded, its remaining guards held. If it failed, it
+/// ran its else branch. If it is open and that branch is read-only, a failure had no effect. Otherwise its
+/// effect is unknown, and the result is `None`.
 pub(crate) fn without_versions(call: &Call, answer: Option<&Answer>) -> Option<(Call, Option<Answer>)> {
     let same = || Some((call.clone(), answer.cloned()));
     let Call::Txn(txn) = call else { return same() };
@@ -184,7 +188,7 @@ pub(crate) fn without_versions(call: &Call, answer: Option<&Answer>) -> Option<(
         let is_of_value = |compare: &&Compare<Value, Value>| !matches!(compare.test, Test::HasVersion(_));
         txn.compares.iter().filter(is_of_value).cloned().collect()
     };
-    let done = match succeeded {
+    let stripped = match succeeded {
         Some(false) => {
             let ret = match answer {
                 Some(Answer::Txn(ret)) => KeyTxnRet { succeeded: true, told: ret.told.clone() },
@@ -199,5 +203,5 @@ pub(crate) fn without_versions(call: &Call, answer: Option<&Answer>) -> Option<(
         }
         None => return None,
     };
-    Some((Call::Txn(Box::new(done)), answer.cloned()))
+    Some((Call::Txn(Box::new(stripped)), answer.cloned()))
 }

@@ -13,11 +13,11 @@ use crate::formats::jsonl::{Header, line_of};
 use crate::operation::{Call, ClientId, Event, OpId, Outcome};
 use crate::recorder::tap::Tap;
 
-/// Appends events to a file. All methods take `&self`; share it by reference or in an `Arc`.
+/// Appends events to a file. All methods take `&self`, so threads can share it.
 ///
 /// * Ids ascend in the order of the file.
-/// * After the first error nothing more is written: every later call gives the error again, so that a torn line can
-///   only be the last.
+/// * After the first error nothing more is written and every call returns that error, so only the last line
+///   can be torn.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,
@@ -42,7 +42,7 @@ pub struct RecordError {
 }
 
 impl Recorder {
-    /// Creates the file, which must not exist yet, and writes its first line. Times count from now.
+    /// Creates the file, which must not exist, and writes the header. Times are measured from now.
     ///
     /// # Errors
     /// [`RecordError`] when the file exists, or cannot be created or written.
@@ -50,7 +50,7 @@ impl Recorder {
         Self::create_at(path, header, Instant::now())
     }
 
-    /// As [`Recorder::create`], with times that count from `origin`: the one of the whole run.
+    /// Like [`Recorder::create`], with times measured from `origin`, such as the start of a run.
     ///
     /// # Errors
     /// [`RecordError`] when the file exists, or cannot be created or written.
@@ -65,27 +65,27 @@ impl Recorder {
         Ok(Recorder { path: path.to_owned(), origin, state: Mutex::new(state) })
     }
 
-    /// Nanoseconds since the origin.
+    /// Returns the nanoseconds since the origin.
     #[must_use]
     pub fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("584 years fit")
+        u64::try_from(self.origin.elapsed().as_nanos()).expect("u64 nanoseconds cover 584 years")
     }
 
-    /// Notes that a client calls now. Call it before the first byte is sent.
+    /// Records an invocation at the current time. Call it before sending the first byte of the request.
     ///
     /// # Errors
-    /// [`RecordError`]; then the call must not be made.
+    /// [`RecordError`], in which case the request must not be sent.
     pub fn invoke(&self, client: ClientId, key: &str, call: Call) -> Result<OpId, RecordError> {
         let state = self.lock();
-        // Under the lock, so that ids ascend with time.
+        // Read the clock under the lock, so that ids ascend with time.
         let time_ns = self.now_ns();
         self.write_invoke(state, client, key, call, time_ns)
     }
 
-    /// As [`Recorder::invoke`] at a time of the caller's clock, e.g. a simulated one.
+    /// Like [`Recorder::invoke`], with a time from the caller's clock, which may be simulated.
     ///
     /// # Errors
-    /// [`RecordError`]; then the call must not be made.
+    /// [`RecordError`], in which case the request must not be sent.
     pub fn invoke_at(
         &self,
         client: ClientId,
@@ -96,17 +96,17 @@ impl Recorder {
         self.write_invoke(self.lock(), client, key, call, time_ns)
     }
 
-    /// Notes that an operation returned now. Call it after the last byte has arrived.
+    /// Records a completion at the current time. Call it after the last byte of the reply has arrived.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn returned(&self, op: OpId, outcome: Outcome, node: Option<&str>) -> Result<(), RecordError> {
-        // Before the lock: waiting for other threads would only blur the time, and a blurred time excuses more orders.
+        // Read the clock before locking: waiting would widen the interval, which admits more linearizations.
         let time_ns = self.now_ns();
         self.returned_at(op, outcome, node, time_ns)
     }
 
-    /// As [`Recorder::returned`] at a time of the caller's clock.
+    /// Like [`Recorder::returned`], with a time from the caller's clock.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -130,15 +130,15 @@ impl Recorder {
         tap
     }
 
-    /// Brings everything recorded so far to the disk.
+    /// Syncs all recorded events to disk.
     ///
     /// # Errors
     /// [`RecordError`].
     pub fn sync(&self) -> Result<(), RecordError> {
         let mut state = self.lock();
-        self.healthy(&state)?;
+        self.check_healthy(&state)?;
         let result = state.file.sync_all();
-        self.note(&mut state, result)
+        self.record_error(&mut state, result)
     }
 
     fn write_invoke(
@@ -157,31 +157,32 @@ impl Recorder {
     }
 
     fn write(&self, state: &mut State, event: &Event) -> Result<(), RecordError> {
-        self.healthy(state)?;
+        self.check_healthy(state)?;
         let result = state.file.write_all(&line_of(event));
-        self.note(state, result)?;
+        self.record_error(state, result)?;
         if let Some(tap) = &state.tap {
             tap.offer(event);
         }
         Ok(())
     }
 
-    fn healthy(&self, state: &State) -> Result<(), RecordError> {
+    fn check_healthy(&self, state: &State) -> Result<(), RecordError> {
         match &state.failed {
             None => Ok(()),
             Some(detail) => Err(RecordError { path: self.path.clone(), detail: detail.clone() }),
         }
     }
 
-    fn note(&self, state: &mut State, result: io::Result<()>) -> Result<(), RecordError> {
+    fn record_error(&self, state: &mut State, result: io::Result<()>) -> Result<(), RecordError> {
         if let Err(error) = result {
             state.failed = Some(error.to_string());
         }
-        self.healthy(state)
+        self.check_healthy(state)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A thread that panicked inside has at worst left a torn line, and then `failed` was not set: stop there.
+        // A thread that panicked under the lock may have left a torn line without setting `failed`, so stop
+        // writing.
         self.state.lock().unwrap_or_else(|poisoned| {
             let mut state = poisoned.into_inner();
             state.failed.get_or_insert_with(|| "a thread panicked while recording".to_owned());
@@ -195,9 +196,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_an_error_of_that_event_and_of_all_after_it() {
+    fn a_full_disk_fails_that_event_and_all_later_ones() {
         let path = PathBuf::from("/dev/full");
-        let file = OpenOptions::new().write(true).open(&path).expect("Linux has it");
+        let file = OpenOptions::new().write(true).open(&path).expect("Linux has /dev/full");
         let state = Mutex::new(State { file, next_op: 0, failed: None, tap: None });
         let recorder = Recorder { path, origin: Instant::now(), state };
         let error = recorder.invoke(ClientId(1), "k", Call::Read).expect_err("no space").to_string();

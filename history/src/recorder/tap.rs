@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::operation::Event;
 
-/// Events between a recorder and a reader of them.
+/// A bounded queue of events from a recorder to a consumer.
 #[derive(Debug)]
 pub struct Tap {
     queue: Mutex<Queue>,
@@ -26,7 +26,7 @@ enum State {
     Closed,
 }
 
-/// More events came than wait at most: those that waited are gone, and those after them.
+/// The buffer overflowed. The buffered events and all later ones are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("more than {events_max} events waited")]
 pub struct TapOverflow {
@@ -38,7 +38,7 @@ impl Tap {
         Tap { queue: Mutex::default(), events_max }
     }
 
-    /// Adds an event, if it is open and has room.
+    /// Adds an event, unless the tap is closed or overflows.
     pub(crate) fn offer(&self, event: &Event) {
         let mut queue = self.lock();
         if queue.state != State::Open {
@@ -54,7 +54,7 @@ impl Tap {
     /// Returns the events recorded since the last call.
     ///
     /// # Errors
-    /// When it overflowed, now and for ever.
+    /// [`TapOverflow`] if the buffer has ever overflowed.
     pub fn take(&self) -> Result<Vec<Event>, TapOverflow> {
         let mut queue = self.lock();
         match queue.state {
@@ -63,7 +63,7 @@ impl Tap {
         }
     }
 
-    /// Takes no more events.
+    /// Stops accepting events and drops the buffered ones.
     pub fn close(&self) {
         *self.lock() = Queue { events: Vec::new(), state: State::Closed };
     }
@@ -82,7 +82,7 @@ mod tests {
     use crate::{Event, Header};
 
     #[test]
-    fn events_come_as_they_are_written_until_too_many_wait() {
+    fn events_arrive_in_file_order_until_the_buffer_overflows() {
         let dir = tempfile::tempdir().unwrap();
         let recorder = Recorder::create(&dir.path().join("history.jsonl"), &Header::default()).unwrap();
         recorder.invoke_at(ClientId(1), "before", Call::Read, 1).unwrap();
@@ -100,14 +100,14 @@ mod tests {
             },
             Event::Return { op: OpId(1), time_ns: 3, outcome, node: None },
         ];
-        assert_eq!(tap.take().as_deref(), Ok(&expected[..]), "what came before the tap is not told");
+        assert_eq!(tap.take().as_deref(), Ok(&expected[..]), "earlier events are not delivered");
         assert_eq!(tap.take(), Ok(vec![]));
         for time_ns in 4..7 {
-            recorder.invoke_at(ClientId(1), "k", Call::Read, time_ns).expect("recording goes on");
+            recorder.invoke_at(ClientId(1), "k", Call::Read, time_ns).expect("recording continues");
         }
         assert_eq!(tap.take().expect_err("three are too many").to_string(), "more than 2 events waited");
         recorder.invoke_at(ClientId(1), "k", Call::Read, 8).unwrap();
-        assert!(tap.take().is_err(), "what is lost stays lost");
+        assert!(tap.take().is_err(), "an overflow is permanent");
         let tap = recorder.tap(2);
         tap.close();
         recorder.invoke_at(ClientId(1), "k", Call::Read, 9).unwrap();

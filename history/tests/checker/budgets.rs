@@ -1,4 +1,4 @@
-//! The budget holds, and what is not judged within it, or not judged at all, is unknown.
+//! The checker respects its budget, and reports `unknown` for anything that it did not decide.
 
 use std::fmt::Write;
 use std::sync::atomic::AtomicBool;
@@ -6,32 +6,32 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::{Budget, History, Report, Verdict, check, check_until};
 
-use crate::generator::{MIXES, Mix, Recipe, forget, make_stale, valid};
+use crate::generator::{Config, MIXES, Mix, drop_replies, make_stale, valid};
 use crate::script::history;
 
-/// Compare-and-sets that all overlap and all succeed, one from each of six values to each other: they lead back to where they
-/// began, in very many ways, but another value is read. Every set of them must be tried.
+/// Returns concurrent successful compare-and-sets from each of six values to every other. Any order of them
+/// ends at the starting value, but another value is read, so the search must try every subset.
 fn hard() -> History {
-    let mut story = String::from("c90 0-1 write v0\n");
+    let mut script = String::from("c90 0-1 write v0\n");
     for (client, (from, to)) in (0..6).flat_map(|from| (0..6).map(move |to| (from, to))).enumerate() {
         if from != to {
-            writeln!(story, "c{client} 10-20 cas v{from} v{to}").expect("strings grow");
+            writeln!(script, "c{client} 10-20 cas v{from} v{to}").expect("writing to a string cannot fail");
         }
     }
-    story += "c90 30-40 read v1";
-    history(&story)
+    script += "c90 30-40 read v1";
+    history(&script)
 }
 
-fn judge(history: &History, time: Duration, memory_bytes: usize) -> (Report, Duration) {
+fn check_within(history: &History, time: Duration, memory_bytes: usize) -> (Report, Duration) {
     let start = Instant::now();
     let report = check(history, &Budget { time, memory_bytes }, &|_| {});
     (report, start.elapsed())
 }
 
 #[test]
-fn time_ends_a_hard_search_as_unknown() {
+fn the_time_limit_yields_unknown() {
     let time = Duration::from_millis(500);
-    let (report, elapsed) = judge(&hard(), time, 4 << 30);
+    let (report, elapsed) = check_within(&hard(), time, 4 << 30);
     assert_eq!(report.verdict, Verdict::Unknown);
     assert!(elapsed < time * 2, "{elapsed:?}");
     let note = report.keys[0].note.as_deref().unwrap_or_default();
@@ -41,8 +41,8 @@ fn time_ends_a_hard_search_as_unknown() {
 }
 
 #[test]
-fn memory_ends_a_hard_search_as_unknown() {
-    let (report, elapsed) = judge(&hard(), Duration::from_secs(60), 16 << 20);
+fn the_memory_limit_yields_unknown() {
+    let (report, elapsed) = check_within(&hard(), Duration::from_secs(60), 16 << 20);
     assert_eq!(report.verdict, Verdict::Unknown);
     assert!(elapsed < Duration::from_secs(30), "{elapsed:?}");
     let note = report.keys[0].note.as_deref().unwrap_or_default();
@@ -50,18 +50,18 @@ fn memory_ends_a_hard_search_as_unknown() {
 }
 
 #[test]
-fn a_caller_may_stop_it() {
+fn cancellation_yields_unknown() {
     let stop = AtomicBool::new(true);
     let report = check_until(&hard(), &Budget::default(), &|_| {}, &stop);
     assert_eq!(report.verdict, Verdict::Unknown);
 }
 
 #[test]
-fn a_checker_that_fails_calls_nothing_valid() {
+fn an_internal_failure_yields_unknown() {
     let report = check(&history("c1 0-10 write a"), &Budget::default(), &|_| panic!("no screen"));
     assert_eq!(report.verdict, Verdict::Unknown);
     assert_eq!(report.keys[0].note.as_deref(), Some("the checker itself failed: no screen"));
-    // Also where an id stands twice, so that no order can be replayed.
+    // The same holds if an id occurs twice, so that no order can be replayed.
     let mut twice = history("c1 0-10 write a\nc2 20-30 write b");
     twice.operations[1].id = twice.operations[0].id;
     let report = check(&twice, &Budget::default(), &|_| {});
@@ -69,46 +69,53 @@ fn a_checker_that_fails_calls_nothing_valid() {
 }
 
 #[test]
-fn a_hard_key_does_not_keep_the_others_from_their_verdict() {
+fn a_hard_key_does_not_starve_the_others() {
     let mut all = hard();
-    for (key, story) in [("a", "c1 0-10 write a"), ("z", "c1 0-10 write a\nc1 20-30 read -")] {
-        for mut operation in history(story).operations {
+    for (key, script) in [("a", "c1 0-10 write a"), ("z", "c1 0-10 write a\nc1 20-30 read -")] {
+        for mut operation in history(script).operations {
             operation.key = key.into();
             operation.id.0 += all.operations.len() as u64;
             all.operations.push(operation);
         }
     }
-    let (report, _) = judge(&all, Duration::from_millis(500), 4 << 30);
+    let (report, _) = check_within(&all, Duration::from_millis(500), 4 << 30);
     let verdicts: Vec<(&str, Verdict)> = report.keys.iter().map(|key| (&*key.key, key.verdict)).collect();
     assert_eq!(verdicts, [("a", Verdict::Valid), ("k17", Verdict::Unknown), ("z", Verdict::Invalid)]);
-    assert_eq!(report.verdict, Verdict::Invalid, "a fault that was found counts, whatever else is unknown");
+    assert_eq!(report.verdict, Verdict::Invalid, "a violation outweighs unknown keys");
 }
 
 #[test]
 fn an_invalid_key_counts_even_when_the_search_gave_up() {
     let stale = history("c1 0-10 write a\nc1 20-30 write b\nc2 40-50 read a");
-    let (report, _) = judge(&stale, Duration::from_secs(10), 0);
+    let (report, _) = check_within(&stale, Duration::from_secs(10), 0);
     assert_eq!(report.verdict, Verdict::Invalid, "{report:#?}");
 }
 
-/// The bounds under which a run is planned until there is a polynomial judge: 4 clients and 128 operations a key.
+/// A typical key of a run has 4 clients and 128 operations.
 #[test]
-fn a_key_as_runs_have_them_is_decided_quickly() {
+fn a_typical_key_is_decided_quickly() {
     for mix in MIXES {
         for seed in 0..20 {
-            let recipe =
-                Recipe { mix, clients: 4, operations: 128, crashed_of_ten: 0, pause_max: 30, rest_min: 0 };
-            let mut history = valid(&recipe, seed);
-            forget(&mut history, 20, seed);
-            let (report, elapsed) = judge(&history, Duration::from_secs(10), 1 << 30);
+            let config = Config {
+                mix,
+                clients: 4,
+                operations: 128,
+                crashed_of_ten: 0,
+                pause_max: 30,
+                think_time_min: 0,
+            };
+            let mut history = valid(&config, seed);
+            drop_replies(&mut history, 20, seed);
+            let (report, elapsed) = check_within(&history, Duration::from_secs(10), 1 << 30);
             assert!(elapsed < Duration::from_secs(2), "{mix:?} {seed}: {elapsed:?}");
             assert_eq!(report.verdict, Verdict::Valid, "{mix:?} {seed}");
-            // Where the search looked first at what it had put most into, it needed millions.
+            // A search that expands the configurations with the most linearized operations first needs
+            // millions of steps.
             let steps = report.keys[0].steps;
             assert!(steps < 100_000, "{mix:?} {seed}: {steps} steps");
             if matches!(mix, Mix::UniqueWrites | Mix::Words | Mix::UniqueCas) {
                 make_stale(&mut history);
-                let (report, elapsed) = judge(&history, Duration::from_secs(10), 1 << 30);
+                let (report, elapsed) = check_within(&history, Duration::from_secs(10), 1 << 30);
                 assert!(elapsed < Duration::from_secs(2), "{mix:?} {seed}: {elapsed:?}");
                 assert_eq!(report.verdict, Verdict::Invalid, "{mix:?} {seed}");
                 let steps = report.keys[0].steps;
@@ -119,18 +126,19 @@ fn a_key_as_runs_have_them_is_decided_quickly() {
 }
 
 #[test]
-fn the_same_history_gets_the_same_report() {
-    let recipe = Recipe {
+fn reports_are_deterministic() {
+    let config = Config {
         mix: Mix::UniqueCas,
         clients: 4,
         operations: 100,
         crashed_of_ten: 2,
         pause_max: 9,
-        rest_min: 0,
+        think_time_min: 0,
     };
-    let mut history = valid(&recipe, 7);
+    let mut history = valid(&config, 7);
     make_stale(&mut history);
-    let judge = || Report { elapsed_ms: 0, ..judge(&history, Duration::from_secs(10), 1 << 30).0 };
-    let first = judge();
-    assert!((0..5).all(|_| judge() == first));
+    let check_within =
+        || Report { elapsed_ms: 0, ..check_within(&history, Duration::from_secs(10), 1 << 30).0 };
+    let first = check_within();
+    assert!((0..5).all(|_| check_within() == first));
 }

@@ -1,4 +1,5 @@
-//! Long histories that cannot be explained have short cores, which all orders confirm, and an impasse that a person can follow.
+//! Long non-linearizable histories have short counterexamples, which brute force confirms and which can be
+//! explained step by step.
 
 use std::sync::Arc;
 
@@ -9,22 +10,22 @@ use ordeal_history::{
     Verdict, check, impasse,
 };
 
-/// Operations one after the other, a microsecond each; what is answered is right, but for what a test changes.
-struct Draft {
+/// Builds sequential operations of one microsecond each. Results are correct unless a test changes `value`.
+struct Builder {
     operations: Vec<Operation>,
     value: String,
 }
 
-impl Draft {
-    fn new() -> Draft {
-        Draft { operations: Vec::new(), value: String::new() }
+impl Builder {
+    fn new() -> Builder {
+        Builder { operations: Vec::new(), value: String::new() }
     }
 
     fn push(&mut self, call: Call, answer: Answer) {
         let at = self.operations.len() as u64;
         self.operations.push(Operation {
             id: OpId(at),
-            client: ClientId(u32::try_from(at % 5).expect("small")),
+            client: ClientId(u32::try_from(at % 5).expect("a small number")),
             key: Arc::from("k"),
             call,
             invoked_ns: at * 1_000,
@@ -49,8 +50,8 @@ impl Draft {
         self.push(Call::Cas { expected, new: new.into() }, Answer::CasDone);
     }
 
-    /// As if each had taken five times as long, so that five clients are always busy.
-    fn busy(mut self) -> Draft {
+    /// Makes each operation five times as long, so that five clients are always busy.
+    fn busy(mut self) -> Builder {
         for operation in &mut self.operations {
             operation.invoked_ns = operation.invoked_ns.saturating_sub(2_000);
             if let Some((ns, _)) = &mut operation.returned {
@@ -60,122 +61,123 @@ impl Draft {
         self
     }
 
-    /// That it has no order, and a core of so many at most, which all orders confirm.
-    fn core(self, most: usize) -> (Certificate, Impasse) {
+    /// Asserts that the history is invalid, with a core of at most `max_len` operations that brute force
+    /// confirms.
+    fn core(self, max_len: usize) -> (Certificate, Impasse) {
         let history = History { operations: self.operations };
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(report.verdict, Verdict::Invalid);
         let certificate = report.keys[0].certificate.clone();
         let core = certificate.core(&history).expect("a core");
-        assert!(core.len() <= most, "{certificate:?}");
+        assert!(core.len() <= max_len, "{certificate:?}");
         let entries: Vec<_> = core.iter().map(|(_, entry)| entry.clone()).collect();
         assert!(!all_orders(&KeyModel::default(), &entries), "{certificate:?}");
-        let impasse = impasse(&history, &certificate).expect("a core this small has one");
+        let impasse = impasse(&history, &certificate).expect("a small core has an explanation");
         assert_eq!(impasse.order.len() + impasse.blocked.len(), core.len(), "{impasse:?}");
         assert!(!impasse.blocked.is_empty());
         (certificate, impasse)
     }
 }
 
-fn long_appends() -> Draft {
-    let mut draft = Draft::new();
+fn long_appends() -> Builder {
+    let mut builder = Builder::new();
     for number in 0..300 {
-        draft.append(&format!("w{number},"));
-        draft.read();
+        builder.append(&format!("w{number},"));
+        builder.read();
     }
-    draft
+    builder
 }
 
 #[test]
-fn a_long_key_of_appends_has_a_core_of_the_words_that_matter() {
+fn a_core_of_appends_keeps_only_the_relevant_words() {
     let mut lost = long_appends();
     lost.value = lost.value.replace("w150,", "");
     lost.read();
     let (certificate, impasse) = lost.core(3);
     assert_eq!(certificate.words(), [Value::from("w150,")]);
     assert_eq!(impasse.words, certificate.words());
-    // Until the last read everything is in order.
+    // The history is linearizable up to the last read.
     assert_eq!(impasse.prefix, Some((600, OpId(600))));
 
-    let mut turned = long_appends();
-    turned.value = turned.value.replace("w7,w8,", "w8,w7,");
-    turned.read();
-    let (certificate, _) = turned.core(4);
+    let mut reordered = long_appends();
+    reordered.value = reordered.value.replace("w7,w8,", "w8,w7,");
+    reordered.read();
+    let (certificate, _) = reordered.core(4);
     assert_eq!(certificate.words().len(), 2, "{certificate:?}");
 
     let mut phantom = long_appends();
-    phantom.value += "nobody,";
+    phantom.value += "phantom,";
     phantom.read();
-    assert_eq!(phantom.core(2).0.words(), [Value::from("nobody,")]);
+    assert_eq!(phantom.core(2).0.words(), [Value::from("phantom,")]);
 }
 
 #[test]
-fn whole_values_are_left_out_of_a_core() {
-    let mut draft = Draft::new();
-    let write = |draft: &mut Draft, value: &str| {
-        draft.value = value.to_owned();
-        draft.push(Call::Write(value.into()), Answer::Done);
-        draft.read();
+fn irrelevant_values_are_removed_from_a_core() {
+    let mut builder = Builder::new();
+    let write = |builder: &mut Builder, value: &str| {
+        builder.value = value.to_owned();
+        builder.push(Call::Write(value.into()), Answer::Done);
+        builder.read();
     };
     for round in 0..40 {
-        ["c", "d", "e"].iter().for_each(|value| write(&mut draft, value));
+        ["c", "d", "e"].iter().for_each(|value| write(&mut builder, value));
         match round {
-            10 => write(&mut draft, "a"),
-            20 => write(&mut draft, "b"),
+            10 => write(&mut builder, "a"),
+            20 => write(&mut builder, "b"),
             30 => {
-                draft.value = "a".to_owned();
-                draft.read();
+                builder.value = "a".to_owned();
+                builder.read();
             }
             _ => {}
         }
     }
-    // The two writes, and reads that show in which order they came.
-    let (certificate, impasse) = draft.core(5);
+    // The core has the two writes, and reads that show their order.
+    let (certificate, impasse) = builder.core(5);
     assert!(certificate.words().is_empty());
     let why = &impasse.blocked.last().expect("the read").why;
     assert!(why.contains("read \"a\""), "{why}");
 }
 
 #[test]
-fn what_came_long_before_is_forgotten() {
-    let mut draft = Draft::new();
+fn a_core_omits_the_irrelevant_prefix() {
+    let mut builder = Builder::new();
     for round in 0..40 {
         for value in ["a", "b", "c", "d"] {
-            draft.value = value.to_owned();
-            draft.push(Call::Write(value.into()), Answer::Done);
-            draft.read();
+            builder.value = value.to_owned();
+            builder.push(Call::Write(value.into()), Answer::Done);
+            builder.read();
             if round == 30 && value == "c" {
-                draft.value = "a".to_owned();
-                draft.read();
+                builder.value = "a".to_owned();
+                builder.read();
             }
         }
     }
-    let (_, impasse) = draft.core(4);
+    let (_, impasse) = builder.core(4);
     let why = &impasse.blocked.last().expect("the read").why;
     assert!(why.contains("read \"a\""), "{why}");
 }
 
 #[test]
-fn a_chain_of_compare_and_sets_has_a_short_core_where_its_values_do_not_matter() {
-    let mut draft = Draft::new();
+fn unrelated_cas_chains_are_removed_from_a_core() {
+    let mut builder = Builder::new();
     for round in 0..30 {
-        // Two chains that share no value but those of their own round.
-        draft.value = format!("w{round}");
-        draft.push(Call::Write(Value::from(draft.value.as_str())), Answer::Done);
-        draft.cas(&format!("x{round}"));
-        draft.read();
+        // Each round uses its own values.
+        builder.value = format!("w{round}");
+        builder.push(Call::Write(Value::from(builder.value.as_str())), Answer::Done);
+        builder.cas(&format!("x{round}"));
+        builder.read();
     }
-    draft.value = "x3".to_owned();
-    draft.read();
-    let (certificate, _) = draft.core(5);
+    builder.value = "x3".to_owned();
+    builder.read();
+    let (certificate, _) = builder.core(5);
     assert!(certificate.words().is_empty());
 }
 
 #[test]
-fn a_key_that_is_too_long_to_be_searched_has_a_core_around_what_shows_it() {
-    let mut sets = Draft::new();
+fn a_key_too_long_to_search_has_a_core_near_the_violation() {
+    let mut sets = Builder::new();
     (0..20_000).for_each(|number| sets.cas(&format!("v{number}")));
-    // Two sets stand between the value and its reader.
+    // Two compare-and-sets come between the write of the value and its read.
     sets.value = "v19997".to_owned();
     sets.read();
     sets.value = "v19999".to_owned();
@@ -184,13 +186,13 @@ fn a_key_that_is_too_long_to_be_searched_has_a_core_around_what_shows_it() {
     assert_eq!(certificate.base(), Some(OpId(19_999)), "{certificate:?}");
     assert!(impasse.blocked[0].why.contains("read \"v19997\", but the key holds \"v19999\""), "{impasse:?}");
 
-    let mut busy = Draft::new();
+    let mut busy = Builder::new();
     (0..20_000).for_each(|number| busy.cas(&format!("v{number}")));
     busy.value = "v19900".to_owned();
     busy.read();
     assert!(busy.busy().core(2).0.base().is_some());
 
-    let mut appends = Draft::new();
+    let mut appends = Builder::new();
     (0..10_500).for_each(|number| appends.append(&format!("w{number},")));
     appends.read();
     appends.value = appends.value.replace("w77,", "");

@@ -1,4 +1,4 @@
-//! Histories on disk: what is recorded is read back, whatever prefix of it is left; other damage is an error in words.
+//! Recorded history files: every prefix is readable, and any other damage is a clear error.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,27 +34,29 @@ fn record(path: &Path) {
         ),
     ];
     for (time_ns, (call, answer, claim)) in (0..).step_by(1000).zip(calls) {
-        let op = recorder.invoke_at(ClientId(4), "k 1", call, time_ns).expect("room on the disk");
-        recorder.returned_at(op, Outcome::Ok(answer, claim), Some("n3"), time_ns + 500).expect("room");
+        let op = recorder.invoke_at(ClientId(4), "k 1", call, time_ns).expect("the write succeeds");
+        recorder
+            .returned_at(op, Outcome::Ok(answer, claim), Some("n3"), time_ns + 500)
+            .expect("the write succeeds");
     }
     for outcome in [Outcome::Failed("busy".to_owned()), Outcome::Unknown("timeout".to_owned())] {
-        let op = recorder.invoke_at(ClientId(4), "k 1", Call::Read, 100_000).expect("room on the disk");
-        recorder.returned_at(op, outcome, None, 100_000).expect("room on the disk");
+        let op = recorder.invoke_at(ClientId(4), "k 1", Call::Read, 100_000).expect("the write succeeds");
+        recorder.returned_at(op, outcome, None, 100_000).expect("the write succeeds");
     }
-    recorder.invoke_at(ClientId(4), "k 1", Call::Read, 200_000).expect("room on the disk");
+    recorder.invoke_at(ClientId(4), "k 1", Call::Read, 200_000).expect("the write succeeds");
     recorder.sync().expect("a healthy disk");
 }
 
 fn file(text: &[u8]) -> (TempDir, PathBuf) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("history.jsonl");
-    std::fs::write(&path, text).expect("room on the disk");
+    std::fs::write(&path, text).expect("the write succeeds");
     (directory, path)
 }
 
 fn recorded() -> (Vec<u8>, History) {
     let (_directory, path) = file(b"");
-    std::fs::remove_file(&path).expect("it was there");
+    std::fs::remove_file(&path).expect("the file exists");
     record(&path);
     let loaded = read_file(&path).expect("a healthy file");
     assert_eq!(loaded.warnings, [""; 0]);
@@ -63,7 +65,7 @@ fn recorded() -> (Vec<u8>, History) {
 }
 
 #[test]
-fn what_is_recorded_is_read_back() {
+fn recorded_events_are_read_back() {
     let (bytes, history) = recorded();
     assert_eq!(history.operations.len(), 11);
     assert_eq!(history.operations[0].call, Call::Write(Value::from("a\"\n\u{1F980}")));
@@ -81,7 +83,7 @@ fn what_is_recorded_is_read_back() {
 }
 
 #[test]
-fn a_file_cut_at_any_byte_is_a_prefix_and_a_warning() {
+fn a_truncated_file_yields_a_prefix_and_a_warning() {
     let (bytes, whole) = recorded();
     let header_end = 1 + bytes.iter().position(|&byte| byte == b'\n').expect("a first line");
     for end in header_end..bytes.len() {
@@ -98,7 +100,7 @@ fn a_file_cut_at_any_byte_is_a_prefix_and_a_warning() {
     }
     for end in 0..header_end - 1 {
         let (_directory, path) = file(&bytes[..end]);
-        assert!(read_file(&path).is_err(), "a first line cut at {end} says nothing");
+        assert!(read_file(&path).is_err(), "a header truncated at {end} is an error");
     }
 }
 
@@ -125,7 +127,7 @@ fn every_damaged_byte_in_the_middle_is_an_error_with_its_line() {
         let (_directory, path) = file(&damaged);
         let line = 1 + bytes[..at].iter().filter(|&&byte| byte == b'\n').count();
         match read_file(&path) {
-            // A flipped line end joins two lines, a flipped space may be whitespace still.
+            // A flipped newline joins two lines, and a flipped space may still be whitespace.
             Err(ReadError::Damaged { line: found, .. } | ReadError::Impossible { line: found, .. }) => {
                 assert_eq!(found, line, "byte {at}");
             }
@@ -135,22 +137,22 @@ fn every_damaged_byte_in_the_middle_is_an_error_with_its_line() {
     }
 }
 
-/// Reads a file of these lines behind a good first line; gives the error after the path, and the hint.
+/// Reads these lines after a valid header. Returns the error without its path, and the hint.
 fn error_of(lines: &str) -> (String, String) {
-    whole_error_of(&(HEADER.to_owned() + lines))
+    error_of_file(&(HEADER.to_owned() + lines))
 }
 
-fn whole_error_of(text: &str) -> (String, String) {
+fn error_of_file(text: &str) -> (String, String) {
     let (_directory, path) = file(text.as_bytes());
     let error = read_file(&path).expect_err("a bad file").to_string();
-    let (what, hint) = error.split_once("\nhint: ").unwrap_or_else(|| panic!("no hint: {error}"));
-    let what = what.strip_prefix(&format!("{}: ", path.display())).expect("names the file");
-    (what.to_owned(), hint.to_owned())
+    let (message, hint) = error.split_once("\nhint: ").unwrap_or_else(|| panic!("no hint: {error}"));
+    let message = message.strip_prefix(&format!("{}: ", path.display())).expect("names the file");
+    (message.to_owned(), hint.to_owned())
 }
 
 fn refused(lines: &str, expected: &str) {
-    let (what, hint) = error_of(lines);
-    assert_eq!(what, expected, "{lines}");
+    let (message, hint) = error_of(lines);
+    assert_eq!(message, expected, "{lines}");
     assert!(!hint.is_empty());
 }
 
@@ -159,7 +161,7 @@ const CALL: &str =
 const RETURN: &str = "{\"return\":{\"op\":0,\"time_ns\":200,\"ok\":\"done\"}}\n";
 
 #[test]
-fn events_that_cannot_be_are_refused() {
+fn inconsistent_events_are_refused() {
     refused(RETURN, "line 2, column 1: return of #0, which was never called");
     refused(&[CALL, RETURN, RETURN].concat(), "line 4, column 1: second return of #0");
     refused(
@@ -181,7 +183,7 @@ fn events_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn lines_that_are_no_events_are_refused_with_line_and_column() {
+fn malformed_lines_are_refused_with_line_and_column() {
     refused(
         &[CALL, "{\"return\":{\"op\":0 \"time_ns\":200}}\n", CALL].concat(),
         "line 3, column 19: expected `,` or `}`",
@@ -208,30 +210,28 @@ fn lines_that_are_no_events_are_refused_with_line_and_column() {
         "line 2, column 53: `4` is not a version, expected one like `1.42`",
     );
     let wrong = CALL.replace("}}}", "}},\"crc\":\"00000000\"}");
-    let (what, hint) = error_of(&wrong);
+    let (message, hint) = error_of(&wrong);
     assert!(
-        what.starts_with("line 2, column 83: the line is damaged: its checksum is 00000000, expected "),
-        "{what}"
+        message.starts_with("line 2, column 83: the line is damaged: its checksum is 00000000, expected "),
+        "{message}"
     );
     assert!(hint.contains("remove its `crc`"), "{hint}");
 }
 
 #[test]
-fn what_is_no_history_is_refused() {
-    assert_eq!(whole_error_of("").0, "the file is empty, it has not even a first line");
-    let (what, hint) = whole_error_of("time,client,op\n1,2,read\n");
-    assert_eq!(what, "line 1, column 2: not an ordeal history: expected ident");
+fn other_files_are_refused() {
+    assert_eq!(error_of_file("").0, "the file is empty");
+    let (message, hint) = error_of_file("time,client,op\n1,2,read\n");
+    assert_eq!(message, "line 1, column 2: not an ordeal history: expected ident");
     assert!(hint.contains("{\"ordeal-history\":2,\"model\":\"key-value\"}"), "{hint}");
     assert_eq!(
-        whole_error_of("{\"process\":1,\"type\":\"invoke\"}\n").0,
+        error_of_file("{\"process\":1,\"type\":\"invoke\"}\n").0,
         "line 1, column 29: not an ordeal history: missing field `ordeal-history`"
     );
-    let newer = whole_error_of("{\"ordeal-history\":3,\"model\":\"key-value\",\"new\":1}\n");
+    let newer = error_of_file("{\"ordeal-history\":3,\"model\":\"key-value\",\"new\":1}\n");
     assert_eq!(newer.0, "line 1: history format 3, this build reads 1 to 2");
-    assert_eq!(newer.1, "use the ordeal that wrote it");
-    assert!(
-        whole_error_of("{\"ordeal-history\":1,\"model\":\"queue\"}\n").0.contains("the model is `queue`")
-    );
+    assert_eq!(newer.1, "use the version of ordeal that wrote it");
+    assert!(error_of_file("{\"ordeal-history\":1,\"model\":\"queue\"}\n").0.contains("the model is `queue`"));
     let missing = read_file(Path::new("/no/such/history")).expect_err("missing").to_string();
     assert!(missing.starts_with("/no/such/history: No such file"), "{missing}");
     assert!(missing.contains("hint: check the path"), "{missing}");
@@ -239,13 +239,13 @@ fn what_is_no_history_is_refused() {
 }
 
 #[test]
-fn a_line_without_an_end_is_refused_before_it_is_held_in_memory() {
-    let (what, _) = error_of(&format!("{{\"invoke\":\"{}", "x".repeat(9 << 20)));
-    assert!(what.contains("the line is longer than"), "{what}");
+fn an_overlong_line_is_refused_before_it_is_buffered() {
+    let (message, _) = error_of(&format!("{{\"invoke\":\"{}", "x".repeat(9 << 20)));
+    assert!(message.contains("the line is longer than"), "{message}");
 }
 
 #[test]
-fn a_history_written_by_hand_needs_neither_checksums_nor_a_last_line_end() {
+fn checksums_and_the_final_newline_are_optional() {
     let (_directory, path) = file([HEADER, CALL, "\n", RETURN.trim_end()].concat().as_bytes());
     let loaded = read_file(&path).expect("a good file");
     assert_eq!(loaded.warnings, [""; 0]);
@@ -257,7 +257,7 @@ fn a_history_written_by_hand_needs_neither_checksums_nor_a_last_line_end() {
 #[test]
 fn many_threads_record_at_once() {
     let (_directory, path) = file(b"");
-    std::fs::remove_file(&path).expect("it was there");
+    std::fs::remove_file(&path).expect("the file exists");
     let recorder = Arc::new(Recorder::create(&path, &Header::default()).expect("a fresh file"));
     std::thread::scope(|scope| {
         for client in 0..8 {
@@ -265,8 +265,10 @@ fn many_threads_record_at_once() {
             scope.spawn(move || {
                 for number in 0..200 {
                     let call = Call::Write(Value::from(format!("c{client}-{number}")));
-                    let op = recorder.invoke(ClientId(client), "k", call).expect("room on the disk");
-                    recorder.returned(op, Outcome::Ok(Answer::Done, Claim::default()), None).expect("room");
+                    let op = recorder.invoke(ClientId(client), "k", call).expect("the write succeeds");
+                    recorder
+                        .returned(op, Outcome::Ok(Answer::Done, Claim::default()), None)
+                        .expect("the write succeeds");
                 }
             });
         }
@@ -278,7 +280,7 @@ fn many_threads_record_at_once() {
 }
 
 #[test]
-fn a_recorder_never_writes_into_a_file_that_is_there() {
+fn a_recorder_never_overwrites_a_file() {
     let full = Recorder::create(Path::new("/dev/full"), &Header::default());
     assert!(full.is_err(), "an existing file is never overwritten");
     let (_directory, path) = file(b"");

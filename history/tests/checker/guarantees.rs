@@ -1,4 +1,4 @@
-//! Promises beside linearizability: each is kept where it is, and its breach is named.
+//! The guarantees weaker than linearizability: each is reported as held or violated, with a description.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use ordeal_history::{
     promises,
 };
 
-/// Operations one after the other, each `client what value`: `w` writes, `r` reads, `a` appends.
-fn judged(story: &[&str]) -> Promises {
-    let operations = story.iter().enumerate().map(|(at, line)| {
+/// Checks sequential operations, each written as `client kind value`: `w` writes, `r` reads and `a` appends.
+fn check_script(script: &[&str]) -> Promises {
+    let operations = script.iter().enumerate().map(|(at, line)| {
         let words: Vec<&str> = line.split(' ').collect();
         let value = (words[2] != "-").then(|| Value::from(words[2]));
         let (call, answer) = match words[1] {
@@ -34,11 +34,11 @@ fn judged(story: &[&str]) -> Promises {
     promises(&history, &report)
 }
 
-/// Sequential consistency, monotonic reads, monotonic writes, read your writes.
-fn verdicts(story: &[&str], expected: [Kept; 4]) -> Promises {
-    let promises = judged(story);
+/// Asserts the verdicts on sequential consistency, monotonic reads, monotonic writes and read-your-writes.
+fn verdicts(script: &[&str], expected: [Kept; 4]) -> Promises {
+    let promises = check_script(script);
     let found: Vec<Kept> = promises.verdicts.iter().map(|report| report.verdict).collect();
-    assert_eq!(found, expected, "{story:?}: {promises:#?}");
+    assert_eq!(found, expected, "{script:?}: {promises:#?}");
     promises
 }
 
@@ -46,13 +46,13 @@ const K: Kept = Kept::Kept;
 const B: Kept = Kept::Broken;
 
 #[test]
-fn what_is_linearizable_keeps_all_of_them() {
+fn linearizability_implies_all_guarantees() {
     let promises = verdicts(&["1 w a", "2 r a", "2 w b", "1 r b"], [K; 4]);
     assert_eq!((promises.staleness.reads, promises.staleness.stale), (2, 0));
 }
 
 #[test]
-fn a_stale_read_of_another_client_breaks_none_but_linearizability() {
+fn a_stale_read_by_another_client_violates_only_linearizability() {
     let promises = verdicts(&["1 w a", "1 w b", "1 w c", "2 r a"], [K; 4]);
     let staleness = promises.staleness;
     assert_eq!((staleness.stale, staleness.worst_writes, staleness.worst_ns), (1, 2, 1_500_000));
@@ -62,38 +62,38 @@ fn a_stale_read_of_another_client_breaks_none_but_linearizability() {
 }
 
 #[test]
-fn who_reads_back_in_time_has_no_monotonic_reads() {
-    // In an order that the times contradict, b and then a, each client's operations stand as it called them.
+fn reading_an_older_value_violates_monotonic_reads() {
+    // The order b, a contradicts real time, but respects each client's program order.
     let promises = verdicts(&["1 w a", "2 w b", "3 r b", "3 r a"], [K, B, K, K]);
     assert!(promises.verdicts[1].first.as_ref().is_some_and(|first| first.starts_with("c3 read \"a\"")));
-    // Both by one client: then its writes were seen the wrong way round.
+    // If one client wrote both, its writes were also observed out of order.
     verdicts(&["1 w a", "1 w b", "3 r b", "3 r a"], [B, B, B, K]);
     verdicts(&["1 w a", "3 r a", "3 r -"], [B, B, K, K]);
     verdicts(&["1 a a,", "2 a b,", "3 r a,b,", "3 r a,"], [B, B, K, K]);
 }
 
 #[test]
-fn who_writes_and_reads_something_older_does_not_read_its_writes() {
+fn missing_an_own_write_violates_read_your_writes() {
     verdicts(&["1 w a", "2 w b", "2 r a"], [K, K, K, B]);
     verdicts(&["2 w b", "2 r -"], [B, K, K, B]);
     verdicts(&["2 a b,", "2 r -"], [B, K, K, B]);
 }
 
 #[test]
-fn writes_of_one_client_the_wrong_way_round() {
+fn reordered_writes_violate_monotonic_writes() {
     verdicts(&["1 a a,", "1 a b,", "2 r b,a,"], [B, K, B, K]);
 }
 
 #[test]
-fn two_clients_that_see_two_writes_in_different_orders_have_no_sequential_consistency() {
+fn conflicting_write_orders_violate_sequential_consistency() {
     verdicts(&["1 w a", "2 w b", "3 r a", "3 r b", "4 r b", "4 r a"], [B, B, K, K]);
     verdicts(&["1 w a", "2 r b"], [B, K, K, K]);
 }
 
 #[test]
-fn where_values_do_not_say_who_wrote_them_it_is_not_known() {
+fn ambiguous_values_yield_unknown() {
     let u = Kept::Unknown;
-    // An append of nothing leaves no trace.
+    // An empty append cannot be observed.
     verdicts(&["1 a ", "2 r -"], [u; 4]);
     verdicts(&["1 w a", "1 w b", "1 w a", "1 w c", "2 r b"], [u; 4]);
 }

@@ -1,5 +1,5 @@
-//! The judge against hand-written stories, against stateright's tester and brute force, and against its own budget; files
-//! against every kind of damage.
+//! Tests the checker on scripted histories, against stateright and brute force, and against its budget. Also
+//! tests the recording and reading of history files.
 
 mod agreement;
 mod budgets;

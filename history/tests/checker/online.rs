@@ -1,11 +1,12 @@
-//! The judge of a run that is going says what the judge at the end says, at the first return with which it is true.
+//! The online checker agrees with the final check, and reports a violation at the first return that proves
+//! it.
 
 use ordeal_history::online::Online;
 use ordeal_history::{Budget, Event, History, Verdict, check};
 
-use crate::generator::{Mix, Recipe, make_stale, mutate, valid};
+use crate::generator::{Config, Mix, make_stale, mutate, valid};
 
-/// The events in the order of time, calls before returns of the same time.
+/// Returns the events in time order, with calls before returns at equal times.
 fn events_of(history: &History) -> Vec<Event> {
     let mut events = Vec::new();
     for operation in &history.operations {
@@ -22,13 +23,13 @@ fn events_of(history: &History) -> Vec<Event> {
     events.into_iter().map(|(.., event)| event).collect()
 }
 
-/// The history as it was after so many events.
+/// Returns the history that consists of these events.
 fn prefix(events: &[Event], history: &History) -> History {
     let mut operations = Vec::new();
     for event in events {
         match event {
             Event::Invoke { op, .. } => {
-                let mut operation = history.operation(*op).expect("it is there").clone();
+                let mut operation = history.operation(*op).expect("it exists").clone();
                 operation.returned = None;
                 operations.push(operation);
             }
@@ -46,20 +47,20 @@ fn is_valid(history: &History) -> bool {
 }
 
 #[test]
-fn a_fault_is_found_with_the_return_that_makes_it_one() {
-    let (mut faults, mut clean) = (0, 0);
+fn a_violation_is_found_at_the_first_return_that_proves_it() {
+    let (mut violations, mut clean) = (0, 0);
     for seed in 0..1500 {
         let crashed_of_ten = u32::try_from(seed % 4).expect("below 4");
         let operations = 4 + seed % 12;
-        let recipe = Recipe {
+        let config = Config {
             mix: Mix::UniqueWrites,
             clients: 3,
             operations,
             crashed_of_ten,
             pause_max: 1 + seed % 9,
-            rest_min: 1,
+            think_time_min: 1,
         };
-        let mut history = valid(&recipe, seed);
+        let mut history = valid(&config, seed);
         if !seed.is_multiple_of(3) {
             (0..3).for_each(|more| mutate(&mut history, seed * 10 + more));
         }
@@ -69,7 +70,7 @@ fn a_fault_is_found_with_the_return_that_makes_it_one() {
         assert!(online.left_out().is_empty(), "{seed}");
         match found {
             Some(at) => {
-                faults += 1;
+                violations += 1;
                 assert!(
                     !is_valid(&prefix(&events[..=at], &history)),
                     "seed {seed}, event {at}: {history:#?}"
@@ -82,39 +83,39 @@ fn a_fault_is_found_with_the_return_that_makes_it_one() {
             }
         }
     }
-    assert!(faults > 100 && clean > 200, "{faults} faults, {clean} clean");
+    assert!(violations > 100 && clean > 200, "{violations} invalid, {clean} clean");
 }
 
 #[test]
-fn what_is_remembered_does_not_grow_with_the_run() {
+fn memory_does_not_grow_with_the_run() {
     for (seed, is_stale) in [(1, false), (2, true), (3, true)] {
-        let recipe = Recipe {
+        let config = Config {
             mix: Mix::UniqueWrites,
             clients: 20,
             operations: 20_000,
             crashed_of_ten: 0,
             pause_max: 40,
-            rest_min: 0,
+            think_time_min: 0,
         };
-        let mut history = valid(&recipe, seed);
+        let mut history = valid(&config, seed);
         if is_stale {
             make_stale(&mut history);
         }
         let mut online = Online::default();
-        let mut most = 0;
+        let mut peak = 0;
         let mut found = false;
         for event in events_of(&history) {
             found |= online.push(&event).is_some();
-            most = most.max(online.remembered());
+            peak = peak.max(online.remembered());
         }
         assert_eq!(found, is_stale, "seed {seed}");
-        assert!(most < 400, "{most} at once");
+        assert!(peak < 400, "{peak} at once");
     }
 }
 
-/// What an open compare-and-set has written may be seen before it returns.
+/// The value of a pending compare-and-set may be read before it returns.
 #[test]
-fn who_sees_the_value_of_an_open_compare_and_set_is_right() {
+fn reading_the_value_of_a_pending_cas_is_valid() {
     let mut online = Online::default();
     for event in events_of(&crate::script::history("c1 0-10 write a\nc1 20-50 cas a b\nc2 25-30 read b")) {
         assert_eq!(online.push(&event), None, "{event:?}");
@@ -122,11 +123,12 @@ fn who_sees_the_value_of_an_open_compare_and_set_is_right() {
 }
 
 #[test]
-fn what_it_cannot_judge_is_left_to_the_judge_at_the_end() {
+fn unsupported_keys_are_left_to_the_final_check() {
     for mix in [Mix::UniqueCas, Mix::Words, Mix::FewValues] {
-        let recipe = Recipe { mix, clients: 3, operations: 60, crashed_of_ten: 1, pause_max: 9, rest_min: 0 };
+        let config =
+            Config { mix, clients: 3, operations: 60, crashed_of_ten: 1, pause_max: 9, think_time_min: 0 };
         let mut online = Online::default();
-        for event in events_of(&valid(&recipe, 5)) {
+        for event in events_of(&valid(&config, 5)) {
             assert_eq!(online.push(&event), None, "{mix:?}");
         }
         assert_eq!(online.left_out().len(), 1, "{mix:?}");

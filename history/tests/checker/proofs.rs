@@ -3,20 +3,20 @@
 use ordeal_history::check::Proof;
 use ordeal_history::{AnomalyKind, Answer, Budget, Call, Certificate, OpId, check};
 
-use crate::generator::{MIXES, Recipe, forget, make_stale, mutate, valid};
+use crate::generator::{Config, MIXES, drop_replies, make_stale, mutate, valid};
 
-fn recipes() -> impl Iterator<Item = (Recipe, u64)> {
-    let recipe =
-        |mix| Recipe { mix, clients: 3, operations: 30, crashed_of_ten: 0, pause_max: 50, rest_min: 1 };
-    MIXES.into_iter().flat_map(move |mix| (0..150).map(move |seed| (recipe(mix), seed)))
+fn configs() -> impl Iterator<Item = (Config, u64)> {
+    let config =
+        |mix| Config { mix, clients: 3, operations: 30, crashed_of_ten: 0, pause_max: 50, think_time_min: 1 };
+    MIXES.into_iter().flat_map(move |mix| (0..150).map(move |seed| (config(mix), seed)))
 }
 
 #[test]
 fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
     let (mut anomalies, mut proofs, mut stale) = (0, 0, 0);
-    for (recipe, seed) in recipes() {
-        let mut history = valid(&recipe, seed);
-        forget(&mut history, 1, seed);
+    for (config, seed) in configs() {
+        let mut history = valid(&config, seed);
+        drop_replies(&mut history, 1, seed);
         make_stale(&mut history);
         (0..3).for_each(|more| mutate(&mut history, seed * 10 + more));
         let report = check(&history, &Budget::default(), &|_| {});
@@ -49,12 +49,12 @@ fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
 
 #[test]
 fn nothing_can_be_proved_about_a_linearizable_history() {
-    for (recipe, seed) in recipes() {
-        let mut history = valid(&recipe, seed);
-        forget(&mut history, 2, seed);
+    for (config, seed) in configs() {
+        let mut history = valid(&config, seed);
+        drop_replies(&mut history, 2, seed);
         for window in history.operations.windows(5).step_by(3) {
             let named = [window[4].id, window[2].id, window[0].id];
-            assert_eq!(Proof::of(&history, &named, &Certificate::None), None, "{recipe:?} {seed}");
+            assert_eq!(Proof::of(&history, &named, &Certificate::None), None, "{config:?} {seed}");
         }
     }
 }

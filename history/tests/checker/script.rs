@@ -1,11 +1,11 @@
-//! Histories in a few words, for tests: one operation a line.
+//! A compact notation for test histories, with one operation per line.
 //!
 //! ```text
-//! c1 0-10 write a @1.5<1.4     called at 0 ms, answered at 10 ms, made version 1.5, replaced 1.4
+//! c1 0-10 write a @1.5<1.4     invoked at 0 ms, returned at 10 ms, created version 1.5, replaced 1.4
 //! c2 20-30 read a @1.5 n3      saw version 1.5, answered by n3; `read -` read nothing
 //! c1 40-50 cas a b             succeeded; `cas a b found c`, `cas a b found -`, `cas a b failed`
-//! c1 60-70 delete failed       surely not done
-//! c1 80- append w1,            never answered; `80-90 … unknown`: answered that nobody knows
+//! c1 60-70 delete failed       definitely had no effect
+//! c1 80- append w1,            never returned; `80-90 … unknown` returned an unknown outcome
 //! ```
 
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use ordeal_history::{
     Value, Verdict, Version, check,
 };
 
-/// The history of a story on the key `k17`.
-pub fn history(story: &str) -> History {
-    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
+/// Parses a script into a history of the key `k17`.
+pub fn history(script: &str) -> History {
+    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let mut operations: Vec<Operation> = lines.map(operation).collect();
     operations.sort_by_key(|operation| operation.invoked_ns);
     (0..).zip(&mut operations).for_each(|(id, operation)| operation.id = OpId(id));
@@ -64,38 +64,38 @@ fn call_and_answer(words: &[&str]) -> (Call, Answer) {
             };
             (Call::Cas { expected: value(expected), new: Value::from(*new) }, answer)
         }
-        other => panic!("no call: {other:?}"),
+        other => panic!("invalid call: {other:?}"),
     }
 }
 
-fn claim(versions: Option<&str>, is_sight: bool) -> Claim {
+fn claim(versions: Option<&str>, is_read: bool) -> Claim {
     let version = |text: &str| text.parse::<Version>().expect("a version");
     let Some(text) = versions.map(|text| &text[1..]) else { return Claim::default() };
     let (first, second) = text.split_once('<').map_or((text, None), |(first, second)| (first, Some(second)));
-    if is_sight {
+    if is_read {
         Claim::seen(Some(version(first)))
     } else {
         Claim::made(Some(version(first)), second.map(version))
     }
 }
 
-/// The judgement of a story.
-pub fn judged(story: &str) -> Report {
-    check(&history(story), &Budget::default(), &|_| {})
+/// Checks a script.
+pub fn check_script(script: &str) -> Report {
+    check(&history(script), &Budget::default(), &|_| {})
 }
 
-/// A story that can be explained.
-pub fn good(story: &str) {
-    let report = judged(story);
-    assert_eq!(report.verdict, Verdict::Valid, "{story}\n{report:#?}");
-    assert_eq!(report.anomalies, [], "{story}");
+/// Asserts that a script is valid.
+pub fn assert_valid(script: &str) {
+    let report = check_script(script);
+    assert_eq!(report.verdict, Verdict::Valid, "{script}\n{report:#?}");
+    assert_eq!(report.anomalies, [], "{script}");
 }
 
-/// A story with one fault of this kind, in these words.
-pub fn bad(story: &str, kind: AnomalyKind, sentence: &str) -> Anomaly {
-    let report = judged(story);
-    assert_eq!(report.verdict, Verdict::Invalid, "{story}\n{report:#?}");
+/// Asserts the kind and description of a script's first anomaly, and returns it.
+pub fn assert_anomaly(script: &str, kind: AnomalyKind, sentence: &str) -> Anomaly {
+    let report = check_script(script);
+    assert_eq!(report.verdict, Verdict::Invalid, "{script}\n{report:#?}");
     let first = report.anomalies.into_iter().next().expect("an invalid history has a reason");
-    assert_eq!((first.kind, first.sentence.as_str()), (kind, sentence), "{story}");
+    assert_eq!((first.kind, first.sentence.as_str()), (kind, sentence), "{script}");
     first
 }

@@ -1,4 +1,4 @@
-//! Hand-written histories, good and bad, and the names that the bad ones get.
+//! Scripted histories, valid and invalid, and the anomalies reported for them.
 
 use ordeal_history::AnomalyKind::{
     DuplicateAppend, FailedWriteVisible, FutureRead, LostUpdate, NonMonotonicRead, NotLinearizable, Phantom,
@@ -6,81 +6,81 @@ use ordeal_history::AnomalyKind::{
 };
 use ordeal_history::OpId;
 
-use crate::script::{bad, good, history, judged};
+use crate::script::{assert_anomaly, assert_valid, check_script, history};
 
 #[test]
-fn what_one_store_can_show_is_valid() {
-    good("");
-    good("c1 0-10 read -");
-    good("c1 0-10 write a\nc2 20-30 read a\nc1 40-50 delete\nc2 60-70 read -");
-    // While a write is open, some see it and some do not yet.
-    good("c1 0-100 write a\nc2 10-20 read -\nc3 30-40 read a\nc2 50-60 read a");
+fn linearizable_histories_are_valid() {
+    assert_valid("");
+    assert_valid("c1 0-10 read -");
+    assert_valid("c1 0-10 write a\nc2 20-30 read a\nc1 40-50 delete\nc2 60-70 read -");
+    // While a write is pending, an earlier read may miss it and a later one see it.
+    assert_valid("c1 0-100 write a\nc2 10-20 read -\nc3 30-40 read a\nc2 50-60 read a");
     // Intervals that touch are concurrent.
-    good("c1 0-10 write a\nc2 10-20 read -");
-    good(
+    assert_valid("c1 0-10 write a\nc2 10-20 read -");
+    assert_valid(
         "c1 0-10 cas - a\nc2 20-30 cas b c found a\nc2 40-50 cas a b\nc1 60-70 read b\nc1 80-90 cas x y failed",
     );
-    good("c1 0-10 append x,\nc2 0-10 append y,\nc1 20-30 read y,x,");
+    assert_valid("c1 0-10 append x,\nc2 0-10 append y,\nc1 20-30 read y,x,");
 }
 
-/// As a clock of milliseconds records it.
+/// A clock with millisecond resolution produces such histories.
 #[test]
-fn what_a_client_calls_at_the_time_of_an_answer_comes_behind_that_answer() {
-    bad(
+fn program_order_holds_at_equal_timestamps() {
+    assert_anomaly(
         "c1 0-10 write a\nc1 10-20 write b\nc2 30-40 read a",
         NotLinearizable,
         "no order of the 3 operations on k17 explains that c2 read \"a\" at 0.030 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append a,\nc1 10-10 append b,\nc1 10-20 append c,\nc2 30-40 read a,c,b,",
         NotLinearizable,
         "no order of the 4 operations on k17 explains that c2 read \"a,c,b,\" at 0.030 s",
     );
-    // Of two clients nobody knows who came first, also where both go on in the same moment.
+    // Operations of different clients stay concurrent, even if both clients continue at the same time.
     for last in ["b", "d"] {
-        good(&format!(
+        assert_valid(&format!(
             "c1 0-10 write a\nc2 0-10 write c\nc1 10-20 write b\nc2 10-20 write d\nc3 30-40 read {last}"
         ));
     }
-    good("c1 5-10 cas y a\nc2 5-10 write x\nc1 10-15 cas a b\nc2 10-15 cas x y\nc3 30-40 read b");
-    // Without an answer there is no order.
-    good("c1 0-10 write a unknown\nc1 10-20 write b\nc2 30-40 read a");
+    assert_valid("c1 5-10 cas y a\nc2 5-10 write x\nc1 10-15 cas a b\nc2 10-15 cas x y\nc3 30-40 read b");
+    // An operation without a reply does not precede its client's next one.
+    assert_valid("c1 0-10 write a unknown\nc1 10-20 write b\nc2 30-40 read a");
 }
 
 #[test]
-fn an_operation_without_an_answer_may_take_effect_at_any_time_or_never() {
-    good("c1 0- write a\nc2 10-20 read -\nc2 30-40 read a");
-    good("c1 0-5 write a unknown\nc2 10-20 read -\nc2 30-40 read -");
-    good(
+fn an_open_operation_may_take_effect_at_any_time_or_never() {
+    assert_valid("c1 0- write a\nc2 10-20 read -\nc2 30-40 read a");
+    assert_valid("c1 0-5 write a unknown\nc2 10-20 read -\nc2 30-40 read -");
+    assert_valid(
         "c1 0-5 append x, unknown\nc2 10-20 read -\nc2 30-40 append y,\nc2 50-60 read y,\nc2 70-80 read y,x,",
     );
-    good("c1 0-5 delete unknown\nc2 10-20 write a\nc2 30-40 read a\nc2 50-60 read -");
-    good("c1 0-5 cas a b unknown\nc2 10-20 write a\nc2 30-40 read b");
-    good("c1 0-5 read\nc2 10-20 write a failed\nc2 30-40 read -");
-    // Nobody saw the open write, but without it the compare-and-set would not have failed.
-    good("c2 0-5 write a\nc1 10-20 write b unknown\nc2 30-40 cas a c failed");
+    assert_valid("c1 0-5 delete unknown\nc2 10-20 write a\nc2 30-40 read a\nc2 50-60 read -");
+    assert_valid("c1 0-5 cas a b unknown\nc2 10-20 write a\nc2 30-40 read b");
+    assert_valid("c1 0-5 read\nc2 10-20 write a failed\nc2 30-40 read -");
+    // No read saw the open write, but without it the compare-and-set would not have failed.
+    assert_valid("c2 0-5 write a\nc1 10-20 write b unknown\nc2 30-40 cas a c failed");
 }
 
 #[test]
 fn stale_read() {
-    let anomaly = bad(
+    let anomaly = assert_anomaly(
         "c1 0-10 write c1-3\nc2 12000-12338 write c2-9\nc3 12400-12410 read c2-9\nc4 12550-12560 read c1-3 n2",
         StaleRead,
         "stale read of k17: c4 read \"c1-3\" at 12.550 s from n2, 212 ms after \"c2-9\" had been acknowledged to c2",
     );
     assert_eq!(anomaly.operations, [OpId(3), OpId(1), OpId(0)]);
     assert_eq!(anomaly.at_ns, 12_560_000_000);
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc2 20-30 read -",
         StaleRead,
         "stale read of k17: c2 read nothing at 0.020 s, 10 ms after \"a\" had been acknowledged to c1",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc1 20-30 delete\nc2 40-50 read a",
         StaleRead,
         "stale read of k17: c2 read \"a\" at 0.040 s, 10 ms after a delete had been acknowledged to c1",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x,\nc2 60-70 read x,y,",
         StaleRead,
         "stale read of k17: c2 read a value that ends in \"x,\" at 0.040 s, without \"y,\", 10 ms after that had been \
@@ -90,18 +90,18 @@ fn stale_read() {
 
 #[test]
 fn non_monotonic_read() {
-    // The newer write was never acknowledged, but somebody had seen it.
-    bad(
+    // The newer write was never acknowledged, but a read had seen it.
+    assert_anomaly(
         "c1 0-10 write a\nc1 20- write b\nc2 30-40 read b\nc3 50-60 read a",
         NonMonotonicRead,
         "non-monotonic read of k17: c2 read \"b\" at 0.030 s, and later c3 read \"a\" at 0.050 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0- write a\nc2 0- write b\nc3 10-20 read a\nc4 30-40 read b\nc3 50-60 read a",
         NonMonotonicRead,
         "non-monotonic read of k17: c4 read \"b\" at 0.030 s, and later c3 read \"a\" at 0.050 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0- append x,\nc2 30-40 read x,\nc3 50-60 read - n2",
         NonMonotonicRead,
         "non-monotonic read of k17: c2 at 0.030 s read 1 words, and later c3 at 0.050 s from n2 only the first 0",
@@ -110,26 +110,26 @@ fn non_monotonic_read() {
 
 #[test]
 fn phantom() {
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc2 20-30 read zz",
         Phantom,
-        "phantom on k17: c2 read \"zz\" at 0.020 s, but nobody wrote that",
+        "phantom on k17: c2 read \"zz\" at 0.020 s, but that was never written",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append x,\nc2 20-30 read x,zz,",
         Phantom,
-        "phantom on k17: c2 at 0.020 s read \"zz,\", but nobody appended that",
+        "phantom on k17: c2 at 0.020 s read \"zz,\", but that was never appended",
     );
 }
 
 #[test]
 fn failed_write_visible() {
-    bad(
+    assert_anomaly(
         "c1 0-10 write a failed\nc2 20-30 read a",
         FailedWriteVisible,
         "failed write visible on k17: c2 read \"a\" at 0.020 s, but the write of \"a\" by c1 at 0.000 s had failed",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append x, failed\nc2 20-30 read x,",
         FailedWriteVisible,
         "failed write visible on k17: c2 at 0.020 s read \"x,\", but the append of \"x,\" by c1 at 0.000 s had failed",
@@ -138,40 +138,40 @@ fn failed_write_visible() {
 
 #[test]
 fn read_from_the_future() {
-    bad(
+    assert_anomaly(
         "c2 0-10 read a\nc1 30-40 write a",
         FutureRead,
-        "read from the future of k17: c2 read \"a\" at 0.000 s, but the write of \"a\" by c1 was called only at \
-         0.030 s, 20 ms after that had returned",
+        "read from the future of k17: c2 read \"a\" at 0.000 s, but the write of \"a\" by c1 was invoked at \
+         0.030 s, 20 ms after the read returned",
     );
-    bad(
+    assert_anomaly(
         "c2 0-10 read x,\nc1 30-40 append x,",
         FutureRead,
-        "read from the future of k17: c2 at 0.000 s read \"x,\", but the append of \"x,\" by c1 was called only at \
-         0.030 s, 20 ms after that had returned",
+        "read from the future of k17: c2 at 0.000 s read \"x,\", but the append of \"x,\" by c1 was invoked at \
+         0.030 s, 20 ms after the read returned",
     );
 }
 
 #[test]
-fn appends_that_are_lost_doubled_or_reordered() {
-    bad(
+fn lost_duplicated_and_reordered_appends() {
+    assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x, n1",
         LostUpdate,
         "lost update of k17: c2 read a value that ends in \"x,\" at 0.040 s from n1, without \"y,\", 10 ms after that \
          had been acknowledged to c1",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x,y,x,",
         DuplicateAppend,
         "duplicate append on k17: c2 at 0.040 s read \"x,\" 2 times, but it was appended once, by c1 at 0.000 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read y,x,",
         ReorderedAppend,
         "reordered append on k17: c2 at 0.040 s read \"x,\" after \"y,\", but the append of \"x,\" by c1 had returned \
          before the append of \"y,\" by c1 was called at 0.020 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0-100 append x,\nc2 0-100 append y,\nc3 40-50 read x,\nc4 60-70 read y,",
         ReorderedAppend,
         "reordered append on k17: as word 1 of the value, c3 at 0.040 s read \"x,\" and c4 at 0.060 s read \"y,\"",
@@ -180,24 +180,24 @@ fn appends_that_are_lost_doubled_or_reordered() {
 
 #[test]
 fn wrong_compare_and_set() {
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc1 20-30 write b\nc2 40-50 cas a c n3",
         WrongCas,
         "wrong compare-and-set of k17: c2 replaced \"a\" by \"c\" at 0.040 s from n3, 10 ms after \"b\" had been \
          acknowledged to c1",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc2 40-50 cas a c found a",
         WrongCas,
         "wrong compare-and-set of k17: the one by c2 at 0.040 s failed although it found \"a\", as expected",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc1 20-60 cas a b\nc2 30-50 cas a c",
         LostUpdate,
         "lost update of k17: the compare-and-set from \"a\" to \"c\" by c2 and the compare-and-set from \"a\" to \"b\" \
-         by c1 both succeeded, at 0.030 s and 0.020 s, but \"a\" was there only once",
+         by c1 both succeeded, at 0.030 s and 0.020 s, but \"a\" was written only once",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc1 20-30 write b\nc2 40-50 cas x y found a",
         StaleRead,
         "stale read of k17: a compare-and-set by c2 found \"a\" at 0.040 s, 10 ms after \"b\" had been acknowledged to c1",
@@ -205,13 +205,13 @@ fn wrong_compare_and_set() {
 }
 
 #[test]
-fn what_has_no_name_is_not_linearizable() {
-    bad(
+fn other_violations_are_reported_as_not_linearizable() {
+    assert_anomaly(
         "c1 0-10 write a\nc2 20-30 cas a b failed",
         NotLinearizable,
         "no order of the 2 operations on k17 explains that a compare-and-set by c2 found something at 0.020 s",
     );
-    bad(
+    assert_anomaly(
         "c1 0-10 write a\nc2 20-30 append b\nc3 40-50 read ba",
         NotLinearizable,
         "no order of the 3 operations on k17 explains that c3 read \"ba\" at 0.040 s",
@@ -220,16 +220,16 @@ fn what_has_no_name_is_not_linearizable() {
 
 #[test]
 fn the_operations_around_an_anomaly_are_those_nearest_in_time() {
-    let mut story = String::new();
+    let mut script = String::new();
     for at in 0..50 {
-        story += &format!("c1 {}-{} write v{at}\n", at * 100, at * 100 + 10);
+        script += &format!("c1 {}-{} write v{at}\n", at * 100, at * 100 + 10);
     }
-    story += "c2 2550-2560 read v24\n";
-    let report = judged(&story);
+    script += "c2 2550-2560 read v24\n";
+    let report = check_script(&script);
     let anomaly = &report.anomalies[0];
-    let around = report.around(&history(&story), anomaly, 6);
+    let around = report.around(&history(&script), anomaly, 6);
     assert_eq!(around.len(), 6);
     assert!(anomaly.operations.iter().all(|id| around.contains(id)), "{around:?} {anomaly:?}");
     assert!(around.iter().all(|id| (20..32).contains(&id.0)), "{around:?}");
-    assert!(report.around(&history(&story), anomaly, 1000).len() == 51, "all there are");
+    assert!(report.around(&history(&script), anomaly, 1000).len() == 51, "all operations");
 }

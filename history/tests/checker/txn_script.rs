@@ -1,10 +1,10 @@
-//! Histories of transactions in a few words, for tests: one operation a line, on the keys of `{b3}`.
+//! A compact notation for test histories of transactions on the tag `{b3}`, with one per line.
 //!
 //! ```text
-//! c1 0-10 if a=- b=- then a:=5 b:=5 else a b → yes @1.3 @1.3    `-`: absent; of each operation of the branch what was told
-//! c1 20-30 if a=5 a@1.3 then a:=4 b+=1 → no                     compares of a version; appends
-//! c2 20-30 then a b → yes 5@1.3 -                               reads: values, with versions or without
-//! c1 40- then !a                                                a delete; never answered
+//! c1 0-10 if a=- b=- then a:=5 b:=5 else a b → yes @1.3 @1.3    `-` is absent; one result per operation
+//! c1 20-30 if a=5 a@1.3 then a:=4 b+=1 → no                     a version guard; an append
+//! c2 20-30 then a b → yes 5@1.3 -                               reads, with optional versions
+//! c1 40- then !a                                                a delete; never returned
 //! ```
 
 use std::sync::Arc;
@@ -15,22 +15,23 @@ use ordeal_history::{
     Report, Value, Verdict, Version, check,
 };
 
-/// The history of a story.
-pub fn history(story: &str) -> History {
-    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
+/// Parses a script into a history.
+pub fn history(script: &str) -> History {
+    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let operations = (0..).zip(lines).map(|(id, line)| operation(OpId(id), line)).collect();
     History { operations }
 }
 
 fn operation(id: OpId, line: &str) -> Operation {
-    let (asked, told) = line.split_once('→').map_or((line, None), |(asked, told)| (asked, Some(told)));
-    let mut words = asked.split_whitespace();
+    let (request, reply) =
+        line.split_once('→').map_or((line, None), |(request, reply)| (request, Some(reply)));
+    let mut words = request.split_whitespace();
     let client = words.next().expect("a client")[1..].parse().expect("a number");
     let (invoked, returned) = words.next().expect("times").split_once('-').expect("two times");
     let ns = |ms: &str| ms.parse::<u64>().expect("milliseconds") * 1_000_000;
     let call = Call::Txn(Box::new(txn(words)));
-    let returned = told.map(|told| {
-        let answer = Answer::Txn(Box::new(ret(told)));
+    let returned = reply.map(|reply| {
+        let answer = Answer::Txn(Box::new(ret(reply)));
         assert!(answer.fits(&call), "{line}");
         (ns(returned), Outcome::Ok(answer, Claim::default()))
     });
@@ -79,8 +80,8 @@ fn op(word: &str) -> TxnOp<Value, Value> {
     }
 }
 
-fn ret(told: &str) -> KeyTxnRet {
-    let mut words = told.split_whitespace();
+fn ret(reply: &str) -> KeyTxnRet {
+    let mut words = reply.split_whitespace();
     let succeeded = words.next().expect("yes or no") == "yes";
     let version = |text: &str| (text != "-").then(|| text.parse::<Version>().expect("a version"));
     let told = words.map(|word| match word.split_once('@') {
@@ -91,22 +92,22 @@ fn ret(told: &str) -> KeyTxnRet {
     KeyTxnRet { succeeded, told: told.collect() }
 }
 
-/// The judgement of a story.
-pub fn judged(story: &str) -> Report {
-    check(&history(story), &Budget::default(), &|_| {})
+/// Checks a script.
+pub fn check_script(script: &str) -> Report {
+    check(&history(script), &Budget::default(), &|_| {})
 }
 
-/// A story that can be explained.
-pub fn good(story: &str) {
-    let report = judged(story);
-    assert_eq!((report.verdict, report.anomalies.len()), (Verdict::Valid, 0), "{story}\n{report:#?}");
+/// Asserts that a script is valid.
+pub fn assert_valid(script: &str) {
+    let report = check_script(script);
+    assert_eq!((report.verdict, report.anomalies.len()), (Verdict::Valid, 0), "{script}\n{report:#?}");
 }
 
-/// A story whose first fault is of this kind, in these words.
-pub fn bad(story: &str, kind: AnomalyKind, sentence: &str) -> Report {
-    let report = judged(story);
-    assert_eq!(report.verdict, Verdict::Invalid, "{story}\n{report:#?}");
+/// Asserts the kind and description of a script's first anomaly, and returns the report.
+pub fn assert_anomaly(script: &str, kind: AnomalyKind, sentence: &str) -> Report {
+    let report = check_script(script);
+    assert_eq!(report.verdict, Verdict::Invalid, "{script}\n{report:#?}");
     let first = report.anomalies.first().expect("an invalid history has a reason");
-    assert_eq!((first.kind, first.sentence.as_str()), (kind, sentence), "{story}");
+    assert_eq!((first.kind, first.sentence.as_str()), (kind, sentence), "{script}");
     report
 }

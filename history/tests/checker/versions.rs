@@ -1,33 +1,37 @@
-//! Versions that servers claim, and the ways in which they cannot be true.
+//! Contradictions among the versions that a server reports.
 
 use ordeal_history::AnomalyKind::{BrokenClaim, LostUpdate, StaleRead};
 use ordeal_history::{AnomalyKind, OpId};
 
-use crate::script::{bad, good, judged};
+use crate::script::{assert_anomaly, assert_valid, check_script};
 
-fn broken(story: &str, sentence: &str) {
-    bad(story, BrokenClaim, &format!("broken claim on k17: {sentence}"));
+fn broken(script: &str, sentence: &str) {
+    assert_anomaly(script, BrokenClaim, &format!("broken claim on k17: {sentence}"));
 }
 
-fn lost(story: &str, sentence: &str) {
-    bad(story, LostUpdate, &format!("lost update of k17: {sentence}"));
+fn lost(script: &str, sentence: &str) {
+    assert_anomaly(script, LostUpdate, &format!("lost update of k17: {sentence}"));
 }
 
 #[test]
 fn a_chain_that_grows_with_time_is_valid() {
-    good("c1 0-10 write a @1.5\nc2 20-30 write b @1.6<1.5\nc2 40-50 read b @1.6\nc1 60-70 cas b c @2.1<1.6");
+    assert_valid(
+        "c1 0-10 write a @1.5\nc2 20-30 write b @1.6<1.5\nc2 40-50 read b @1.6\nc1 60-70 cas b c @2.1<1.6",
+    );
     // Concurrent writes come in any order.
-    good("c1 0-50 write a @1.7<1.6\nc2 20-30 write b @1.6\nc3 60-70 read a @1.7");
+    assert_valid("c1 0-50 write a @1.7<1.6\nc2 20-30 write b @1.6\nc3 60-70 read a @1.7");
     // A write with unknown outcome may be the one that was replaced.
-    good("c1 0-10 write a @1.5\nc3 5-15 write x unknown\nc2 20-30 write b @1.7<1.6\nc2 40-50 read b @1.7");
+    assert_valid(
+        "c1 0-10 write a @1.5\nc3 5-15 write x unknown\nc2 20-30 write b @1.7<1.6\nc2 40-50 read b @1.7",
+    );
     // A delete, acknowledged or of unknown outcome, explains an absent key.
-    good("c1 0-10 write a @1.5\nc1 12-14 delete @1.6<1.5\nc2 20-30 write b @1.7");
-    good("c1 0-10 write a @1.5\nc1 12-14 delete unknown\nc2 20-30 write b @1.7");
-    good("c1 0-10 append x, @1.5\nc2 20-30 append y, @1.6<1.5\nc2 40-50 read x,y, @1.6");
+    assert_valid("c1 0-10 write a @1.5\nc1 12-14 delete @1.6<1.5\nc2 20-30 write b @1.7");
+    assert_valid("c1 0-10 write a @1.5\nc1 12-14 delete unknown\nc2 20-30 write b @1.7");
+    assert_valid("c1 0-10 append x, @1.5\nc2 20-30 append y, @1.6<1.5\nc2 40-50 read x,y, @1.6");
 }
 
 #[test]
-fn a_write_that_fell_out_of_the_chain_is_lost() {
+fn a_write_missing_from_the_chain_is_lost() {
     lost(
         "c1 0-10 write w @1.38\nc3 20-30 write x @1.40<1.38\nc2 40-50 write y @1.42<1.38",
         "the write of \"x\" by c3, acknowledged as version 1.40, is not in the chain: version 1.42 says it replaced 1.38",
@@ -40,7 +44,7 @@ fn a_write_that_fell_out_of_the_chain_is_lost() {
 }
 
 #[test]
-fn a_write_may_not_be_replaced_by_way_of_an_absent_key() {
+fn a_write_whose_successor_found_no_key_is_lost() {
     lost(
         "c3 20-30 write x @1.40\nc2 40-50 write y @1.42",
         "the write of \"x\" by c3, acknowledged as version 1.40, is not in the chain: version 1.42 says the key was absent",
@@ -48,7 +52,7 @@ fn a_write_may_not_be_replaced_by_way_of_an_absent_key() {
 }
 
 #[test]
-fn a_version_has_one_value_whoever_sees_it() {
+fn all_reads_of_a_version_see_one_value() {
     broken(
         "c1 0- write a\nc2 0- write b\nc3 10-20 read a @1.6\nc3 30-40 read b @1.6",
         "c3 read \"b\" at 0.030 s, as version 1.6, but c3 read \"a\" at 0.010 s",
@@ -56,10 +60,10 @@ fn a_version_has_one_value_whoever_sees_it() {
 }
 
 #[test]
-fn a_version_is_made_once_and_grows() {
+fn versions_are_unique_and_increasing() {
     broken(
         "c1 0-50 write a @1.5\nc2 20-60 write b @1.5",
-        "version 1.5 was made twice, by the write of \"a\" by c1 and by the write of \"b\" by c2",
+        "version 1.5 was created twice, by the write of \"a\" by c1 and by the write of \"b\" by c2",
     );
     broken(
         "c1 0-10 write a @1.5<1.6",
@@ -67,23 +71,23 @@ fn a_version_is_made_once_and_grows() {
     );
     broken(
         "c1 0-10 write a @1.5<1.4\nc2 20-30 write b @1.4 n3",
-        "the write of \"b\" by c2 at 0.020 s from n3 made version 1.4, although version 1.5 (\"a\") had been given to c1 \
+        "the write of \"b\" by c2 at 0.020 s from n3 created version 1.4, although version 1.5 (\"a\") had been returned to c1 \
          at 0.010 s",
     );
 }
 
 #[test]
 fn a_version_comes_from_some_write() {
-    broken("c1 0-10 write a @1.5<1.3", "version 1.5 says it replaced 1.3, which no write can have made");
+    broken("c1 0-10 write a @1.5<1.3", "version 1.5 says it replaced 1.3, which no write can have created");
     broken(
         "c1 0-10 write a @1.5\nc1 20-30 read a @1.6",
-        "c1 read \"a\" at 0.020 s, as version 1.6, which no write can have made",
+        "c1 read \"a\" at 0.020 s, as version 1.6, which no write can have created",
     );
 }
 
 #[test]
 fn a_read_sees_the_newest_acknowledged_version_and_its_value() {
-    bad(
+    assert_anomaly(
         "c1 0-10 write a @1.5\nc1 20-30 write a @1.6<1.5\nc2 40-50 read a @1.5 n2",
         StaleRead,
         "stale read of k17: c2 read \"a\" at 0.040 s from n2, as version 1.5, 10 ms after \"a\", version 1.6, had been \
@@ -96,19 +100,19 @@ fn a_read_sees_the_newest_acknowledged_version_and_its_value() {
 }
 
 #[test]
-fn an_operation_whose_answer_is_wrong_is_not_blamed_twice() {
-    let report = judged("c1 0-10 write a @1.5\nc1 20-30 write b @1.6<1.5\nc2 40-50 read a @1.5");
+fn a_wrong_result_is_reported_once() {
+    let report = check_script("c1 0-10 write a @1.5\nc1 20-30 write b @1.6<1.5\nc2 40-50 read a @1.5");
     let kinds: Vec<(AnomalyKind, OpId)> =
         report.anomalies.iter().map(|anomaly| (anomaly.kind, anomaly.operations[0])).collect();
     assert_eq!(kinds, [(StaleRead, OpId(2))]);
 }
 
 #[test]
-fn a_version_that_a_failed_compare_and_set_saw_is_told_with_the_value_that_it_saw() {
-    bad(
+fn a_failed_cas_is_described_by_the_value_that_it_found() {
+    assert_anomaly(
         "c1 0-10 write a @1.5\nc3 12- write b\nc2 20-30 cas a x found b @1.7\nc2 40-50 read b @1.6 n3",
         AnomalyKind::NonMonotonicRead,
-        "non-monotonic read of k17: c2 read \"b\" at 0.040 s from n3, as version 1.6, although version 1.7 (\"b\") had been given \
+        "non-monotonic read of k17: c2 read \"b\" at 0.040 s from n3, as version 1.6, although version 1.7 (\"b\") had been returned \
          to c2 at 0.030 s",
     );
 }

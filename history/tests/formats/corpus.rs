@@ -1,5 +1,5 @@
-//! What others have recorded: Porcupine's and Knossos's histories, where they are at hand: in `ORDEAL_CORPUS`, or in
-//! `../shared/data` beside the repository.
+//! Checks the public histories of Porcupine and Knossos, if they are present in `ORDEAL_CORPUS` or in
+//! `../shared/data` next to the repository.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,22 +8,22 @@ use std::time::Duration;
 use ordeal_history::formats::{Format, Imported, load};
 use ordeal_history::{Answer, Budget, Call, History, Verdict, check};
 
-/// A folder of the corpus; `None`, said aloud, where it is absent.
-fn folder(name: &str) -> Option<PathBuf> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
-    let corpus = std::env::var_os("ORDEAL_CORPUS").map_or(beside, PathBuf::from);
-    let folder = corpus.join(name);
-    if !folder.is_dir() {
-        eprintln!("skipped: no recorded histories in {}", folder.display());
+/// Returns a directory of the corpus. If it is missing, prints that the test is skipped.
+fn directory(name: &str) -> Option<PathBuf> {
+    let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
+    let corpus = std::env::var_os("ORDEAL_CORPUS").map_or(default, PathBuf::from);
+    let directory = corpus.join(name);
+    if !directory.is_dir() {
+        eprintln!("skipped: no recorded histories in {}", directory.display());
         return None;
     }
-    Some(folder)
+    Some(directory)
 }
 
-fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
     let mut files: Vec<PathBuf> =
-        entries.filter(|path| path.extension().is_some_and(|found| found == ending)).collect();
+        entries.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
     files.sort();
     files
 }
@@ -34,13 +34,13 @@ fn import(path: &Path, format: Format) -> Imported {
     imported
 }
 
-/// What the judge says within this time.
+/// Returns the checker's verdict within a time limit.
 fn verdict(history: &History, time: Duration) -> Verdict {
     check(history, &Budget { time, ..Budget::default() }, &|_| {}).verdict
 }
 
-/// Compares verdicts; a history that is not decided in its time is said aloud.
-fn judge(name: &str, history: &History, expected: Verdict, time: Duration) -> bool {
+/// Asserts the verdict. If the history is undecided in time, prints that and returns `false`.
+fn assert_verdict(name: &str, history: &History, expected: Verdict, time: Duration) -> bool {
     let found = verdict(history, time);
     if found == Verdict::Unknown {
         eprintln!("{name}: not decided in {time:?}");
@@ -50,7 +50,7 @@ fn judge(name: &str, history: &History, expected: Verdict, time: Duration) -> bo
     true
 }
 
-/// File, operations and crashed ones, as counted by others.
+/// Each file with its independently counted numbers of operations and of crashed operations.
 const ETCD: [(&str, usize, usize); 52] = [
     ("etcd_000", 85, 16),
     ("etcd_002", 77, 19),
@@ -108,23 +108,23 @@ const ETCD: [(&str, usize, usize); 52] = [
 
 #[test]
 fn porcupine_etcd_logs() {
-    let Some(folder) = folder("porcupine/etcd") else { return };
-    let expected = fs::read_to_string(folder.join("EXPECTED.tsv")).expect("the verdicts");
+    let Some(directory) = directory("porcupine/etcd") else { return };
+    let expected = fs::read_to_string(directory.join("EXPECTED.tsv")).expect("the verdicts");
     let mut decided = 0;
     for (name, operations, crashed) in ETCD {
-        let history = import(&folder.join(format!("{name}.log")), Format::JepsenLog).loaded.history;
+        let history = import(&directory.join(format!("{name}.log")), Format::JepsenLog).loaded.history;
         assert_eq!(history.operations.len(), operations, "{name}");
         assert_eq!(history.operations.iter().filter(|op| op.is_open()).count(), crashed, "{name}");
         let line = expected.lines().find(|line| line.starts_with(name)).expect("each has a verdict");
         let expected = if line.ends_with("\tvalid") { Verdict::Valid } else { Verdict::Invalid };
-        decided += usize::from(judge(name, &history, expected, Duration::from_secs(5)));
+        decided += usize::from(assert_verdict(name, &history, expected, Duration::from_secs(5)));
     }
     eprintln!("{decided} of {} decided, all as expected", ETCD.len());
 }
 
 #[test]
 fn porcupine_kv_logs() {
-    let Some(folder) = folder("porcupine/kv") else { return };
+    let Some(directory) = directory("porcupine/kv") else { return };
     // File, appends, gets, puts, clients, keys, verdict.
     let expected = [
         ("c01-bad", [18, 18, 2], 1, 8, Verdict::Invalid),
@@ -133,7 +133,7 @@ fn porcupine_kv_logs() {
         ("c10-ok", [176, 142, 19], 10, 10, Verdict::Valid),
     ];
     for (name, calls, clients, keys, expected) in expected {
-        let history = import(&folder.join(format!("{name}.txt")), Format::PorcupineKv).loaded.history;
+        let history = import(&directory.join(format!("{name}.txt")), Format::PorcupineKv).loaded.history;
         let count = |is: fn(&Call) -> bool| history.operations.iter().filter(|op| is(&op.call)).count();
         let found = [
             count(|call| matches!(call, Call::Append(_))),
@@ -147,20 +147,20 @@ fn porcupine_kv_logs() {
         found.dedup();
         assert_eq!(found.len(), clients, "{name}");
         assert_eq!(history.by_key().len(), keys, "{name}");
-        judge(name, &history, expected, Duration::from_secs(10));
+        assert_verdict(name, &history, expected, Duration::from_secs(10));
     }
 }
 
 #[test]
 fn knossos_histories() {
     for (name, expected) in [("knossos/good", Verdict::Valid), ("knossos/bad", Verdict::Invalid)] {
-        let Some(folder) = folder(name) else { return };
+        let Some(directory) = directory(name) else { return };
         let mut decided = 0;
-        let files = files(&folder, "edn");
+        let files = files(&directory, "edn");
         for path in &files {
             let imported = import(path, Format::Jepsen);
             let history = imported.loaded.history;
-            let text = fs::read_to_string(path).expect("a text");
+            let text = fs::read_to_string(path).expect("valid UTF-8");
             let lines = |kind: &str| {
                 let of_clients = |line: &&str| line.contains(kind) && !line.contains(":nemesis");
                 text.lines().filter(of_clients).count()
@@ -175,7 +175,7 @@ fn knossos_histories() {
             let answered = history.operations.iter().filter(|op| op.answer().is_some()).count();
             assert_eq!(answered, lines(":type :ok"), "{path}");
             assert_eq!(imported.faults.len(), text.matches(":nemesis").count(), "{path}");
-            decided += usize::from(judge(&path, &history, expected, Duration::from_secs(5)));
+            decided += usize::from(assert_verdict(&path, &history, expected, Duration::from_secs(5)));
         }
         eprintln!("{name}: {decided} of {} decided, all as expected", files.len());
     }
@@ -183,8 +183,8 @@ fn knossos_histories() {
 
 #[test]
 fn reads_of_nil_after_a_write_are_seen() {
-    // In the old logs nil is a value like any other: it was there before the first write, and never after.
-    let Some(folder) = folder("porcupine/etcd") else { return };
-    let history = import(&folder.join("etcd_000.log"), Format::JepsenLog).loaded.history;
+    // In the old logs, nil is the initial value and never recurs after the first write.
+    let Some(directory) = directory("porcupine/etcd") else { return };
+    let history = import(&directory.join("etcd_000.log"), Format::JepsenLog).loaded.history;
     assert!(history.operations.iter().any(|op| op.answer() == Some(&Answer::Value(None))));
 }

@@ -1,22 +1,22 @@
-//! Damaged files are errors with their place.
+//! Damaged files produce errors with their position.
 
 use ordeal_history::formats::{Format, FormatError, Place};
 
 use crate::samples::{self, SAMPLES, read, read_as};
 
-fn check(text: &str, place: (usize, usize), words: &str) {
+fn check(text: &str, place: (usize, usize), message: &str) {
     let error = read(text).expect_err(text);
     let FormatError::Damaged { place: Place::Text { line, column }, detail, .. } = &error else {
         panic!("{text}: {error}")
     };
     assert_eq!((*line, *column), place, "{text}: {error}");
-    assert!(detail.contains(words), "{text}: {detail}");
+    assert!(detail.contains(message), "{text}: {detail}");
     let text = error.to_string();
     assert!(text.contains("hint: "), "{text}");
 }
 
 #[test]
-fn syntax_is_checked_to_the_byte() {
+fn syntax_errors_have_exact_positions() {
     let good = "{:process 0, :type :invoke, :f :read, :value nil}\n";
     check(&format!("{good}{{:process 1, :type ]"), (2, 20), "unmatched");
     check(&format!("{good}{{:process 1, :type"), (2, 19), "ends inside a form");
@@ -42,7 +42,7 @@ fn syntax_is_checked_to_the_byte() {
 }
 
 #[test]
-fn limits_hold() {
+fn size_and_depth_limits_are_enforced() {
     check(&format!("{{:process {}", "[".repeat(100)), (1, 75), "more than 64 deep");
     check(&format!("{{:process {}", "#_".repeat(1000)), (1, 139), "more than 64 deep");
     let long = format!("{{:process \"{}\"}}", "x".repeat(9 << 20));
@@ -54,7 +54,7 @@ fn limits_hold() {
 }
 
 #[test]
-fn operations_are_checked_where_they_begin() {
+fn invalid_operations_are_reported_at_their_start() {
     let call = "{:process 0, :type :invoke, :f :read, :value nil}";
     check(&format!("{call}\n [1]"), (2, 2), "an operation is a map");
     check(&format!("{call}\n{{:type :ok, :f :read}}"), (2, 1), "the map has no :process");
@@ -83,7 +83,7 @@ fn operations_are_checked_where_they_begin() {
 }
 
 #[test]
-fn our_own_lines_keep_their_errors() {
+fn jsonl_errors_survive_format_detection() {
     let error = read(&samples::ORDEAL.replacen("\"op\":1", "\"op\"1", 1)).expect_err("damaged").to_string();
     assert!(error.contains("line 4, column 16"), "{error}");
     let error =
@@ -92,12 +92,12 @@ fn our_own_lines_keep_their_errors() {
     let error = read(&samples::ORDEAL.replacen("\"op\":1", "\"op\":0", 1)).expect_err("twice").to_string();
     assert!(error.contains("line 4, column 1: call #0 comes after call #0"), "{error}");
     let torn = &samples::ORDEAL[..samples::ORDEAL.len() - 10];
-    let imported = read(torn).expect("a torn end is no damage");
+    let imported = read(torn).expect("a torn tail is only a warning");
     assert_eq!(imported.loaded.warnings.len(), 1, "{:?}", imported.loaded.warnings);
     assert!(imported.loaded.warnings[0].contains("line 5: the last record is torn"));
 }
 
-/// Cut at any byte a file is an error or a shorter history: never a panic, never a longer one.
+/// A file truncated at any byte is an error or a shorter history, and never causes a panic.
 #[test]
 fn any_prefix_is_an_error_or_a_shorter_history() {
     for (format, text) in SAMPLES {
@@ -109,5 +109,5 @@ fn any_prefix_is_an_error_or_a_shorter_history() {
         }
     }
     let cut = read_as(&samples::KNOSSOS.as_bytes()[..samples::KNOSSOS.len() - 3], Some(Format::Jepsen));
-    assert!(cut.is_err(), "a vector without its end is not whole");
+    assert!(cut.is_err(), "an unterminated vector is an error");
 }

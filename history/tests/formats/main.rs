@@ -1,5 +1,4 @@
-//! Formats of histories: what tools have recorded is read as they mean it, what is written is read back, what is damaged is an
-//! error with its place, and no bytes make a reader panic.
+//! Tests of the history formats: semantics, round trips, error positions, and that no input causes a panic.
 
 mod binary;
 mod corpus;

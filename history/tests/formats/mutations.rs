@@ -1,7 +1,8 @@
-//! Random changes of small files of each format: readers give records or an error, never a panic, and in bounded memory.
+//! Fuzzes the readers with mutated samples of each format. They must return records or an error, without
+//! panicking and in bounded memory.
 //!
-//! For longer: `ORDEAL_MUTATIONS=10000000 cargo test -p ordeal-history --release --test formats mutations`; another
-//! course with `ORDEAL_SEED=7`.
+//! `ORDEAL_SEED` sets the seed. For a longer run:
+//! `ORDEAL_MUTATIONS=10000000 cargo test -p ordeal-history --release --test formats mutations`.
 
 use std::io::Cursor;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,8 +20,8 @@ fn from_env(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Bits that parsers stumble over.
-const BITS: [&[u8]; 40] = [
+/// Fragments that tend to break parsers.
+const FRAGMENTS: [&[u8]; 40] = [
     b"[",
     b"]",
     b"{",
@@ -82,14 +83,14 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut Pcg64) {
                 bytes.splice(to..to, std::iter::repeat_n(b'[', rng.random_range(1..200)));
             }
             _ => {
-                let bit = BITS[rng.random_range(0..BITS.len())];
-                bytes.splice(at..if rng.random() { at } else { end }, bit.iter().copied());
+                let fragment = FRAGMENTS[rng.random_range(0..FRAGMENTS.len())];
+                bytes.splice(at..if rng.random() { at } else { end }, fragment.iter().copied());
             }
         }
     }
 }
 
-/// Changes what is inside of the frames, whose checksums then fit again: else no change would get past them.
+/// Mutates the payloads and recomputes their checksums, which would otherwise reject every mutation.
 fn mutate_frames(bytes: &[u8], rng: &mut Pcg64) -> Vec<u8> {
     let (head, mut rest) = bytes.split_at(12);
     let mut changed = head.to_vec();
@@ -102,7 +103,7 @@ fn mutate_frames(bytes: &[u8], rng: &mut Pcg64) -> Vec<u8> {
             mutate(&mut payload, rng);
         }
         is_header = false;
-        let length = u32::try_from(payload.len()).expect("small").to_le_bytes();
+        let length = u32::try_from(payload.len()).expect("a small number").to_le_bytes();
         changed.extend_from_slice(&length);
         changed.extend_from_slice(&crc32fast::hash(&length).to_le_bytes());
         changed.extend_from_slice(&crc32fast::hash(&payload).to_le_bytes());
@@ -111,7 +112,7 @@ fn mutate_frames(bytes: &[u8], rng: &mut Pcg64) -> Vec<u8> {
     changed
 }
 
-/// Reads to the end or to the error, and writes what it reads as everything that can be written.
+/// Reads until the end or an error. Given a directory, also writes the records in every writable format.
 fn read_and_write(bytes: &[u8], format: Option<Format>, directory: Option<&Path>) -> bool {
     let Ok(mut reader) = Reader::on(Path::new("history"), Cursor::new(bytes.to_vec()), format) else {
         return false;
@@ -142,7 +143,7 @@ fn read_and_write(bytes: &[u8], format: Option<Format>, directory: Option<&Path>
 }
 
 #[test]
-fn no_bytes_make_a_reader_panic() {
+fn readers_never_panic() {
     let (seed, rounds) = (from_env("ORDEAL_SEED", 1), from_env("ORDEAL_MUTATIONS", 60_000));
     let mut rng = Pcg64::seed_from_u64(seed);
     let mut samples: Vec<(Format, Vec<u8>)> =
@@ -158,7 +159,7 @@ fn no_bytes_make_a_reader_panic() {
         } else {
             mutate(&mut bytes, &mut rng);
         }
-        // Mostly as what it was; sometimes as what it seems to be, or as anything.
+        // Usually read it in its original format, and sometimes in a detected or a random one.
         let format = match rng.random_range(0..8) {
             0 => None,
             1 => Some(Format::ALL[rng.random_range(0..Format::ALL.len())]),
@@ -167,11 +168,11 @@ fn no_bytes_make_a_reader_panic() {
         let directory = (round % 64 == 0).then_some(directory.path());
         let read = catch_unwind(AssertUnwindSafe(|| read_and_write(&bytes, format, directory)));
         match read {
-            Ok(whole) => survivors += u64::from(whole),
+            Ok(is_accepted) => survivors += u64::from(is_accepted),
             Err(_) => panic!("seed {seed}, round {round}, {format:?}: {:?}", String::from_utf8_lossy(&bytes)),
         }
     }
-    // Changes that no reader minds would test nothing, and so would changes that none gets past.
+    // The test is vacuous if nearly all mutated files are accepted, or nearly all are rejected.
     assert!(survivors > rounds / 50, "{survivors} of {rounds} were read to the end");
     assert!(survivors < rounds / 2, "{survivors} of {rounds} were read to the end");
 }

@@ -1,4 +1,4 @@
-//! What is written is read back, whatever the history.
+//! Round trips: any history that is written is read back unchanged.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use ordeal_history::{
 };
 use proptest::prelude::*;
 
-/// One operation before it has a time.
+/// An operation without timestamps.
 #[derive(Debug, Clone)]
 struct Draft {
     client: u8,
@@ -27,7 +27,7 @@ enum Ending {
     Open,
 }
 
-/// Texts that are words, numbers, forms, quotes, controls, other scripts.
+/// Generates words, numbers, EDN forms, quotes, control characters and non-Latin text.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-z]{1,4}",
@@ -83,7 +83,7 @@ fn draft() -> impl Strategy<Value = Draft> {
         .prop_map(|(client, key, call, answer, node, claim)| Draft { client, key, call, answer, node, claim })
 }
 
-/// Events with times that ascend by these steps; a client that never returned is not used again.
+/// Returns events whose times increase by `steps`. A client whose call never returns is not reused.
 fn events(drafts: Vec<Draft>, steps: &[u64]) -> Vec<Event> {
     let mut time_ns = 0;
     let mut steps = steps.iter().cycle();
@@ -93,20 +93,20 @@ fn events(drafts: Vec<Draft>, steps: &[u64]) -> Vec<Event> {
     };
     let mut events = Vec::new();
     let mut waiting: Vec<(u8, Event)> = Vec::new();
-    let mut gone = Vec::new();
+    let mut crashed = Vec::new();
     for (number, draft) in (0..).zip(drafts) {
         if let Some(at) = waiting.iter().position(|(client, _)| *client == draft.client) {
             let (_, event) = waiting.remove(at);
             events.push(at_time(event, next_time()));
         }
-        if gone.contains(&draft.client) {
+        if crashed.contains(&draft.client) {
             continue;
         }
         let (op, client) = (OpId(number), ClientId(u32::from(draft.client)));
         let key = draft.key.as_str().into();
         events.push(Event::Invoke { op, client, key, call: draft.call.clone(), time_ns: next_time() });
         let Some(outcome) = outcome(&draft) else {
-            gone.push(draft.client);
+            crashed.push(draft.client);
             continue;
         };
         waiting.push((
@@ -130,7 +130,7 @@ fn outcome(draft: &Draft) -> Option<Outcome> {
     let answer = match (&draft.call, answer) {
         (Call::Read, value) => Answer::Value(value.clone()),
         (Call::Write(_) | Call::Append(_) | Call::Delete, _) => Answer::Done,
-        (Call::Txn(_), _) => panic!("`txns.rs` has those"),
+        (Call::Txn(_), _) => panic!("transactions are tested in txns.rs"),
         (Call::Cas { .. }, None) => Answer::CasDone,
         (Call::Cas { .. }, Some(value)) => match value.len() % 3 {
             0 => Answer::CasFailed(None),
@@ -152,14 +152,14 @@ fn header() -> Header {
     Header { notes: [("seed".to_owned(), "7".to_owned())].into(), ..Header::default() }
 }
 
-/// Writes and reads.
-fn written(path: &Path, records: &[Record], format: Format) -> Vec<Record> {
+/// Writes records to a file and reads them back.
+fn round_trip(path: &Path, records: &[Record], format: Format) -> Vec<Record> {
     let mut writer = Writer::create(path, format, &header()).expect("a fresh file");
     for record in records {
-        writer.push(record.clone()).expect("room on the disk");
+        writer.push(record.clone()).expect("the write succeeds");
     }
-    writer.finish().expect("room on the disk");
-    // The first bytes can mislead where they are drawn by chance: `--format` is for that.
+    writer.finish().expect("the write succeeds");
+    // Random contents can mislead format detection, so the format is given explicitly.
     records_of(Reader::open(path, Some(format)).unwrap_or_else(|error| panic!("{error}")))
 }
 
@@ -171,7 +171,7 @@ fn records_of(mut reader: Reader) -> Vec<Record> {
     records
 }
 
-/// As a history: formats that name no operations number them anew.
+/// Builds a history with renumbered operations, because some formats have no operation ids.
 fn history(records: Vec<Record>) -> History {
     let events = records.into_iter().filter_map(|record| match record {
         Record::Event(event) => Some(event),
@@ -193,7 +193,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn any_history_survives_every_format_that_says_all(
+    fn any_history_round_trips_through_every_lossless_format(
         drafts in proptest::collection::vec(draft(), 0..30),
         steps in proptest::collection::vec(prop_oneof![Just(1u64), 1..1_000_000_000u64], 1..8),
     ) {
@@ -201,16 +201,16 @@ proptest! {
         let events = events(drafts, &steps);
         let records: Vec<Record> = events.into_iter().map(Record::Event).collect();
         for format in [Format::Ordeal, Format::Binary] {
-            let found = written(&directory.path().join(format.name()), &records, format);
+            let found = round_trip(&directory.path().join(format.name()), &records, format);
             prop_assert_eq!(&found, &records, "{}", format);
         }
         let expected = history(records.clone());
         let mut with_fault = records.clone();
         with_fault.push(fault(records.last().map_or(0, Record::time_ns) + 1));
-        let found = written(&directory.path().join("jepsen"), &with_fault, Format::Jepsen);
+        let found = round_trip(&directory.path().join("jepsen"), &with_fault, Format::Jepsen);
         prop_assert_eq!(found.last(), with_fault.last());
         prop_assert_eq!(history(found), expected);
-        prop_assert_eq!(&written(&directory.path().join("faults"), &with_fault, Format::Binary), &with_fault);
+        prop_assert_eq!(&round_trip(&directory.path().join("faults"), &with_fault, Format::Binary), &with_fault);
     }
 }
 
@@ -218,7 +218,7 @@ proptest! {
 fn a_chain_of_conversions_keeps_the_history() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let jepsen = directory.path().join("a.edn");
-    std::fs::write(&jepsen, crate::samples::JEPSEN).expect("room on the disk");
+    std::fs::write(&jepsen, crate::samples::JEPSEN).expect("the write succeeds");
     let first = collect(Reader::open(&jepsen, None).expect("a good file")).expect("a good file");
     let mut before = jepsen;
     let chain = [Format::Binary, Format::Elle, Format::Ordeal, Format::Binary, Format::Jepsen];
@@ -228,7 +228,8 @@ fn a_chain_of_conversions_keeps_the_history() {
         let writer = Writer::create(&after, format, &reader.header()).expect("a fresh file");
         let converted = convert(&mut reader, vec![], writer).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!((converted.operations, converted.returns), (3, 3), "{format}");
-        let imported = collect(Reader::open(&after, None).expect("known again")).expect("a good file");
+        let imported =
+            collect(Reader::open(&after, None).expect("the format is detected")).expect("a good file");
         assert_eq!(imported.format, format);
         let found = imported.loaded.history;
         assert_eq!(found.operations.len(), 3);
@@ -236,23 +237,23 @@ fn a_chain_of_conversions_keeps_the_history() {
             assert_eq!((&found.key, &found.call), (&expected.key, &expected.call), "{format}");
             assert_eq!((found.client, found.invoked_ns), (expected.client, expected.invoked_ns), "{format}");
         }
-        let no_place =
+        let warning =
             (format == Format::Ordeal).then_some("2 faults are left out: this format has no place for them");
-        assert_eq!(converted.warnings.iter().map(String::as_str).next(), no_place);
+        assert_eq!(converted.warnings.iter().map(String::as_str).next(), warning);
         before = after;
     }
 }
 
-/// A long run has more lines of faults than a writer holds records back.
+/// A long run has more fault records than fit in the writer's reorder buffer.
 #[test]
-fn what_is_known_beside_a_history_is_written_at_its_time() {
+fn fault_records_are_merged_by_time() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name);
     let invoke = |op: u64| {
-        let (client, time_ns) = (ClientId(u32::try_from(op).expect("few")), op * 10_000);
+        let (client, time_ns) = (ClientId(u32::try_from(op).expect("a small number")), op * 10_000);
         Record::Event(Event::Invoke { op: OpId(op), client, key: "k".into(), call: Call::Read, time_ns })
     };
-    written(&path("a.jsonl"), &[invoke(0), invoke(1), invoke(2)], Format::Ordeal);
+    round_trip(&path("a.jsonl"), &[invoke(0), invoke(1), invoke(2)], Format::Ordeal);
     let notes = (1..=30_000).rev().filter_map(|time_ns| match fault(time_ns) {
         Record::Fault(note) => Some(note),
         Record::Event(_) => None,
@@ -261,13 +262,13 @@ fn what_is_known_beside_a_history_is_written_at_its_time() {
     let writer = Writer::create(&path("b.edn"), Format::Jepsen, &header()).expect("a fresh file");
     let converted = convert(&mut reader, notes.collect(), writer).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!((converted.operations, converted.faults), (3, 30_000));
-    let found = records_of(Reader::open(&path("b.edn"), None).expect("known again"));
+    let found = records_of(Reader::open(&path("b.edn"), None).expect("the format is detected"));
     assert_eq!(found.len(), 30_003);
-    assert!(found.is_sorted_by_key(Record::time_ns), "each stands at its time");
+    assert!(found.is_sorted_by_key(Record::time_ns), "the records are sorted by time");
 }
 
 #[test]
-fn jepsen_gets_a_new_process_after_an_unknown_outcome_and_calls_before_returns_of_one_time() {
+fn jepsen_export_replaces_crashed_processes_and_orders_equal_times() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("history.edn");
     let invoke = |op: u64, client: u32, time_ns: u64| {
@@ -281,7 +282,8 @@ fn jepsen_gets_a_new_process_after_an_unknown_outcome_and_calls_before_returns_o
     let records = [
         invoke(0, 1, 10),
         invoke(1, 2, 20),
-        // Written late, and at one time with a call of another client and with one of its own.
+        // This return is recorded late. At time 40, a return coincides with calls of the same and of another
+        // client.
         returned(0, 15, Outcome::Unknown("timeout".to_owned())),
         invoke(2, 1, 30),
         returned(2, 40, done()),
@@ -290,9 +292,9 @@ fn jepsen_gets_a_new_process_after_an_unknown_outcome_and_calls_before_returns_o
         invoke(4, 3, 40),
     ];
     let mut writer = Writer::create(&path, Format::Jepsen, &header()).expect("a fresh file");
-    records.into_iter().for_each(|record| writer.push(record).expect("room on the disk"));
-    writer.finish().expect("room on the disk");
-    let text = std::fs::read_to_string(&path).expect("a text");
+    records.into_iter().for_each(|record| writer.push(record).expect("the write succeeds"));
+    writer.finish().expect("the write succeeds");
+    let text = std::fs::read_to_string(&path).expect("valid UTF-8");
     let expected = "\
 {:index 0, :time 10, :type :invoke, :process 1, :f :delete, :value [\"k\" nil]}
 {:index 1, :time 15, :type :info, :process 1, :f :delete, :value [\"k\" nil], :error \"timeout\"}
@@ -307,17 +309,17 @@ fn jepsen_gets_a_new_process_after_an_unknown_outcome_and_calls_before_returns_o
 }
 
 #[test]
-fn text_is_written_as_jepsen_does() {
+fn text_export_matches_jepsen() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("history.txt");
     let mut reader = Reader::on(Path::new("x"), crate::samples::TEXT.as_bytes(), None).expect("a good file");
     let writer = Writer::create(&path, Format::JepsenText, &header()).expect("a fresh file");
-    convert(&mut reader, vec![], writer).expect("room on the disk");
-    assert_eq!(std::fs::read_to_string(&path).expect("a text"), crate::samples::TEXT);
+    convert(&mut reader, vec![], writer).expect("the write succeeds");
+    assert_eq!(std::fs::read_to_string(&path).expect("valid UTF-8"), crate::samples::TEXT);
 }
 
 #[test]
-fn what_cannot_be_written_says_so() {
+fn unwritable_formats_and_paths_are_errors() {
     let path = Path::new("/nowhere/history");
     let error = Writer::create(path, Format::JepsenLog, &header()).err().expect("not written").to_string();
     assert!(error.contains("jepsen-log can be read, but not written"), "{error}");

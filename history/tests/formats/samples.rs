@@ -1,4 +1,4 @@
-//! A small file of each format, and how to read texts.
+//! A small sample of each format, and helpers to read them.
 
 use std::io::Cursor;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub const JEPSEN: &str = r#"{:index 0, :time 30217865, :type :invoke, :process 0
 {:index 7, :time 5043000001, :type :fail, :process 6, :f :cas, :value [0 [3 4]], :error [:precondition-failed "current value 1 is not 3"]}
 "#;
 
-/// As Jepsen's etcd test has them: each value behind its version, which the caller does not know yet.
+/// In the style of Jepsen's etcd test: each value is paired with a version, which is nil in invocations.
 pub const VERSIONS: &str = r#"{:process 0, :type :invoke, :f :write, :value [0 [nil 3]]}
 {:process 0, :type :ok, :f :write, :value [0 [1 3]]}
 {:process 1, :type :invoke, :f :cas, :value [0 [nil [3 4]]]}
@@ -33,7 +33,7 @@ pub const VERSIONS: &str = r#"{:process 0, :type :invoke, :f :write, :value [0 [
 {:process 0, :type :ok, :f :read, :value [1 [0 nil]]}
 "#;
 
-/// As Knossos's files are: one vector, comments, no times, no keys, discards and tags.
+/// In the style of Knossos's files: one vector, with comments, discards and tags, and without times or keys.
 pub const KNOSSOS: &str = r#"; This used to expose a bug
 [{:process 4, :type :invoke, :f :write, :value 2}
  #_ {:process 99, :type :ok, :f :write, :value 2}
@@ -86,7 +86,7 @@ pub const ELLE: &str = r#"[{"type":"invoke","f":"txn","value":[["append","x",2]]
  {"type":"ok","f":"txn","value":[["r","x",[2]]],"process":1,"time":40,"index":3}]
 "#;
 
-/// A sample of each text format, as the format that it is known as.
+/// A sample of each text format, with the format that must be detected.
 pub const SAMPLES: [(Format, &str); 9] = [
     (Format::Ordeal, ORDEAL),
     (Format::Jepsen, JEPSEN),
@@ -99,12 +99,12 @@ pub const SAMPLES: [(Format, &str); 9] = [
     (Format::Elle, ELLE),
 ];
 
-/// Reads a text as what it seems to be.
+/// Reads a text, detecting its format.
 pub fn read(text: &str) -> Result<Imported, FormatError> {
     read_as(text.as_bytes(), None)
 }
 
-/// Reads bytes as this format.
+/// Reads bytes in the given format.
 pub fn read_as(bytes: &[u8], format: Option<Format>) -> Result<Imported, FormatError> {
     collect(Reader::on(Path::new("history"), Cursor::new(bytes.to_vec()), format)?)
 }

@@ -1,4 +1,4 @@
-//! What the lines of each format mean.
+//! The meaning of the entries in each format.
 
 use ordeal_history::formats::{SOLE_KEY, is_report, load};
 use ordeal_history::{Answer, Call, ClientId, History, Outcome, Value};
@@ -9,7 +9,7 @@ fn history(text: &str) -> History {
     read(text).unwrap_or_else(|error| panic!("{error}")).loaded.history
 }
 
-/// A line an operation: client, key, call, what came of it.
+/// Asserts the operations, one per line: client, key, call and outcome.
 fn check(text: &str, expected: &[&str]) {
     let operations = history(text).operations;
     let lines: Vec<String> = operations
@@ -30,7 +30,7 @@ fn check(text: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_format_is_known_by_how_a_file_begins() {
+fn the_format_is_detected_from_the_start_of_a_file() {
     for (format, text) in SAMPLES {
         let imported = read(text).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(imported.format, format, "{text}");
@@ -38,15 +38,15 @@ fn a_format_is_known_by_how_a_file_begins() {
         let history = read(text).expect("a sample").loaded.history;
         let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in [marked.as_bytes(), &wide] {
-            let imported = read_as(saved, None).expect("how a text is saved is no damage");
+            let imported = read_as(saved, None).expect("the encoding does not matter");
             assert_eq!((imported.format, &imported.loaded.history), (format, &history));
         }
     }
     assert_eq!(read("[]").expect("empty").loaded.history.operations.len(), 0);
-    let error = read("no history\n").expect_err("nothing that is known").to_string();
+    let error = read("no history\n").expect_err("an unknown format").to_string();
     assert!(error.contains("begins with `no history`"), "{error}");
     assert!(error.contains("--format"), "{error}");
-    let error = read("").expect_err("nothing at all").to_string();
+    let error = read("").expect_err("an empty file").to_string();
     assert!(error.contains("empty"), "{error}");
 }
 
@@ -70,7 +70,7 @@ fn jepsen_has_keys_faults_and_three_outcomes() {
 }
 
 #[test]
-fn values_behind_their_versions_are_values() {
+fn versioned_values_are_unwrapped() {
     check(
         samples::VERSIONS,
         &[
@@ -95,7 +95,7 @@ fn knossos_has_one_register_and_the_order_of_its_lines() {
     let operations = history(samples::KNOSSOS).operations;
     assert!(operations.iter().all(|op| &*op.key == SOLE_KEY));
     assert!(operations[0].answered_ns() < Some(operations[1].invoked_ns));
-    // Times that stand still or go back must not make concurrent what was not.
+    // Equal or decreasing timestamps must not make sequential operations concurrent.
     let stuck = "{:process 0 :type :invoke :f :write :value 1 :time 9}{:process 0 :type :ok :f :write :value 1 :time 9}\
         {:process 1 :type :invoke :f :read :value nil :time 5}{:process 1 :type :ok :f :read :value nil :time -1}";
     let operations = history(stuck).operations;
@@ -104,13 +104,13 @@ fn knossos_has_one_register_and_the_order_of_its_lines() {
 }
 
 #[test]
-fn who_reads_a_file_without_times_is_told_that_they_are_made_up() {
+fn missing_timestamps_cause_a_warning() {
     for (format, text) in SAMPLES {
-        let has_none =
+        let lacks_times =
             matches!(text, samples::KNOSSOS | samples::TEXT | samples::LOG | samples::KV | samples::VERSIONS);
         let warnings = read(text).expect("a good file").loaded.warnings;
-        let told = warnings.iter().any(|warning| warning.contains("lines without a time"));
-        assert_eq!(told, has_none, "{format}: {warnings:?}");
+        let warns = warnings.iter().any(|warning| warning.contains("lines without a time"));
+        assert_eq!(warns, lacks_times, "{format}: {warnings:?}");
     }
 }
 
@@ -129,7 +129,7 @@ fn nil_is_absent() {
 }
 
 #[test]
-fn numbers_and_texts_that_look_like_them_stay_apart() {
+fn numbers_differ_from_numeric_strings() {
     let write = |value: &str| format!("{{:process 0 :type :invoke :f :write :value [\"a b\" {value}]}}");
     for (value, expected) in [
         ("3", "3"),
@@ -155,13 +155,13 @@ fn numbers_and_texts_that_look_like_them_stay_apart() {
 }
 
 #[test]
-fn texts_say_a_reason_or_not() {
+fn the_error_column_of_the_text_format_is_optional() {
     check(samples::TEXT, &[r#"c0 0 Write("3") -> Done"#, "c1 0 Read -> unknown: indeterminate: gone {"]);
     assert_eq!(read(samples::TEXT).expect("a good file").faults.len(), 1);
 }
 
 #[test]
-fn in_old_logs_a_failed_cas_has_found_something_else_and_a_failed_read_nothing() {
+fn in_old_logs_a_failed_cas_is_a_mismatch_and_a_failed_read_has_no_effect() {
     check(
         samples::LOG,
         &[
@@ -176,7 +176,7 @@ fn in_old_logs_a_failed_cas_has_found_something_else_and_a_failed_read_nothing()
 }
 
 #[test]
-fn porcupine_begins_with_nothing_which_is_the_empty_text() {
+fn porcupine_treats_the_empty_string_as_absent() {
     check(
         samples::KV,
         &[
@@ -212,7 +212,7 @@ fn etcd_has_ranges_and_transactions() {
 }
 
 #[test]
-fn etcd_transactions_of_several_writes_are_one_operation_a_key() {
+fn etcd_transactions_project_to_one_operation_per_key() {
     let put = |key: &str| {
         format!("{{\"Type\":\"put-operation\",\"Put\":{{\"Key\":\"{key}\",\"Value\":{{\"Value\":\"1\"}}}}}}")
     };
@@ -224,22 +224,22 @@ fn etcd_transactions_of_several_writes_are_one_operation_a_key() {
             call + 10
         )
     };
-    // Out of order, as the reports of several clients are when put together.
+    // Out of order, as when the reports of several clients are concatenated.
     let both = txn(7, 100, &[put("a")]) + &txn(7, 50, &[put("a"), put("b")]);
     check(&both, &[r#"c0 a Write("1") -> Done"#, r#"c1 b Write("1") -> Done"#, r#"c0 a Write("1") -> Done"#]);
     let twice = txn(7, 50, &[put("a"), put("a")]);
-    assert!(read(&twice).expect_err("which of them is last?").to_string().contains("two writes of a"));
+    assert!(read(&twice).expect_err("two writes of one key").to_string().contains("two writes of a"));
 }
 
 #[test]
-fn the_clients_of_an_etcd_report_are_judged_together() {
+fn the_clients_of_an_etcd_report_are_merged() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |client: &str, text: &str| {
-        let folder = directory.path().join(client);
-        std::fs::create_dir(&folder).expect("room on the disk");
-        std::fs::write(folder.join("operations.json"), text).expect("room on the disk");
+        let client_dir = directory.path().join(client);
+        std::fs::create_dir(&client_dir).expect("the write succeeds");
+        std::fs::write(client_dir.join("operations.json"), text).expect("the write succeeds");
     };
-    std::fs::create_dir(directory.path().join("server-etcd0")).expect("room on the disk");
+    std::fs::create_dir(directory.path().join("server-etcd0")).expect("the write succeeds");
     let error = load(directory.path(), None).expect_err("no clients").to_string();
     assert!(error.contains("no client-<id>/operations.json"), "{error}");
     write("client-1", samples::ETCD);
@@ -258,7 +258,7 @@ fn elle_transactions_of_one_operation_are_operations_on_a_key() {
     check(samples::ELLE, &[r#"c0 x Append("2 ") -> Done"#, r#"c1 x Read -> Value(Some("2 "))"#]);
     let longer =
         samples::ELLE.replacen("[[\"append\",\"x\",2]]", "[[\"append\",\"x\",2],[\"r\",\"y\",null]]", 1);
-    let error = read(&longer).expect_err("not of one key").to_string();
+    let error = read(&longer).expect_err("two keys").to_string();
     assert!(error.contains("line 1, column 2: a transaction of 2 operations"), "{error}");
     let register = r#"{"type":"invoke","f":"txn","value":[["w","x",2]],"process":0}
         {"type":"ok","f":"txn","value":[["w","x",2]],"process":0}
@@ -268,23 +268,24 @@ fn elle_transactions_of_one_operation_are_operations_on_a_key() {
 }
 
 #[test]
-fn a_client_is_its_process() {
+fn the_client_id_is_the_process_number() {
     let operations = history(samples::JEPSEN).operations;
     assert_eq!(operations[2].client, ClientId(6));
     assert_eq!(operations[0].answer(), Some(&Answer::Done));
 }
 
-/// Jepsen's folder of a test is read as its history; what its own checkers said is told, and nothing depends on it.
+/// A Jepsen test directory is read as its history. Jepsen's own verdict is reported but has no effect.
 #[test]
-fn what_jepsen_keeps_of_a_test_is_read_from_its_folder() {
-    let directory = tempfile::tempdir().expect("a folder for this test");
-    let write =
-        |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("it is written");
+fn a_jepsen_test_directory_is_read_as_its_history() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let write = |name: &str, text: &str| {
+        std::fs::write(directory.path().join(name), text).expect("the write succeeds");
+    };
     write("jepsen.log", "INFO nothing");
     assert!(!is_report(directory.path()));
     write("history.edn", samples::JEPSEN);
     assert!(is_report(directory.path()));
-    let read = || load(directory.path(), None).expect("a folder of Jepsen").loaded;
+    let read = || load(directory.path(), None).expect("a Jepsen directory").loaded;
     assert_eq!(read().history, history(samples::JEPSEN));
     assert_eq!(read().warnings, Vec::<String>::new());
     write("results.edn", "{:perf {:valid? true}, :linear {:valid? false}, :valid? false}\n");

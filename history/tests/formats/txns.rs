@@ -1,4 +1,4 @@
-//! Transactions in our own forms, and in Jepsen's maps.
+//! Transactions in Ordeal's formats and in Jepsen's.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ fn ops() -> impl Strategy<Value = Vec<TxnOp<Value, Value>>> {
 }
 
 prop_compose! {
-    fn asked_and_told()(
+    fn call_and_answer()(
         compares in proptest::collection::vec(compare(), 0..3),
         then in ops(),
         or_else in ops(),
@@ -69,8 +69,8 @@ fn records(all: Vec<(Call, Answer)>) -> Vec<Record> {
 
 fn write(path: &Path, records: &[Record], format: Format) {
     let mut writer = Writer::create(path, format, &Header::default()).expect("a fresh file");
-    records.iter().for_each(|record| writer.push(record.clone()).expect("room on the disk"));
-    writer.finish().expect("room on the disk");
+    records.iter().for_each(|record| writer.push(record.clone()).expect("the write succeeds"));
+    writer.finish().expect("the write succeeds");
 }
 
 fn read(path: &Path) -> Vec<Record> {
@@ -83,8 +83,8 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
     #[test]
-    fn transactions_survive_our_own_forms_and_their_conversions(
-        all in proptest::collection::vec(asked_and_told(), 0..8),
+    fn transactions_round_trip_through_jsonl_and_binary(
+        all in proptest::collection::vec(call_and_answer(), 0..8),
     ) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name);
@@ -94,13 +94,13 @@ proptest! {
         for (from, to, format) in [("a.jsonl", "b.ohb", Format::Binary), ("b.ohb", "c.jsonl", Format::Ordeal)] {
             let mut reader = Reader::open(&path(from), None).expect("a good file");
             let writer = Writer::create(&path(to), format, &reader.header()).expect("a fresh file");
-            convert(&mut reader, vec![], writer).expect("room on the disk");
+            convert(&mut reader, vec![], writer).expect("the write succeeds");
             prop_assert_eq!(&read(&path(to)), &records);
         }
     }
 }
 
-/// A lost transfer, as a story of three.
+/// Returns three transactions, of which the last misses the second one's write.
 fn lost() -> Vec<Record> {
     let text = |text: &str| Value::from(text);
     let version = |index: u64| Some(Version { epoch: 1, index });
@@ -121,7 +121,7 @@ fn lost() -> Vec<Record> {
 }
 
 #[test]
-fn what_is_written_for_jepsen_is_judged_as_a_store_of_transactions() {
+fn exported_transactions_keep_their_verdict() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("history.edn");
     for (records, verdict) in [(lost(), Verdict::Invalid), (lost()[..4].to_vec(), Verdict::Valid)] {
@@ -129,12 +129,12 @@ fn what_is_written_for_jepsen_is_judged_as_a_store_of_transactions() {
         let report = judge_object(&path, None, &Object::Txn, &Budget::default());
         let report = report.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!((report.verdict, report.counts.operations), (verdict, records.len() / 2), "{report:?}");
-        std::fs::remove_file(&path).expect("it is there");
+        std::fs::remove_file(&path).expect("it exists");
     }
 }
 
 #[test]
-fn a_line_by_hand_says_what_the_format_says_it_does() {
+fn handwritten_transactions_are_parsed_and_validated() {
     let lines = r#"{"ordeal-history":2,"model":"key-value"}
 {"invoke":{"op":0,"client":1,"key":"{b3}","time_ns":0,"call":{"txn":{"compares":[{"key":"a0","test":{"is":"50"}},{"key":"a1","test":{"has_version":"1.42"}}],"then":[{"put":["a0","45"]},{"append":["log","x"]},{"get":"a1"}],"else":[{"delete":"a2"}]}}}}
 {"return":{"op":0,"time_ns":1,"ok":{"txn":{"succeeded":true,"told":[{"made":"1.43"},{"made":"1.43"},{"value":["50","1.42"]}]}}}}
@@ -144,13 +144,14 @@ fn a_line_by_hand_says_what_the_format_says_it_does() {
             .expect("a good file"),
     );
     assert_eq!(found.unwrap_or_else(|error| panic!("{error}")).loaded.history.operations.len(), 1);
-    let refused = |from: &str, to: &str, words: &str| {
+    let refused = |from: &str, to: &str, message: &str| {
         let lines = lines.replacen(from, to, 1);
         let found = collect(
-            Reader::on(Path::new("x"), std::io::Cursor::new(lines.into_bytes()), None).expect("a good head"),
+            Reader::on(Path::new("x"), std::io::Cursor::new(lines.into_bytes()), None)
+                .expect("a valid header"),
         );
         let error = found.expect_err("it is refused").to_string();
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(message), "{error}");
     };
     refused("{b3}", "b3", "is a transaction on \"b3\", which is not a tag in braces");
     refused("{b3}", "{b3}a", "which is not a tag in braces");
@@ -160,11 +161,11 @@ fn a_line_by_hand_says_what_the_format_says_it_does() {
 }
 
 #[test]
-fn files_of_the_first_version_are_read_and_others_are_not() {
+fn only_format_versions_1_and_2_are_read() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("a.ohb");
     write(&path, &records(vec![]), Format::Binary);
-    let bytes = std::fs::read(&path).expect("it is there");
+    let bytes = std::fs::read(&path).expect("it exists");
     assert_eq!(bytes[8..12], 2u32.to_le_bytes());
     for (version, is_read) in [(1u8, true), (2, true), (0, false), (3, false)] {
         let mut bytes = bytes.clone();

@@ -54,11 +54,11 @@ fn outcome(content: &str, options: &str) -> Result<(Verdict, String), String> {
 }
 
 #[track_caller]
-fn expect(content: &str, options: &str, verdict: Verdict, words: &str) {
+fn expect(content: &str, options: &str, verdict: Verdict, message: &str) {
     let found = outcome(content, options);
     let start: String = content.chars().take(1_000).collect();
     assert!(
-        found.as_ref().is_ok_and(|found| found.0 == verdict && found.1.contains(words)),
+        found.as_ref().is_ok_and(|found| found.0 == verdict && found.1.contains(message)),
         "{options}: {found:?}\n{start}"
     );
 }
@@ -100,7 +100,7 @@ fn values_are_compared_structurally() {
 }
 
 #[test]
-fn pairs_are_told_from_independent_keys() {
+fn pairs_are_distinguished_from_independent_keys() {
     check("kv", "write [1 2]; write [3 4]; read nil > @", "[3 4]", "[1 2]");
     check("kv", "write [1 2]; cas [[1 2] [3 nil]]; read nil > @", "[3 nil]", "[1 2]");
     check("kv", "write [1 [2 3]]; write [4 5]; read [1 nil] > [1 @]", "[2 3]", "5");
@@ -191,7 +191,7 @@ fn versions_and_drains_are_checked() {
 }
 
 #[test]
-fn what_is_left_out_makes_the_verdict_unknown() {
+fn omitted_operations_make_the_verdict_unknown() {
     expect(&render("write 1; :auditor scan nil > 2", edn), "kv", Unknown, ":scan by :auditor");
     expect(&render("add 1; :auditor scan nil > 2", edn), "set", Unknown, ":scan by :auditor");
     expect(&render("read [1 nil] > [2 nil]", edn), "kv", Unknown, "another key");

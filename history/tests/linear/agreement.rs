@@ -1,11 +1,12 @@
-//! Random histories of every model: the search, all orders, and stateright agree; orders replay, cores are cores.
+//! On random histories of every model, the search agrees with brute force and stateright, its orders replay,
+//! and its counterexamples are minimal.
 
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use ordeal_history::linear::{
     Decision, Entry, Keyed, Limits, Model, Nondeterministic, Possible, Spec, Tester, all_orders, decide,
-    replay, smallest_core,
+    minimize, replay,
 };
 use ordeal_history::model::KeyModel;
 use ordeal_history::models::*;
@@ -13,26 +14,26 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-use crate::generator::{Drawn, TraceOf, trace};
+use crate::generator::{Generate, TraceOf, trace};
 
-/// A ninth of so many histories for each of the models: 20 seconds of two cores.
+/// Each model gets a ninth of this number of histories. They take about 20 seconds on two cores.
 const HISTORIES: u64 = 90_000;
 
-/// Operations of a small history: beyond, all orders take too long.
+/// The most operations in a small history. Brute force is too slow for more.
 const SMALL_MAX: usize = 10;
 
 fn histories() -> u64 {
     std::env::var("ORDEAL_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(HISTORIES)
 }
 
-pub fn with_limits<R>(look: impl FnOnce(&Limits<'_>) -> R) -> R {
+pub fn with_limits<R>(run: impl FnOnce(&Limits<'_>) -> R) -> R {
     let stop = AtomicBool::new(false);
     let deadline = Instant::now() + Duration::from_secs(60);
-    look(&Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop })
+    run(&Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop })
 }
 
-/// Decides, and confirms the certificate.
-fn is_explained<M: Drawn>(trace: &TraceOf<M>) -> bool {
+/// Decides a trace, and replays the linearization if there is one.
+fn is_linearizable<M: Generate>(trace: &TraceOf<M>) -> bool {
     match with_limits(|limits| decide(&M::initial(), trace, limits).0) {
         Decision::Order(order) => {
             replay(&M::initial(), trace, &order)
@@ -44,31 +45,32 @@ fn is_explained<M: Drawn>(trace: &TraceOf<M>) -> bool {
     }
 }
 
-/// A core, if there is one, is few of the operations, and all orders of it fail.
-fn confirm_core<M: Drawn>(trace: &TraceOf<M>) {
-    let core = with_limits(|limits| smallest_core(&M::initial(), trace, limits)).expect("it has no order");
-    let few = core.trace::<M>(trace);
-    assert!(!all_orders(&M::initial(), &few), "{}: {core:?} of {trace:#?}", M::NAME);
-    for spared in 0..core.answered.len() {
+/// Verifies by brute force that the counterexample is not linearizable and is minimal.
+fn confirm_core<M: Generate>(trace: &TraceOf<M>) {
+    let core =
+        with_limits(|limits| minimize(&M::initial(), trace, limits)).expect("the trace is not linearizable");
+    let entries = core.trace::<M>(trace);
+    assert!(!all_orders(&M::initial(), &entries), "{}: {core:?} of {trace:#?}", M::NAME);
+    for removed in 0..core.answered.len() {
         let mut smaller = core.clone();
-        smaller.open.push(smaller.answered.remove(spared));
+        smaller.open.push(smaller.answered.remove(removed));
         assert!(
             all_orders(&M::initial(), &smaller.trace::<M>(trace)),
-            "{core:?} can spare {spared}: {trace:#?}"
+            "{core:?} does not need {removed}: {trace:#?}"
         );
     }
 }
 
-fn agree<M: Drawn>(seed: u64) {
+fn agree<M: Generate>(seed: u64) {
     let rounds = histories() / 9;
-    let mut random = Pcg64::seed_from_u64(seed);
+    let mut rng = Pcg64::seed_from_u64(seed);
     let (mut valid, mut invalid) = (0_u64, 0_u64);
     for round in 0..rounds {
-        let most = if round.is_multiple_of(16) { SMALL_MAX } else { 7 };
-        let count = random.random_range(1..=most);
-        let trace = trace::<M>(&mut random, count);
+        let max_len = if round.is_multiple_of(16) { SMALL_MAX } else { 7 };
+        let count = rng.random_range(1..=max_len);
+        let trace = trace::<M>(&mut rng, count);
         let expected = all_orders(&M::initial(), &trace);
-        assert_eq!(is_explained::<M>(&trace), expected, "{} {round}: {trace:#?}", M::NAME);
+        assert_eq!(is_linearizable::<M>(&trace), expected, "{} {round}: {trace:#?}", M::NAME);
         if expected {
             valid += 1;
         } else {
@@ -108,7 +110,7 @@ fn sets() {
 }
 
 #[test]
-fn sets_that_only_grow() {
+fn grow_only_sets() {
     agree::<Set<u16>>(20);
 }
 
@@ -137,8 +139,8 @@ fn stores_with_transactions() {
     agree::<Store<u8, u8>>(10);
 }
 
-/// Feeds a trace to one of stateright's testers; every operation has a thread of its own.
-fn feed<M: Drawn, T: ConsistencyTester<usize, M>>(mut tester: T, trace: &TraceOf<M>) -> bool {
+/// Feeds a trace to a stateright tester, with one thread per operation.
+fn feed<M: Generate, T: ConsistencyTester<usize, M>>(mut tester: T, trace: &TraceOf<M>) -> bool {
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (at, entry) in trace.iter().enumerate() {
         events.push((entry.called, false, at));
@@ -146,29 +148,29 @@ fn feed<M: Drawn, T: ConsistencyTester<usize, M>>(mut tester: T, trace: &TraceOf
     }
     events.sort_unstable();
     for (_, is_return, at) in events {
-        let noted = match trace[at].returned.as_ref().filter(|_| is_return) {
+        let recorded = match trace[at].returned.as_ref().filter(|_| is_return) {
             Some((_, ret)) => tester.on_return(at, ret.clone()).map(drop),
             None => tester.on_invoke(at, trace[at].op.clone()).map(drop),
         };
-        noted.expect("one call, one return");
+        recorded.expect("one call, one return");
     }
     tester.is_consistent()
 }
 
-/// Larger ones, against stateright's tester, by way of its own interface, with and without our short cuts.
-fn agree_with_stateright<M: Drawn>(seed: u64) {
-    let mut random = Pcg64::seed_from_u64(seed);
+/// Compares larger histories with stateright's tester, both with and without the model's optimizations.
+fn agree_with_stateright<M: Generate>(seed: u64) {
+    let mut rng = Pcg64::seed_from_u64(seed);
     for _ in 0..150 {
-        let count = random.random_range(6..=9);
-        let trace = trace::<M>(&mut random, count);
+        let count = rng.random_range(6..=9);
+        let trace = trace::<M>(&mut rng, count);
         let expected = feed(LinearizabilityTester::new(M::initial()), &trace);
-        assert_eq!(is_explained::<M>(&trace), expected, "{}: {trace:#?}", M::NAME);
+        assert_eq!(is_linearizable::<M>(&trace), expected, "{}: {trace:#?}", M::NAME);
         assert_eq!(feed(Tester::new(M::initial()), &trace), expected, "{}: {trace:#?}", M::NAME);
     }
 }
 
 #[test]
-fn stateright_agrees_and_our_tester_takes_the_place_of_its_own() {
+fn search_and_tester_agree_with_stateright() {
     agree_with_stateright::<Register<u8>>(11);
     agree_with_stateright::<Register<u16>>(12);
     agree_with_stateright::<KeyModel>(13);
@@ -181,12 +183,12 @@ fn stateright_agrees_and_our_tester_takes_the_place_of_its_own() {
     agree_with_stateright::<Bank>(19);
 }
 
-/// Many more than all orders could judge: with our short cuts and without them.
-fn agree_with_itself<M: Drawn>(seed: u64, most: usize) {
-    let mut random = Pcg64::seed_from_u64(seed);
+/// Compares the search with and without the model's optimizations, on histories too long for brute force.
+fn agree_with_itself<M: Generate>(seed: u64, max_len: usize) {
+    let mut rng = Pcg64::seed_from_u64(seed);
     for round in 0..400 {
-        let count = random.random_range(10..=most);
-        let trace = trace::<M>(&mut random, count);
+        let count = rng.random_range(10..=max_len);
+        let trace = trace::<M>(&mut rng, count);
         let plain: Vec<_> = trace.clone();
         let decided = with_limits(|limits| {
             decide(&Spec(M::initial()), &plain, &Limits { steps: 200_000, ..*limits }).0
@@ -196,12 +198,12 @@ fn agree_with_itself<M: Drawn>(seed: u64, most: usize) {
             Decision::NoOrder(_) => false,
             Decision::GaveUp(..) => continue,
         };
-        assert_eq!(is_explained::<M>(&trace), expected, "{} {round}: {trace:#?}", M::NAME);
+        assert_eq!(is_linearizable::<M>(&trace), expected, "{} {round}: {trace:#?}", M::NAME);
     }
 }
 
 #[test]
-fn short_cuts_change_no_verdict() {
+fn optimizations_change_no_verdict() {
     agree_with_itself::<Register<u8>>(21, 24);
     agree_with_itself::<Register<u16>>(22, 24);
     agree_with_itself::<KeyModel>(23, 24);
@@ -212,7 +214,7 @@ fn short_cuts_change_no_verdict() {
     agree_with_itself::<Bank>(29, 24);
 }
 
-/// A register in which every write may get lost: nondeterministic.
+/// A nondeterministic register that may lose any write.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Lossy(u8);
 
@@ -222,40 +224,40 @@ impl Nondeterministic for Lossy {
 
     fn steps(&self, op: &RegisterOp<u8>, ret: Option<&RegisterRet<u8>>) -> Vec<Self> {
         let mut register = Register(self.0);
-        let truth = register.invoke(op);
-        if ret.is_some_and(|ret| *ret != truth) { Vec::new() } else { vec![Lossy(register.0), self.clone()] }
+        let actual = register.invoke(op);
+        if ret.is_some_and(|ret| *ret != actual) { Vec::new() } else { vec![Lossy(register.0), self.clone()] }
     }
 }
 
 #[test]
-fn what_may_go_on_in_several_ways_is_judged_by_the_set_of_its_states() {
-    let mut random = Pcg64::seed_from_u64(31);
+fn a_nondeterministic_model_tracks_all_possible_states() {
+    let mut rng = Pcg64::seed_from_u64(31);
     let (mut valid, mut invalid) = (0, 0);
     for _ in 0..3000 {
-        let count = random.random_range(1..=6);
-        let trace = trace::<Register<u8>>(&mut random, count);
+        let count = rng.random_range(1..=6);
+        let trace = trace::<Register<u8>>(&mut rng, count);
         let initial = Possible::surely(Lossy(0));
         let decision = with_limits(|limits| decide(&initial, &trace, limits).0);
-        let is_explained = matches!(decision, Decision::Order(_));
-        assert_eq!(is_explained, all_orders(&initial, &trace), "{trace:#?}");
+        let is_linearizable = matches!(decision, Decision::Order(_));
+        assert_eq!(is_linearizable, all_orders(&initial, &trace), "{trace:#?}");
         let is_register = all_orders(&Register(0), &trace);
-        assert!(is_explained || !is_register, "what a register shows, one that may lose writes can show");
-        valid += u32::from(is_explained && !is_register);
-        invalid += u32::from(!is_explained);
+        assert!(is_linearizable || !is_register, "a lossy register permits every register history");
+        valid += u32::from(is_linearizable && !is_register);
+        invalid += u32::from(!is_linearizable);
     }
     assert!(valid > 10 && invalid > 100, "{valid} {invalid}");
 }
 
 #[test]
-fn objects_under_keys_that_nobody_divided_are_judged_as_all_orders_of_the_whole() {
-    let mut random = Pcg64::seed_from_u64(32);
+fn keyed_objects_agree_with_brute_force() {
+    let mut rng = Pcg64::seed_from_u64(32);
     let (mut valid, mut invalid) = (0, 0);
     for _ in 0..histories() / 30 {
-        let count = random.random_range(1..=6);
-        let trace: TraceOf<Keyed<u8, Register<u8>>> = trace::<Register<u8>>(&mut random, count)
+        let count = rng.random_range(1..=6);
+        let trace: TraceOf<Keyed<u8, Register<u8>>> = trace::<Register<u8>>(&mut rng, count)
             .into_iter()
             .map(|Entry { op, called, returned }| Entry {
-                op: (random.random_range(0..2), op),
+                op: (rng.random_range(0..2), op),
                 called,
                 returned,
             })

@@ -1,7 +1,7 @@
-//! The search against all orders and against stateright's tester, for every model; its certificates against the replayer.
+//! Tests the search against brute force and stateright for every model, and replays its linearizations.
 //!
-//! `ORDEAL_HISTORIES=10000000 cargo test -p ordeal-history --release --test linear` for the long version: so many random
-//! small histories over all models.
+//! For a longer run: `ORDEAL_HISTORIES=10000000 cargo test -p ordeal-history --release --test linear`. The
+//! variable sets the number of small random histories.
 
 mod agreement;
 mod generator;

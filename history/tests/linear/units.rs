@@ -1,4 +1,4 @@
-//! Each model by hand, and what belongs to the search but to no model.
+//! Handwritten cases for the models, and for the model-independent parts of the search.
 
 use ordeal_history::linear::{Decision, Entry, Keyed, all_orders, decide, decide_in_parts, replay};
 use ordeal_history::model::KeyModel;
@@ -13,7 +13,7 @@ fn check<S: SequentialSpec + Clone>(initial: &S, steps: Vec<(S::Op, S::Ret)>, ex
 }
 
 #[test]
-fn a_lock_is_held_by_one_and_its_tokens_grow() {
+fn a_lock_is_exclusive_and_its_tokens_increase() {
     use LockOp::{Acquire, Release};
     use LockRet::{Done, Granted, Refused};
     let lock = Lock::default();
@@ -51,7 +51,7 @@ fn a_bank_keeps_its_sum_and_a_queue_its_order() {
 }
 
 #[test]
-fn objects_under_keys_are_judged_one_by_one_or_as_a_whole() {
+fn keyed_objects_get_the_same_verdict_separately_and_together() {
     let entry = |key: &'static str, op, called, returned| Entry { op: (key, op), called, returned };
     let write = |value| RegisterOp::Write(value);
     let mut trace = vec![
@@ -60,7 +60,7 @@ fn objects_under_keys_are_judged_one_by_one_or_as_a_whole() {
         entry("a", RegisterOp::Read, 20, Some((30, RegisterRet::Value(1)))),
         entry("b", RegisterOp::Read, 20, Some((30, RegisterRet::Value(2)))),
     ];
-    let judge = |trace: &[Entry<_, _>]| {
+    let decide_all_ways = |trace: &[Entry<_, _>]| {
         let parts = with_limits(|limits| decide_in_parts(&Register(0), trace, limits));
         let whole = with_limits(|limits| decide(&Keyed::new(Register(0)), trace, limits).0);
         let is_valid = parts.iter().all(|(_, decision)| matches!(decision, Decision::Order(_)));
@@ -68,15 +68,15 @@ fn objects_under_keys_are_judged_one_by_one_or_as_a_whole() {
         assert_eq!(is_valid, all_orders(&Keyed::new(Register(0)), trace));
         parts
     };
-    let parts = judge(&trace);
+    let parts = decide_all_ways(&trace);
     assert_eq!(parts, [("a", Decision::Order(vec![0, 2])), ("b", Decision::Order(vec![1, 3]))]);
     trace[2].returned = Some((30, RegisterRet::Value(0)));
-    let parts = judge(&trace);
+    let parts = decide_all_ways(&trace);
     assert!(matches!(&parts[0], ("a", Decision::NoOrder(stuck)) if stuck.culprit == Some(2)), "{parts:?}");
 }
 
 #[test]
-fn the_replayer_finds_fault_with_wrong_orders() {
+fn replay_rejects_invalid_orders() {
     let entry = |op, called, returned| Entry { op, called, returned };
     let trace = [
         entry(RegisterOp::Write(1), 0, Some((10, RegisterRet::Done))),
@@ -86,22 +86,22 @@ fn the_replayer_finds_fault_with_wrong_orders() {
     let wrong = |order: &[usize]| replay(&Register(0), &trace, order).unwrap_err();
     assert_eq!(replay(&Register(0), &trace, &[0, 1]), Ok(()));
     assert_eq!(replay(&Register(0), &trace, &[2, 0, 1]), Ok(()));
-    assert_eq!(wrong(&[0, 2, 1]), "operation 1 is answered otherwise");
-    assert_eq!(wrong(&[1, 0]), "operation 1 is answered otherwise");
+    assert_eq!(wrong(&[0, 2, 1]), "operation 1 has the wrong result");
+    assert_eq!(wrong(&[1, 0]), "operation 1 has the wrong result");
     assert_eq!(wrong(&[0]), "operation 1 is missing");
-    assert_eq!(wrong(&[0, 0, 1]), "operation 0 stands in the order twice");
+    assert_eq!(wrong(&[0, 0, 1]), "operation 0 appears twice in the order");
     assert_eq!(wrong(&[0, 1, 7]), "there is no operation 7");
     let late = [trace[1].clone(), entry(RegisterOp::Write(1), 40, None)];
     assert_eq!(
         replay(&Register(0), &late, &[1, 0]).unwrap_err(),
-        "operation 0 returned before one that stands before it was called"
+        "operation 0 returned before its predecessor was invoked"
     );
 }
 
-/// Found by the random histories, one in 56,000: the delete changes nothing where it is used first, and yet is of use, since the
-/// write can hide behind it.
+/// The delete does not change the state where it is linearized, but it is needed because it absorbs the
+/// write. Only about one in 56,000 random histories has this case.
 #[test]
-fn an_optional_operation_that_changes_nothing_can_be_of_use() {
+fn an_optional_no_op_can_absorb_a_write() {
     let entry = |op, called, returned| Entry { op, called, returned };
     let shown = |text: &str| Answer::Value(Some(text.into()));
     let trace = [

@@ -1,8 +1,8 @@
 //! Facts that the revisions in etcd's replies establish without any search.
 //!
-//! Each reply shows the state of some keys at one revision. Sorted by revision, the observations of a key must be
-//! consistent, and each change needs a request that could have made it. These conditions are necessary but not
-//! sufficient. They explain most violations with two requests, and they prune the search.
+//! Each reply shows the state of some keys at one revision. Sorted by revision, the observations of a key
+//! must be consistent, and each change needs a request that could have made it. These conditions are
+//! necessary but not sufficient. They explain most violations with two requests, and they prune the search.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -161,7 +161,8 @@ impl<'a> Facts<'a> {
         Ok(())
     }
 
-    /// Notes the keys that a listing lacks although they are known to exist just before or across its revision.
+    /// Records the keys that a listing lacks although they are known to exist just before or across its
+    /// revision.
     fn add_absences(&mut self, (revision, by, range, result): Listing<'a>) {
         let listed: BTreeSet<&Value> = result.kvs.iter().map(|kv| &kv.key).collect();
         let last = listed.last().filter(|_| range.limit.is_some_and(|limit| limit <= result.kvs.len()));

@@ -1,7 +1,8 @@
 //! Checks that a history of etcd requests is linearizable, and that its reads of past revisions are right.
 //!
-//! The revision ties all keys together, so the whole store is one object. The search has to find out which of the
-//! unacknowledged requests created the revisions that no reply accounts for; [`facts`] leaves it few choices.
+//! The revision ties all keys together, so the whole store is one object. The search has to find out which of
+//! the unacknowledged requests created the revisions that no reply accounts for; [`facts`] leaves it few
+//! choices.
 
 mod facts;
 #[cfg(test)]
@@ -40,7 +41,7 @@ pub(super) fn check(trace: &[Exchange], limits: &Limits<'_>, warnings: &mut Vec<
         Ok(facts) => facts,
         Err(violation) => return invalid(violation),
     };
-    let past = trace.iter().enumerate().filter_map(|(at, entry)| Some((at, revisions.moved_back(entry)?)));
+    let past = trace.iter().enumerate().filter_map(|(at, entry)| Some((at, revisions.as_past_read(entry)?)));
     let (origins, entries): (Vec<usize>, Vec<Exchange>) =
         trace.iter().cloned().enumerate().chain(past).unzip();
     let (decision, _) = decide(&Guided { state: Etcd::at(base), facts: &facts }, &entries, limits);
@@ -109,7 +110,8 @@ impl Revisions {
         })
     }
 
-    /// Returns the revision at the start: 1, unless the history has too few requests to get from there to its first.
+    /// Returns the revision at the start: 1, unless the history has too few requests to get from there to its
+    /// first.
     fn base(&self, trace: &[Exchange]) -> i64 {
         let Some(&(first, _)) = self.sorted.first() else { return 1 };
         let may_precede = |entry: &&Exchange| {
@@ -122,8 +124,9 @@ impl Revisions {
         (first - trace.iter().filter(may_precede).map(|_| 1).sum::<i64>()).max(1)
     }
 
-    /// Turns a read of a past revision into an ordinary read during the interval in which that revision was created.
-    fn moved_back(&self, entry: &Exchange) -> Option<Exchange> {
+    /// Turns a read of a past revision into an ordinary read during the interval in which that revision was
+    /// created.
+    fn as_past_read(&self, entry: &Exchange) -> Option<Exchange> {
         let (Request::Range(range, past @ 1..), Some((returned, response))) = (&entry.op, &entry.returned)
         else {
             return None;

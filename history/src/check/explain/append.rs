@@ -3,20 +3,23 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::check::explain::register::Name;
+use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
 use crate::display::{deed, from_node, moment, quoted, span};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// Classifies the read `culprit`, if it matches a known pattern.
-pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
+pub(crate) fn classify<'a>(
+    operations: &[&'a Operation],
+    culprit: &'a Operation,
+) -> Option<Classification<'a>> {
     let appends = appends_by_word(operations)?;
     let words = words_read(culprit)?;
-    misread(culprit, &words, &appends)
+    invalid_word(culprit, &words, &appends)
         .or_else(|| repeated(culprit, &words, &appends))
         .or_else(|| missing(operations, culprit, &words))
-        .or_else(|| against_time(culprit, &words, &appends))
-        .or_else(|| against_another_read(operations, culprit, &words))
+        .or_else(|| contradicts_real_time(culprit, &words, &appends))
+        .or_else(|| contradicts_another_read(operations, culprit, &words))
 }
 
 /// Returns the append of the last word that `read` saw.
@@ -25,8 +28,8 @@ pub(super) fn source<'a>(operations: &[&'a Operation], read: &Operation) -> Opti
     operations.iter().copied().find(|op| matches!(&op.call, Call::Append(word) if word.as_str() == last))
 }
 
-/// Returns the words that an anomaly is about: those of the named appends, one that was never appended, and the
-/// first in which another named read differs from the culprit.
+/// Returns the words that an anomaly is about: those of the named appends, one that was never appended, and
+/// the first in which another named read differs from the culprit.
 pub(super) fn relevant_words(operations: &[&Operation], named: &[&Operation]) -> Option<Vec<Value>> {
     let appends = appends_by_word(operations)?;
     let seen = words_read(named[0])?;
@@ -82,24 +85,28 @@ fn words_read(operation: &Operation) -> Option<Vec<&str>> {
     }
 }
 
-fn reading(culprit: &Operation) -> String {
+fn reader(culprit: &Operation) -> String {
     format!("{} at {}{}", culprit.client, moment(culprit.invoked_ns), from_node(culprit))
 }
 
-/// A word that nobody appended, whose append failed, or whose append was called later.
-fn misread<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Name<'a>> {
-    let (key, reading) = (&culprit.key, reading(culprit));
+/// Finds a word that was never appended, or whose append failed or was invoked later.
+fn invalid_word<'a>(
+    culprit: &Operation,
+    words: &[&str],
+    appends: &Appends<'a>,
+) -> Option<Classification<'a>> {
+    let (key, reader) = (&culprit.key, reader(culprit));
     let returned_ns = culprit.answered_ns()?;
     words.iter().find_map(|&word| match appends.get(word) {
         None => {
             let shown = quoted(word);
-            let sentence = format!("phantom on {key}: {reading} read {shown}, but nobody appended that");
+            let sentence = format!("phantom on {key}: {reader} read {shown}, but that was never appended");
             Some((AnomalyKind::Phantom, sentence, Vec::new()))
         }
         Some(&append) if append.is_failed() => {
             let at = moment(append.invoked_ns);
             let sentence = format!(
-                "failed write visible on {key}: {reading} read {}, but {} at {at} had failed",
+                "failed write visible on {key}: {reader} read {}, but {} at {at} had failed",
                 quoted(word),
                 deed(append)
             );
@@ -107,7 +114,7 @@ fn misread<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Op
         }
         Some(&append) if append.invoked_ns > returned_ns => {
             let sentence = format!(
-                "read from the future of {key}: {reading} read {}, but {} was called only at {}, {} after that had returned",
+                "read from the future of {key}: {reader} read {}, but {} was invoked at {}, {} after the read returned",
                 quoted(word),
                 deed(append),
                 moment(append.invoked_ns),
@@ -119,7 +126,7 @@ fn misread<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Op
     })
 }
 
-fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Name<'a>> {
+fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Classification<'a>> {
     let mut seen = HashSet::new();
     let &word = words.iter().find(|&&word| !seen.insert(word))?;
     let append = appends.get(word)?;
@@ -127,7 +134,7 @@ fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> O
     let sentence = format!(
         "duplicate append on {}: {} read {} {times} times, but it was appended once, by {} at {}",
         culprit.key,
-        reading(culprit),
+        reader(culprit),
         quoted(word),
         append.client,
         moment(append.invoked_ns),
@@ -135,8 +142,12 @@ fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> O
     Some((AnomalyKind::DuplicateAppend, sentence, vec![append]))
 }
 
-/// A word whose append was acknowledged before the read began.
-fn missing<'a>(operations: &[&'a Operation], culprit: &'a Operation, words: &[&str]) -> Option<Name<'a>> {
+/// Finds a missing word whose append was acknowledged before the read began.
+fn missing<'a>(
+    operations: &[&'a Operation],
+    culprit: &'a Operation,
+    words: &[&str],
+) -> Option<Classification<'a>> {
     let present: HashSet<&str> = words.iter().copied().collect();
     let acknowledged = operations.iter().filter_map(|&operation| {
         let Call::Append(word) = &operation.call else { return None };
@@ -165,8 +176,12 @@ fn missing<'a>(operations: &[&'a Operation], culprit: &'a Operation, words: &[&s
     Some((kind, sentence, [append].into_iter().chain(seen_later).collect()))
 }
 
-/// Two words in an order that contradicts the times of their appends.
-fn against_time<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Name<'a>> {
+/// Finds two words whose order contradicts the times of their appends.
+fn contradicts_real_time<'a>(
+    culprit: &Operation,
+    words: &[&str],
+    appends: &Appends<'a>,
+) -> Option<Classification<'a>> {
     // No later word may have been acknowledged before this append was invoked.
     let mut latest: Option<&'a Operation> = None;
     for &word in words {
@@ -177,7 +192,7 @@ fn against_time<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) 
             let sentence = format!(
                 "reordered append on {}: {} read {} after {}, but {} had returned before {} was called at {}",
                 culprit.key,
-                reading(culprit),
+                reader(culprit),
                 quoted(word),
                 call_text(before),
                 deed(append),
@@ -200,16 +215,16 @@ fn call_text(append: &Operation) -> String {
     }
 }
 
-/// A value that diverges from another read, or is shorter than an earlier one.
-fn against_another_read<'a>(
+/// Finds another read that diverges from this one, or that is earlier and longer.
+fn contradicts_another_read<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     words: &[&str],
-) -> Option<Name<'a>> {
+) -> Option<Classification<'a>> {
     operations.iter().filter(|other| other.id != culprit.id).find_map(|&other| {
         let others = words_read(other)?;
         let same = words.iter().zip(&others).take_while(|(a, b)| a == b).count();
-        let (key, mine, theirs) = (&culprit.key, reading(culprit), reading(other));
+        let (key, mine, theirs) = (&culprit.key, reader(culprit), reader(other));
         if same < words.len() && same < others.len() {
             let sentence = format!(
                 "reordered append on {key}: as word {} of the value, {theirs} read {} and {mine} read {}",

@@ -18,6 +18,10 @@ use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
 use crate::operation::{Answer, Call, OpId, Operation, Value};
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{Frontier as Impasse, frontier as impasse};
+
 /// The largest counterexample whose orders are enumerated.
 pub(super) const CORE_MAX: usize = 10;
 
@@ -29,7 +33,7 @@ const STEPS_MAX: u64 = 500_000;
 
 /// The longest legal order of a counterexample, and the operations that cannot follow it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Impasse {
+pub struct Frontier {
     /// The operations that can be linearized, in order.
     pub order: Vec<OpId>,
     /// The state after `order`: a quoted value, or `nothing`.
@@ -57,17 +61,17 @@ pub struct Blocked {
 
 /// Explains a certificate. Returns `None` if it has no core, or too large a one.
 #[must_use]
-pub fn impasse(history: &History, certificate: &Certificate) -> Option<Impasse> {
+pub fn frontier(history: &History, certificate: &Certificate) -> Option<Frontier> {
     let core = certificate.core(history).filter(|core| core.len() <= CORE_MAX)?;
     let key = &history.operation(core.first()?.0)?.key;
     let operations: Vec<&Operation> = history.operations.iter().filter(|op| op.key == *key).collect();
     let (words, base) = (certificate.words().to_vec(), certificate.base());
-    Some(Impasse { words, base, prefix: prefix(&operations, None), ..of_core(core, None)? })
+    Some(Frontier { words, base, prefix: prefix(&operations, None), ..of_core(core, None)? })
 }
 
 /// Returns an order of `core` after which `culprit` is blocked, or `None` if there is none or `core` is
 /// linearizable.
-pub(super) fn blocking(core: Vec<(OpId, KeyEntry)>, culprit: OpId) -> Option<Impasse> {
+pub(super) fn blocking(core: Vec<(OpId, KeyEntry)>, culprit: OpId) -> Option<Frontier> {
     let at = core.iter().position(|(id, _)| *id == culprit)?;
     of_core(core, Some(at))
 }
@@ -77,7 +81,7 @@ pub(super) fn limits(stop: &AtomicBool) -> Limits<'_> {
     Limits { steps: STEPS_MAX, deadline: Instant::now() + TIME_MAX, memory_bytes: 256 << 20, stop }
 }
 
-fn of_core(core: Vec<(OpId, KeyEntry)>, culprit: Option<usize>) -> Option<Impasse> {
+fn of_core(core: Vec<(OpId, KeyEntry)>, culprit: Option<usize>) -> Option<Frontier> {
     let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = core.into_iter().unzip();
     match trace.iter().any(|entry| matches!(entry.op, Call::Txn(_))) {
         true => longest::<TxnModel>(&ids, &trace, culprit),
@@ -85,19 +89,19 @@ fn of_core(core: Vec<(OpId, KeyEntry)>, culprit: Option<usize>) -> Option<Impass
     }
 }
 
-fn longest<M: Explain>(ids: &[OpId], trace: &[KeyEntry], culprit: Option<usize>) -> Option<Impasse> {
+fn longest<M: Explain>(ids: &[OpId], trace: &[KeyEntry], culprit: Option<usize>) -> Option<Frontier> {
     let mut search = Search { trace, culprit, order: Vec::new(), visited: HashSet::new(), best: None };
     if search.extend(&M::default()) {
         return None;
     }
     let Best { order, state, .. } = search.best?;
-    let mut left: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
-    left.sort_by_key(|&at| Some(at) != culprit);
-    let blocked = |&at: &usize| Blocked { operation: ids[at], why: why(trace, ids, &left, at, &state) };
-    Some(Impasse {
+    let mut remaining: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
+    remaining.sort_by_key(|&at| Some(at) != culprit);
+    let blocked = |&at: &usize| Blocked { operation: ids[at], why: why(trace, ids, &remaining, at, &state) };
+    Some(Frontier {
         order: order.iter().map(|&at| ids[at]).collect(),
         value: state.describe(),
-        blocked: left.iter().map(blocked).collect(),
+        blocked: remaining.iter().map(blocked).collect(),
         words: Vec::new(),
         base: None,
         prefix: None,
@@ -126,8 +130,8 @@ impl Explain for KeyModel {
             Answer::CasFailedAbsent => format!("found nothing, but the key holds {current}"),
             Answer::CasFailed(None) => format!("failed, although the key holds {current}, as expected"),
             Answer::Done => {
-                let truth = self.clone().invoke(call);
-                format!("returned {answer:?}, not {truth:?}")
+                let actual = self.clone().invoke(call);
+                format!("returned {answer:?}, not {actual:?}")
             }
             Answer::Txn(_) => "returned the result of a transaction".to_owned(),
         }
@@ -193,22 +197,26 @@ impl<M: Explain> Search<'_, M> {
     /// Tries every continuation and keeps the first longest dead end. Returns whether one is a linearization.
     fn extend(&mut self, state: &M) -> bool {
         let trace = self.trace;
-        let left: Vec<usize> = (0..trace.len()).filter(|at| !self.order.contains(at)).collect();
-        if left.iter().all(|&at| trace[at].returned.is_none()) {
+        let remaining: Vec<usize> = (0..trace.len()).filter(|at| !self.order.contains(at)).collect();
+        if remaining.iter().all(|&at| trace[at].returned.is_none()) {
             return true;
         }
-        if !self.visited.insert((left.clone(), state.clone())) {
+        if !self.visited.insert((remaining.clone(), state.clone())) {
             return false;
         }
         let step = |&at: &usize| {
             let Entry { op, returned, .. } = &trace[at];
             Some((at, state.step(op, returned.as_ref().map(|(_, answer)| answer))?))
         };
-        let steps: Vec<(usize, M)> =
-            left.iter().filter(|&&at| first_due(trace, &left, at).is_none()).filter_map(step).collect();
+        let steps: Vec<(usize, M)> = remaining
+            .iter()
+            .filter(|&&at| earliest_predecessor(trace, &remaining, at).is_none())
+            .filter_map(step)
+            .collect();
         let is_dead_end = steps.iter().all(|&(at, _)| trace[at].returned.is_none());
-        let blocks_culprit =
-            self.culprit.is_none_or(|at| left.contains(&at) && first_due(trace, &left, at).is_none());
+        let blocks_culprit = self.culprit.is_none_or(|at| {
+            remaining.contains(&at) && earliest_predecessor(trace, &remaining, at).is_none()
+        });
         let completed = self.order.iter().filter(|&&at| trace[at].returned.is_some()).count();
         if is_dead_end && blocks_culprit && self.best.as_ref().is_none_or(|best| completed > best.completed) {
             self.best = Some(Best { completed, order: self.order.clone(), state: state.clone() });
@@ -223,14 +231,14 @@ impl<M: Explain> Search<'_, M> {
 }
 
 /// Returns the completion time and position of the earliest remaining entry that precedes `at` in real time.
-fn first_due(trace: &[KeyEntry], left: &[usize], at: usize) -> Option<(u64, usize)> {
-    let completions = left.iter().filter_map(|&other| Some((trace[other].returned.as_ref()?.0, other)));
+fn earliest_predecessor(trace: &[KeyEntry], remaining: &[usize], at: usize) -> Option<(u64, usize)> {
+    let completions = remaining.iter().filter_map(|&other| Some((trace[other].returned.as_ref()?.0, other)));
     completions.filter(|&(ns, _)| ns < trace[at].called).min()
 }
 
-fn why<M: Explain>(trace: &[KeyEntry], ids: &[OpId], left: &[usize], at: usize, state: &M) -> String {
-    match (first_due(trace, left, at), &trace[at].returned) {
-        (Some((ns, due)), _) => format!("began after {} completed at {}", ids[due], moment(ns)),
+fn why<M: Explain>(trace: &[KeyEntry], ids: &[OpId], remaining: &[usize], at: usize, state: &M) -> String {
+    match (earliest_predecessor(trace, remaining, at), &trace[at].returned) {
+        (Some((ns, earlier)), _) => format!("began after {} completed at {}", ids[earlier], moment(ns)),
         (None, Some((_, answer))) => state.contradiction(&trace[at].op, answer),
         (None, None) => "may take effect here, but that does not complete the order".to_owned(),
     }

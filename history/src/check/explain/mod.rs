@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
-use crate::check::problem::at_return;
+use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
 use crate::display::{left_behind, observed, sight};
 use crate::linear::Limits;
@@ -21,16 +21,16 @@ const SEARCHED_MAX: usize = 10_000;
 
 /// Explains a key that is not linearizable.
 pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Anomaly {
-    if operations.len() > SEARCHED_MAX && !evidence.few.is_empty() {
-        let blamed = || evidence.few.iter().map(|&at| operations[at]);
-        let named = blamed().find_map(|operation| name(operations, operation));
-        return named.unwrap_or_else(|| nameless(operations, blamed().next()));
+    if operations.len() > SEARCHED_MAX && !evidence.operations.is_empty() {
+        let blamed = || evidence.operations.iter().map(|&at| operations[at]);
+        let named = blamed().find_map(|operation| classify(operations, operation));
+        return named.unwrap_or_else(|| unclassified(operations, blamed().next()));
     }
     let culprit = first_unexplained(operations, evidence.stuck_at, limits);
     culprit
-        .and_then(|culprit| name(operations, culprit))
+        .and_then(|culprit| classify(operations, culprit))
         .or_else(|| scan(operations, limits))
-        .unwrap_or_else(|| nameless(operations, culprit))
+        .unwrap_or_else(|| unclassified(operations, culprit))
 }
 
 /// Returns the earliest result that matches a known anomaly. This takes quadratic time, so it stops at the
@@ -38,7 +38,7 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
 pub(crate) fn scan(operations: &[&Operation], limits: &Limits<'_>) -> Option<Anomaly> {
     let in_time = || Instant::now() < limits.deadline && !limits.stop.load(Ordering::Relaxed);
     let answered = in_order_of_return(operations).into_iter().take_while(|_| in_time());
-    answered.into_iter().find_map(|operation| name(operations, operation))
+    answered.into_iter().find_map(|operation| classify(operations, operation))
 }
 
 /// Adds the write of the outdated value to an anomaly that is about one.
@@ -82,7 +82,7 @@ pub(crate) fn first_unexplained<'a>(
         let guess = guesses.find(|&guess| good < guess && guess < bad);
         let middle = guess.unwrap_or(usize::midpoint(good, bad));
         let last = answered[middle - 1];
-        let views = at_return(operations, last.answered_ns()?, last.id);
+        let views = prefix_views(operations, last.answered_ns()?, last.id);
         match decide(&views, limits).0 {
             Decision::Order(_) => good = middle,
             Decision::NoOrder(_) => bad = middle,
@@ -92,14 +92,17 @@ pub(crate) fn first_unexplained<'a>(
     answered.get(bad.checked_sub(1)?).copied()
 }
 
-fn name(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
+fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
     if is_tied(operations) {
-        let (kind, sentence, others) = txn::name(operations, culprit)?;
+        let (kind, sentence, others) = txn::classify(operations, culprit)?;
         return Some(anomaly(kind, sentence, culprit, &others));
     }
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
-    let (kind, sentence, others) =
-        if has_appends { append::name(operations, culprit)? } else { register::name(operations, culprit)? };
+    let (kind, sentence, others) = if has_appends {
+        append::classify(operations, culprit)?
+    } else {
+        register::classify(operations, culprit)?
+    };
     Some(anomaly(kind, sentence, culprit, &others))
 }
 
@@ -129,7 +132,7 @@ const CONTEXT_MAX: usize = 5;
 
 /// Reports an unclassified anomaly: the culprit, the writers of the value it saw, and the last write before
 /// it.
-fn nameless(operations: &[&Operation], culprit: Option<&Operation>) -> Anomaly {
+fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anomaly {
     let last = in_order_of_return(operations)
         .pop()
         .expect("a key without answers is explained by no effects at all");

@@ -3,12 +3,12 @@
 //! A key's [`Certificate`] shows that the key is not linearizable, but of many violations it may pick any. A
 //! [`Proof`] always ends at the operation that the anomaly blames, and prefers the operations that it names.
 //!
-//! Every reduction here is sound: a linearization of the whole key, restricted to the chosen operations, would
-//! be a linearization of them, because each value that they observe keeps all its possible writers.
+//! Every reduction here is sound: a linearization of the whole key, restricted to the chosen operations,
+//! would be a linearization of them, because each value that they observe keeps all its possible writers.
 
 use std::sync::atomic::AtomicBool;
 
-use super::frontier::{self, CORE_MAX, Impasse};
+use super::frontier::{self, CORE_MAX, Frontier};
 use super::{SEARCHED_MAX, append, register};
 use crate::check::decide::{Decision, decide, is_tied, recorded};
 use crate::check::problem::at_the_end;
@@ -27,10 +27,11 @@ use crate::operation::{Answer, Call, OpId, Operation};
 pub struct Proof {
     /// The operations, by ascending id.
     pub core: Vec<OpId>,
-    /// Those of them whose completion the proof does not rely on.
+    /// The subset whose completion the proof does not rely on.
     pub open: Vec<OpId>,
-    /// The longest order of `core`. The first blocked operation is the culprit. `None` if `core` is too large.
-    pub impasse: Option<Impasse>,
+    /// The longest order of `core`. The first blocked operation is the culprit. `None` if `core` is too
+    /// large.
+    pub impasse: Option<Frontier>,
 }
 
 impl Proof {
@@ -97,7 +98,7 @@ fn of_named(operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
     let words = append::relevant_words(operations, named)?;
     let appends =
         operations.iter().filter(|op| matches!(&op.call, Call::Append(word) if words.contains(word)));
-    // A later read only tells a stale read from a lost update.
+    // A later read only distinguishes a stale read from a lost update.
     let reads = named.iter().filter(|op| named.len() <= 2 || Some(op.invoked_ns) <= named[0].answered_ns());
     let kept = reads.chain(appends).filter(|op| !op.is_failed());
     let mut proof =
@@ -106,8 +107,8 @@ fn of_named(operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
     Some(proof)
 }
 
-/// A compare-and-set counts as a plain write, unless it is the culprit or, with `keep_cas`, the operation that
-/// the culprit contradicts.
+/// A compare-and-set counts as a plain write, unless it is the culprit or, with `keep_cas`, the operation
+/// that the culprit contradicts.
 fn register_core(operations: &[&Operation], named: &[&Operation], keep_cas: bool) -> Vec<(OpId, KeyEntry)> {
     let as_write = |op: &Operation| {
         let call = left_behind(op)?.map_or(Call::Delete, |value| Call::Write(value.clone()));
@@ -139,9 +140,9 @@ fn prefix_until(operations: &[&Operation], culprit: &Operation, keep_reads: bool
         Call::Txn(_) => TxnModel::is_pure(&op.call, op.answer()),
         _ => KeyModel::is_pure(&op.call, op.answer()),
     };
-    let is_kept =
+    let keep =
         |op: &Operation| op.invoked_ns <= end_ns && (keep_reads || op.id == culprit.id || !is_read(op));
-    let kept = operations.iter().filter(|op| !op.is_failed() && is_kept(op));
+    let kept = operations.iter().filter(|op| !op.is_failed() && keep(op));
     let truncated = |&op: &&Operation| {
         let mut op = op.clone();
         op.returned.take_if(|(ns, _)| (*ns, op.id) > (end_ns, culprit.id));

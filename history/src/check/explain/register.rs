@@ -5,12 +5,15 @@ use crate::display::{deed, from_node, left_behind, moment, observed, quoted, sho
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// The kind of an anomaly, its description, and the operations that contradict its culprit.
-pub(crate) type Name<'a> = (AnomalyKind, String, Vec<&'a Operation>);
+pub(crate) type Classification<'a> = (AnomalyKind, String, Vec<&'a Operation>);
 
 /// Classifies the result of `culprit`, if it matches a known pattern.
-pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
-    if let Some(name) = contradicts_itself(culprit) {
-        return Some(name);
+pub(crate) fn classify<'a>(
+    operations: &[&'a Operation],
+    culprit: &'a Operation,
+) -> Option<Classification<'a>> {
+    if let Some(found) = contradicts_itself(culprit) {
+        return Some(found);
     }
     let value = observed(culprit)?;
     let sources = Sources::of(operations, culprit, value);
@@ -18,7 +21,7 @@ pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> 
         .missing(operations, value)
         .or_else(|| used_twice(operations, culprit, value))
         .or_else(|| stale(operations, culprit, value, &sources))
-        .or_else(|| went_back(operations, culprit, value, &sources))
+        .or_else(|| non_monotonic(operations, culprit, value, &sources))
 }
 
 /// Returns the writes that `observer` may have seen, the latest first.
@@ -43,7 +46,7 @@ pub(super) fn possible_sources<'a>(
     sources
 }
 
-fn contradicts_itself(culprit: &Operation) -> Option<Name<'_>> {
+fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
     let Call::Cas { expected, .. } = &culprit.call else { return None };
     let found = match culprit.answer()? {
         Answer::CasFailed(Some(found)) => Some(found),
@@ -99,7 +102,7 @@ impl<'a> Sources<'a> {
     }
 
     /// The value has no source at all.
-    fn missing(&self, operations: &[&'a Operation], value: Option<&Value>) -> Option<Name<'a>> {
+    fn missing(&self, operations: &[&'a Operation], value: Option<&Value>) -> Option<Classification<'a>> {
         if self.is_initial || !self.before.is_empty() {
             return None;
         }
@@ -107,7 +110,7 @@ impl<'a> Sources<'a> {
         if let Some(&write) = self.after.first() {
             let returned_ns = self.culprit.answered_ns().unwrap_or_default();
             let sentence = format!(
-                "read from the future of {key}: {sight}, but {} was called only at {}, {} after that had returned",
+                "read from the future of {key}: {sight}, but {} was invoked at {}, {} after the read returned",
                 deed(write),
                 moment(write.invoked_ns),
                 span(write.invoked_ns - returned_ns),
@@ -125,7 +128,7 @@ impl<'a> Sources<'a> {
             );
             return Some((AnomalyKind::FailedWriteVisible, sentence, vec![write]));
         }
-        let sentence = format!("phantom on {key}: {sight}, but nobody wrote that");
+        let sentence = format!("phantom on {key}: {sight}, but that was never written");
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
 }
@@ -135,22 +138,22 @@ fn used_twice<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     value: Option<&Value>,
-) -> Option<Name<'a>> {
+) -> Option<Classification<'a>> {
     let Some(Answer::CasDone) = culprit.answer() else { return None };
-    let leaves_it = |operation: &Operation| left_behind(operation) == Some(value);
+    let writes_it = |operation: &Operation| left_behind(operation) == Some(value);
     let sources =
-        operations.iter().filter(|operation| !operation.is_failed() && leaves_it(operation)).count();
-    if leaves_it(culprit) || sources + usize::from(value.is_none()) != 1 {
+        operations.iter().filter(|operation| !operation.is_failed() && writes_it(operation)).count();
+    if writes_it(culprit) || sources + usize::from(value.is_none()) != 1 {
         return None;
     }
     let &other = operations.iter().find(|other| {
         other.id != culprit.id
             && other.answer() == Some(&Answer::CasDone)
             && observed(other) == Some(value)
-            && !leaves_it(other)
+            && !writes_it(other)
     })?;
     let sentence = format!(
-        "lost update of {}: {} and {} both succeeded, at {} and {}, but {} was there only once",
+        "lost update of {}: {} and {} both succeeded, at {} and {}, but {} was written only once",
         culprit.key,
         deed(other),
         deed(culprit),
@@ -167,12 +170,12 @@ fn stale<'a>(
     culprit: &'a Operation,
     value: Option<&Value>,
     sources: &Sources<'a>,
-) -> Option<Name<'a>> {
+) -> Option<Classification<'a>> {
     let sources_last_ns = sources.last_ns()?;
     let follows_sources = |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
     let overwrites = operations.iter().filter_map(|&write| {
         let acknowledged_ns = write.answered_ns().filter(|&ns| ns < culprit.invoked_ns)?;
-        let is_other = left_behind(write).is_some_and(|left| left != value);
+        let is_other = left_behind(write).is_some_and(|written| written != value);
         (is_other && follows_sources(write)).then_some((acknowledged_ns, write))
     });
     let (acknowledged_ns, write) = overwrites.min_by_key(|&(ns, write)| (ns, write.id))?;
@@ -199,12 +202,12 @@ fn stale<'a>(
 }
 
 /// Another operation observed a different value in between.
-fn went_back<'a>(
+fn non_monotonic<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     value: Option<&Value>,
     sources: &Sources<'a>,
-) -> Option<Name<'a>> {
+) -> Option<Classification<'a>> {
     let sees = |other: &Operation, same: bool| {
         observed(other).is_some_and(|seen| (seen == value) == same) && other.id != culprit.id
     };

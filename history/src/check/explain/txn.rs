@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::check::explain::register::Name;
+use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
 use crate::display::txn::sight;
 use crate::display::{from_node, moment, span};
@@ -22,7 +22,7 @@ pub(crate) fn undecidable(operations: &[&Operation]) -> Option<String> {
         operations.iter().filter_map(|op| Some((*op, txn_of(op)?))).collect();
     let first = txns.first()?;
     if txns.len() < operations.len() {
-        return Some(format!("{} has transactions, and other operations beside them", first.0.key));
+        return Some(format!("{} mixes transactions with other operations", first.0.key));
     }
     let trace = txns.iter().filter(|(operation, _)| !operation.is_failed());
     let at = txn::unfounded(trace.clone().map(|&(operation, txn)| {
@@ -30,7 +30,7 @@ pub(crate) fn undecidable(operations: &[&Operation]) -> Option<String> {
         (txn, operation.invoked_ns, ret)
     }))?;
     let (operation, _) = trace.clone().nth(at)?;
-    Some(format!("no answer had told the version that the transaction {} compares with", operation.id))
+    Some(format!("transaction {} compares with a version that no earlier reply reported", operation.id))
 }
 
 fn txn_of(operation: &Operation) -> Option<&KeyTxn> {
@@ -52,45 +52,48 @@ fn ret_of(operation: &Operation) -> Option<&KeyTxnRet> {
 }
 
 /// Classifies the result of `culprit`, if it matches a known pattern.
-pub(crate) fn name<'a>(operations: &[&'a Operation], culprit: &'a Operation) -> Option<Name<'a>> {
-    Facts::of(operations).name(culprit)
+pub(crate) fn classify<'a>(
+    operations: &[&'a Operation],
+    culprit: &'a Operation,
+) -> Option<Classification<'a>> {
+    Facts::of(operations).classify(culprit)
 }
 
 /// Returns every operation that matches a known anomaly, in order of completion.
-pub(crate) fn broken<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Name<'a>)> {
+pub(crate) fn broken<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Classification<'a>)> {
     let facts = Facts::of(operations);
     let mut answered: Vec<&Operation> =
         operations.iter().copied().filter(|operation| ret_of(operation).is_some()).collect();
     answered.sort_by_key(|operation| (operation.answered_ns(), operation.id));
-    answered.into_iter().filter_map(|operation| Some((operation, facts.name(operation)?))).collect()
+    answered.into_iter().filter_map(|operation| Some((operation, facts.classify(operation)?))).collect()
 }
 
 /// Indexes over the results on one tag.
 struct Facts<'a> {
     /// The first transaction that reported creating each version.
-    makers: HashMap<(&'a Value, Version), &'a Operation>,
+    writers: HashMap<(&'a Value, Version), &'a Operation>,
     /// For each key, in order of completion: the highest version so far, and its writer.
-    made_by: HashMap<&'a Value, Vec<(u64, Version, &'a Operation)>>,
+    highest_versions: HashMap<&'a Value, Vec<(u64, Version, &'a Operation)>>,
     /// The values that may have been put. `None` if appends can create others.
     put: Option<HashSet<(&'a Value, &'a Value)>>,
     /// The first transaction that compared each version successfully and overwrote it.
     used: HashMap<(&'a Value, Version), &'a Operation>,
     /// Whether no transaction deletes.
-    is_kept: bool,
+    has_no_deletes: bool,
     bank: Option<Bank<'a>>,
 }
 
-/// Below every version: that of an absent key.
+/// The version of an absent key, lower than any other.
 const ABSENT: Version = Version { epoch: 0, index: 0 };
 
 impl<'a> Facts<'a> {
     fn of(operations: &[&'a Operation]) -> Facts<'a> {
         let mut facts = Facts {
-            makers: HashMap::new(),
-            made_by: HashMap::new(),
+            writers: HashMap::new(),
+            highest_versions: HashMap::new(),
             put: Some(HashSet::new()),
             used: HashMap::new(),
-            is_kept: true,
+            has_no_deletes: true,
             bank: Bank::of(operations),
         };
         let mut counted: Vec<(&'a Operation, &'a KeyTxn)> = operations
@@ -100,19 +103,19 @@ impl<'a> Facts<'a> {
             .collect();
         counted.sort_by_key(|(operation, _)| (operation.answered_ns().unwrap_or(u64::MAX), operation.id));
         for (operation, txn) in counted {
-            facts.note_put(txn);
+            facts.record_puts(txn);
             if let Some(ret) = ret_of(operation) {
-                facts.note_made(operation, txn, ret);
+                facts.record_versions(operation, txn, ret);
             }
         }
         facts
     }
 
-    fn note_put(&mut self, txn: &'a KeyTxn) {
+    fn record_puts(&mut self, txn: &'a KeyTxn) {
         for op in txn.then.iter().chain(&txn.or_else) {
             match op {
                 TxnOp::Get(_) => {}
-                TxnOp::Delete(_) => self.is_kept = false,
+                TxnOp::Delete(_) => self.has_no_deletes = false,
                 TxnOp::Put(key, value) => {
                     self.put.as_mut().map(|put| put.insert((key, value)));
                 }
@@ -121,11 +124,11 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn note_made(&mut self, operation: &'a Operation, txn: &'a KeyTxn, ret: &'a KeyTxnRet) {
+    fn record_versions(&mut self, operation: &'a Operation, txn: &'a KeyTxn, ret: &'a KeyTxnRet) {
         let Some(ns) = operation.answered_ns() else { return };
         for (key, version) in made(txn, ret) {
-            self.makers.entry((key, version)).or_insert(operation);
-            let until = self.made_by.entry(key).or_default();
+            self.writers.entry((key, version)).or_insert(operation);
+            let until = self.highest_versions.entry(key).or_default();
             let highest = until.last().copied().filter(|(_, highest, _)| *highest > version);
             let (version, operation) =
                 highest.map_or((version, operation), |(_, version, operation)| (version, operation));
@@ -136,14 +139,14 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn name(&self, culprit: &'a Operation) -> Option<Name<'a>> {
+    fn classify(&self, culprit: &'a Operation) -> Option<Classification<'a>> {
         let (txn, ret) = (txn_of(culprit)?, ret_of(culprit)?);
         let seen = before(txn, ret);
         contradicts_itself(culprit, txn, ret, &seen)
             .or_else(|| self.wrong_total(culprit, txn, ret, &seen))
             .or_else(|| self.torn(culprit, &seen))
             .or_else(|| self.phantom(culprit, &seen))
-            .or_else(|| self.made_twice(culprit, txn, ret))
+            .or_else(|| self.duplicate_version(culprit, txn, ret))
             .or_else(|| self.used_twice(culprit, txn, ret))
             .or_else(|| self.stale(culprit, txn, ret, &seen))
     }
@@ -155,59 +158,68 @@ impl<'a> Facts<'a> {
         txn: &KeyTxn,
         ret: &KeyTxnRet,
         seen: &BTreeMap<Value, Seen>,
-    ) -> Option<Name<'a>> {
+    ) -> Option<Classification<'a>> {
         let bank = self.bank.as_ref()?;
         let sum = bank.sum(seen).or_else(|| bank.sum(&after(txn, ret))).filter(|sum| *sum != bank.total)?;
-        let torn = self.half_seen(seen);
-        let half = torn.as_ref().map_or_else(String::new, |half| format!("; {}", half.words()));
+        let torn = self.torn_read(seen);
+        let read = torn.as_ref().map_or_else(String::new, |read| format!("; {}", read.describe()));
         let sentence = format!(
-            "wrong total: the bank {} holds {sum} instead of {}, {}{half}",
+            "wrong total: the bank {} holds {sum} instead of {}, {}{read}",
             culprit.key,
             bank.total,
             sight(culprit),
         );
-        Some((AnomalyKind::WrongTotal, sentence, torn.map(|half| half.maker).into_iter().collect()))
+        Some((AnomalyKind::WrongTotal, sentence, torn.map(|read| read.writer).into_iter().collect()))
     }
 
     /// One write of a transaction was seen and another of it was not.
-    fn torn(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Name<'a>> {
-        let half = self.half_seen(seen)?;
-        let sentence = format!("torn transaction on {}: {}, {}", culprit.key, half.words(), sight(culprit));
-        Some((AnomalyKind::TornTransaction, sentence, vec![half.maker]))
+    fn torn(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
+        let read = self.torn_read(seen)?;
+        let sentence =
+            format!("torn transaction on {}: {}, {}", culprit.key, read.describe(), sight(culprit));
+        Some((AnomalyKind::TornTransaction, sentence, vec![read.writer]))
     }
 
-    fn half_seen(&self, seen: &BTreeMap<Value, Seen>) -> Option<Half<'a>> {
+    fn torn_read(&self, seen: &BTreeMap<Value, Seen>) -> Option<TornRead<'a>> {
         let version_of = |key: &Value| match seen.get(key) {
             Some(Some((_, version))) => *version,
             Some(None) | None => None,
         };
         seen.keys().find_map(|key| {
-            let maker = *self.makers.get(&(key, version_of(key)?))?;
-            let all = made(txn_of(maker)?, ret_of(maker)?);
+            let writer = *self.writers.get(&(key, version_of(key)?))?;
+            let all = made(txn_of(writer)?, ret_of(writer)?);
             let missed = all.into_iter().find(|(other, version)| {
                 // An absent key may have been deleted since.
-                version_of(other).is_some_and(|there| there < *version)
+                version_of(other).is_some_and(|current| current < *version)
             });
-            missed.map(|(missed, _)| Half { maker, seen: key.clone(), missed: missed.clone() })
+            missed.map(|(missed, _)| TornRead { writer, seen: key.clone(), missed: missed.clone() })
         })
     }
 
-    fn phantom(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Name<'a>> {
+    fn phantom(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
         let put = self.put.as_ref()?;
         let (key, value) = seen.iter().find_map(|(key, seen)| {
             let (value, _) = seen.as_ref()?;
             (!put.contains(&(key, value))).then_some((key, value))
         })?;
-        let sentence =
-            format!("phantom on {}: {}, but nobody put {value:?} on {key}", culprit.key, sight(culprit));
+        let sentence = format!(
+            "phantom on {}: {}, but {value:?} was never written to {key}",
+            culprit.key,
+            sight(culprit)
+        );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
 
-    fn made_twice(&self, culprit: &'a Operation, txn: &KeyTxn, ret: &KeyTxnRet) -> Option<Name<'a>> {
+    fn duplicate_version(
+        &self,
+        culprit: &'a Operation,
+        txn: &KeyTxn,
+        ret: &KeyTxnRet,
+    ) -> Option<Classification<'a>> {
         made(txn, ret).into_iter().find_map(|(key, version)| {
-            let other = *self.makers.get(&(key, version)).filter(|other| other.id != culprit.id)?;
+            let other = *self.writers.get(&(key, version)).filter(|other| other.id != culprit.id)?;
             let sentence = format!(
-                "broken claim on {}: {}, and made version {version} of {key}, as the transaction {} by {} had",
+                "broken claim on {}: {}, and created version {version} of {key}, as did transaction {} by {}",
                 culprit.key,
                 sight(culprit),
                 other.id,
@@ -218,11 +230,16 @@ impl<'a> Facts<'a> {
     }
 
     /// Two transactions compared the same version successfully, and both overwrote it.
-    fn used_twice(&self, culprit: &'a Operation, txn: &KeyTxn, ret: &KeyTxnRet) -> Option<Name<'a>> {
+    fn used_twice(
+        &self,
+        culprit: &'a Operation,
+        txn: &KeyTxn,
+        ret: &KeyTxnRet,
+    ) -> Option<Classification<'a>> {
         used(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.used.get(&(key, version)).filter(|other| other.id != culprit.id)?;
             let sentence = format!(
-                "wrong transaction on {}: {}, but the transaction {} by {} had overwritten version {version} of {key} as well",
+                "wrong transaction on {}: {}, but transaction {} by {} also overwrote version {version} of {key}",
                 culprit.key,
                 sight(culprit),
                 other.id,
@@ -239,17 +256,17 @@ impl<'a> Facts<'a> {
         txn: &KeyTxn,
         ret: &KeyTxnRet,
         seen: &BTreeMap<Value, Seen>,
-    ) -> Option<Name<'a>> {
-        let mut looked: Vec<(&Value, Version)> = Vec::new();
+    ) -> Option<Classification<'a>> {
+        let mut observed: Vec<(&Value, Version)> = Vec::new();
         let version_of = |seen: &Seen| match seen {
             Some((_, version)) => *version,
             // Without deletes, a key is absent only before its first write.
-            None => self.is_kept.then_some(ABSENT),
+            None => self.has_no_deletes.then_some(ABSENT),
         };
-        looked.extend(seen.iter().filter_map(|(key, seen)| Some((key, version_of(seen)?))));
-        looked.extend(txn.versions().filter(|_| ret.succeeded));
-        looked.into_iter().find_map(|(key, version)| {
-            let until = self.made_by.get(key)?;
+        observed.extend(seen.iter().filter_map(|(key, seen)| Some((key, version_of(seen)?))));
+        observed.extend(txn.versions().filter(|_| ret.succeeded));
+        observed.into_iter().find_map(|(key, version)| {
+            let until = self.highest_versions.get(key)?;
             let count = until.partition_point(|(ns, ..)| *ns < culprit.invoked_ns);
             let (_, newer, other) = *until.get(count.checked_sub(1)?)?;
             if newer <= version {
@@ -261,7 +278,7 @@ impl<'a> Facts<'a> {
                 false => AnomalyKind::StaleRead,
             };
             let sentence = format!(
-                "{} on {}: {}, {} after the transaction {} by {} was acknowledged, which had made version {newer} of {key} ({} was seen)",
+                "{} on {}: {}, {} after transaction {} by {}, which created version {newer} of {key}, was acknowledged (it saw {})",
                 kind.words(),
                 culprit.key,
                 sight(culprit),
@@ -270,7 +287,7 @@ impl<'a> Facts<'a> {
                 other.client,
                 if version == ABSENT { "nothing".to_owned() } else { version.to_string() },
             );
-            let source = self.makers.get(&(key, version)).filter(|op| ![other.id, culprit.id].contains(&op.id));
+            let source = self.writers.get(&(key, version)).filter(|op| ![other.id, culprit.id].contains(&op.id));
             Some((kind, sentence, [other].into_iter().chain(source.copied()).collect()))
         })
     }
@@ -283,7 +300,7 @@ fn txn_writes(txn: &KeyTxn) -> bool {
 /// The versions that a completed transaction created.
 fn made<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
     let each = txn.branch(ret.succeeded).iter().zip(&ret.told);
-    each.filter_map(|(op, told)| match (op, told) {
+    each.filter_map(|(op, result)| match (op, result) {
         (TxnOp::Put(key, _) | TxnOp::Append(key, _), Told::Made(Some(version))) => Some((key, *version)),
         (_, _) => None,
     })
@@ -297,16 +314,16 @@ fn used<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
 }
 
 /// A transaction of which one write was seen and another was not.
-struct Half<'a> {
-    maker: &'a Operation,
+struct TornRead<'a> {
+    writer: &'a Operation,
     seen: Value,
     missed: Value,
 }
 
-impl Half<'_> {
-    fn words(&self) -> String {
-        let Half { maker, seen, missed } = self;
-        format!("of the transaction {} by {} {seen} is there and {missed} is not", maker.id, maker.client)
+impl TornRead<'_> {
+    fn describe(&self) -> String {
+        let TornRead { writer, seen, missed } = self;
+        format!("transaction {} by {} is visible on {seen} but not on {missed}", writer.id, writer.client)
     }
 }
 
@@ -316,7 +333,7 @@ fn contradicts_itself<'a>(
     txn: &KeyTxn,
     ret: &KeyTxnRet,
     seen: &BTreeMap<Value, Seen>,
-) -> Option<Name<'a>> {
+) -> Option<Classification<'a>> {
     let met = |Compare { key, test }: &Compare<Value, Value>| {
         let seen = seen.get(key)?;
         let value = seen.as_ref().map(|(value, _)| value);
@@ -334,9 +351,9 @@ fn contradicts_itself<'a>(
         false => txn.compares.iter().all(|compare| met(compare) == Some(true)),
     };
     is_wrong.then(|| {
-        let (which, node) = (if ret.succeeded { "done" } else { "not done" }, from_node(culprit));
+        let (which, node) = (if ret.succeeded { "succeeded" } else { "failed" }, from_node(culprit));
         let sentence = format!(
-            "wrong transaction on {}: that by {} at {}{node} was {which}, although it found otherwise: {}",
+            "wrong transaction on {}: the one by {} at {}{node} {which}, which contradicts its own reads: {}",
             culprit.key,
             culprit.client,
             moment(culprit.invoked_ns),

@@ -12,21 +12,25 @@ pub(crate) mod zones;
 
 use crate::check::problem::View;
 
-/// What was decided, in places of the views.
+/// The decision of a fast path. Operations are positions in the views.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fast {
-    /// An order that explains all answers. Whoever takes it replays it.
+    /// A linearization, which the caller verifies by replay.
     Order(Vec<u32>),
-    /// There is none, and these few operations show it, those that make values among them. The first is the one to blame.
+    /// The key is not linearizable. These operations, which include the writers of their values, show it. The
+    /// culprit is first.
     NoOrder(Vec<u32>),
 }
 
-/// Bytes that a fast path needs for an operation: some numbers, and a place in a table.
-const BYTES: usize = 96;
+/// The memory that a fast path needs per operation: a few integers and a hash table slot.
+const BYTES_PER_OPERATION: usize = 96;
 
-/// Decides a key, if it is of a kind that needs no search.
+/// Decides a key, or returns `None` if no fast path applies.
 pub(crate) fn decide(views: &[View<'_>], memory_bytes: usize) -> Option<Fast> {
-    if views.is_empty() || u32::try_from(views.len()).is_err() || views.len() * BYTES > memory_bytes {
+    if views.is_empty()
+        || u32::try_from(views.len()).is_err()
+        || views.len() * BYTES_PER_OPERATION > memory_bytes
+    {
         return None;
     }
     registers::decide(views).or_else(|| appends::decide(views))

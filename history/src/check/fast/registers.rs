@@ -11,56 +11,57 @@
 use rustc_hash::FxHashMap;
 
 use super::Fast;
-use super::values::{AHEAD, Values};
+use super::values::{PREFETCH, Values};
 use super::zones::{Zone, order};
 use crate::check::problem::View;
 use crate::operation::{Answer, Call};
 
 const NONE: u32 = u32::MAX;
 
-/// The absent key, as it is at first.
+/// The cluster of the initial state, in which the key is absent.
 const ABSENT: u32 = 0;
 
-/// A value, with who made it and who saw it.
+/// A value with its writer and its readers.
 #[derive(Debug, Clone, Copy)]
 struct Cluster {
-    /// [`NONE`] of the absent key.
-    maker: u32,
-    /// The value that the maker, a compare-and-set, replaced.
+    /// [`NONE`] for the absent key.
+    writer: u32,
+    /// The cluster that the writer replaced, if it is a compare-and-set.
     from: u32,
-    /// The one that replaced this value by a compare-and-set.
+    /// The cluster that replaced this one by a compare-and-set.
     next: u32,
-    /// Answers that show it: how many, where they begin in [`Key::readers`], their zone, and who makes its ends.
+    /// The operations that observed the value: their count, their offset in [`Key::readers`], their zone, and
+    /// the two that define its ends.
     readers: u32,
     begin: u32,
     zone: Zone,
     first: u32,
     last: u32,
-    /// Whether it was ever there for sure.
-    is_there: bool,
+    /// Whether the key certainly held the value at some time.
+    is_present: bool,
 }
 
 struct Key<'a> {
     views: &'a [View<'a>],
     clusters: Vec<Cluster>,
-    /// The cluster that each operation shows, if it changes nothing.
-    shows: Vec<u32>,
+    /// The cluster that each read-only operation observed.
+    observed: Vec<u32>,
     readers: Vec<u32>,
-    /// Compare-and-sets that failed without saying what they found, each with what it expected.
-    vague: Vec<(u32, u32)>,
+    /// The failed compare-and-sets that reported no value, each with the cluster that it expected.
+    valueless_failures: Vec<(u32, u32)>,
 }
 
 /// Decides a key, if each value is written once.
 pub(super) fn decide(views: &[View<'_>]) -> Option<Fast> {
-    let (mut key, values) = Key::with_makers(views)?;
-    if let Some(broken) = key.show(&values) {
-        return Some(broken);
+    let (mut key, values) = Key::with_writers(views)?;
+    if let Some(violation) = key.assign_readers(&values) {
+        return Some(violation);
     }
-    if let Some(broken) = key.link() {
-        return Some(broken);
+    if let Some(violation) = key.link() {
+        return Some(violation);
     }
     key.collect_readers();
-    key.in_order()
+    key.linearize()
 }
 
 fn called(view: &View<'_>) -> u64 {
@@ -71,12 +72,12 @@ fn returned(view: &View<'_>) -> u64 {
     view.answer().map_or(u64::MAX, |(ns, _)| ns.max(called(view)))
 }
 
-fn place(at: usize) -> u32 {
-    u32::try_from(at).expect("there are fewer operations")
+fn index(at: usize) -> u32 {
+    u32::try_from(at).expect("the caller limits operations to 2^32")
 }
 
-/// The value that a call makes, if it did or may have done so.
-fn made<'a>(view: &View<'a>) -> Option<&'a str> {
+/// Returns the value that an operation wrote or may have written.
+fn written<'a>(view: &View<'a>) -> Option<&'a str> {
     match (&view.operation.call, view.answer()) {
         (Call::Write(value), _) => Some(value),
         (Call::Cas { new, .. }, None | Some((_, Answer::CasDone))) => Some(new),
@@ -84,7 +85,7 @@ fn made<'a>(view: &View<'a>) -> Option<&'a str> {
     }
 }
 
-/// The value that an answer shows.
+/// Returns the value that an operation observed.
 fn seen<'a>(view: &View<'a>) -> Option<&'a str> {
     match view.answer() {
         Some((_, Answer::Value(value) | Answer::CasFailed(value))) => value.as_deref(),
@@ -92,16 +93,17 @@ fn seen<'a>(view: &View<'a>) -> Option<&'a str> {
     }
 }
 
-/// The cluster of a value; that of the absent key comes before all.
+/// Returns the cluster of a value. Cluster 0 is the absent key.
 fn cluster_of(values: &Values<'_>, value: &str) -> Option<u32> {
     values.number(value).map(|number| number + 1)
 }
 
 impl<'a> Key<'a> {
-    /// With a cluster for every value that a call makes; `None` where one is made twice, or where there are other calls.
-    fn with_makers(views: &'a [View<'a>]) -> Option<(Self, Values<'a>)> {
+    /// Creates a cluster for each written value. Returns `None` if a value is written twice, or if there are
+    /// deletes, appends or transactions.
+    fn with_writers(views: &'a [View<'a>]) -> Option<(Self, Values<'a>)> {
         let cluster = Cluster {
-            maker: NONE,
+            writer: NONE,
             from: NONE,
             next: NONE,
             readers: 0,
@@ -109,38 +111,43 @@ impl<'a> Key<'a> {
             zone: Zone::EMPTY,
             first: NONE,
             last: NONE,
-            is_there: false,
+            is_present: false,
         };
         let count = views.iter().filter(|view| !matches!(view.operation.call, Call::Read)).count();
         let mut clusters = Vec::with_capacity(count + 1);
-        clusters.push(Cluster { is_there: true, ..cluster });
-        let mut values = Values::with_room_for(count);
+        clusters.push(Cluster { is_present: true, ..cluster });
+        let mut values = Values::with_capacity(count);
         for (at, view) in views.iter().enumerate() {
-            if at % AHEAD == 0 {
-                values.warm(views[at..].iter().take(AHEAD).filter_map(made));
+            if at % PREFETCH == 0 {
+                values.prefetch(views[at..].iter().take(PREFETCH).filter_map(written));
             }
             if matches!(view.operation.call, Call::Delete | Call::Append(_) | Call::Txn(_)) {
                 return None;
             }
-            let Some(value) = made(view) else { continue };
+            let Some(value) = written(view) else { continue };
             if !values.insert(value) {
                 return None;
             }
-            clusters.push(Cluster { maker: place(at), is_there: view.answer().is_some(), ..cluster });
+            clusters.push(Cluster { writer: index(at), is_present: view.answer().is_some(), ..cluster });
         }
-        let key =
-            Key { views, clusters, shows: vec![NONE; views.len()], readers: Vec::new(), vague: Vec::new() };
+        let key = Key {
+            views,
+            clusters,
+            observed: vec![NONE; views.len()],
+            readers: Vec::new(),
+            valueless_failures: Vec::new(),
+        };
         Some((key, values))
     }
 
-    /// Notes which value each answer shows.
-    fn show(&mut self, values: &Values<'_>) -> Option<Fast> {
-        let mut hopes: Vec<(u32, u32)> = Vec::new();
+    /// Assigns each result to the cluster that it observed.
+    fn assign_readers(&mut self, values: &Values<'_>) -> Option<Fast> {
+        let mut expectations: Vec<(u32, u32)> = Vec::new();
         for (at, view) in self.views.iter().enumerate() {
-            if at % AHEAD == 0 {
-                values.warm(self.views[at..].iter().take(AHEAD).filter_map(seen));
+            if at % PREFETCH == 0 {
+                values.prefetch(self.views[at..].iter().take(PREFETCH).filter_map(seen));
             }
-            let at = place(at);
+            let at = index(at);
             let find = |value: Option<&str>| value.map_or(Some(ABSENT), |value| cluster_of(values, value));
             let call = &view.operation.call;
             let expected = match call {
@@ -152,19 +159,19 @@ impl<'a> Key<'a> {
                 Some(Answer::CasFailed(Some(value))) => Some(value.as_str()),
                 Some(Answer::CasFailedAbsent) => None,
                 Some(Answer::CasFailed(None)) => {
-                    self.vague.extend(expected.map(|expected| (at, expected)));
-                    // What nobody ever made was not there: any place will do.
-                    self.vague.extend(expected.is_none().then_some((at, NONE)));
+                    self.valueless_failures.extend(expected.map(|expected| (at, expected)));
+                    // The key never held a value that was never written, so the failure is valid anywhere.
+                    self.valueless_failures.extend(expected.is_none().then_some((at, NONE)));
                     continue;
                 }
                 Some(Answer::CasDone) => {
                     let Some(expected) = expected else { return Some(Fast::NoOrder(vec![at])) };
-                    hopes.push((at, expected));
-                    self.clusters[expected as usize].is_there = true;
+                    expectations.push((at, expected));
+                    self.clusters[expected as usize].is_present = true;
                     continue;
                 }
                 None => {
-                    hopes.extend(expected.map(|expected| (at, expected)));
+                    expectations.extend(expected.map(|expected| (at, expected)));
                     continue;
                 }
                 Some(Answer::Done | Answer::Txn(_)) => continue,
@@ -174,17 +181,17 @@ impl<'a> Key<'a> {
             if is_wrong {
                 return Some(Fast::NoOrder(vec![at]));
             }
-            self.see(at, cluster);
+            self.add_reader(at, cluster);
         }
-        self.hope(hopes, values)
+        self.resolve_cas(expectations, values)
     }
 
-    /// An answer shows a value.
-    fn see(&mut self, at: u32, cluster: u32) {
+    /// Adds a reader to a cluster.
+    fn add_reader(&mut self, at: u32, cluster: u32) {
         let (from, to) = (called(&self.views[at as usize]), returned(&self.views[at as usize]));
-        self.shows[at as usize] = cluster;
+        self.observed[at as usize] = cluster;
         let cluster = &mut self.clusters[cluster as usize];
-        cluster.is_there = true;
+        cluster.is_present = true;
         cluster.readers += 1;
         if to < cluster.zone.first_return {
             cluster.first = at;
@@ -195,58 +202,60 @@ impl<'a> Key<'a> {
         cluster.zone.add(from, to);
     }
 
-    /// Compare-and-sets with the clusters of what they expect. Those without an answer took effect if their value was there.
-    fn hope(&mut self, hopes: Vec<(u32, u32)>, values: &Values<'_>) -> Option<Fast> {
+    /// Resolves compare-and-sets, given the cluster that each expects. An unacknowledged one took effect if
+    /// the key held its new value.
+    fn resolve_cas(&mut self, expectations: Vec<(u32, u32)>, values: &Values<'_>) -> Option<Fast> {
         let own = |at: u32| match &self.views[at as usize].operation.call {
             Call::Cas { new, .. } => cluster_of(values, new),
             Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete | Call::Txn(_) => None,
         };
-        let hopes: Vec<(u32, u32, u32)> =
-            hopes.into_iter().filter_map(|(at, expected)| Some((at, own(at)?, expected))).collect();
-        for &(_, own, expected) in &hopes {
+        let expectations: Vec<(u32, u32, u32)> =
+            expectations.into_iter().filter_map(|(at, expected)| Some((at, own(at)?, expected))).collect();
+        for &(_, own, expected) in &expectations {
             self.clusters[own as usize].from = expected;
         }
-        // From every value that was there back to those that must have been there before it.
-        let is_there = |own: &u32| self.clusters[*own as usize].is_there;
-        let mut there: Vec<u32> = hopes.iter().map(|&(_, own, _)| own).filter(is_there).collect();
-        while let Some(own) = there.pop() {
+        // Propagate backward: if the key held the new value, it held the expected one before.
+        let is_present = |own: &u32| self.clusters[*own as usize].is_present;
+        let mut present: Vec<u32> = expectations.iter().map(|&(_, own, _)| own).filter(is_present).collect();
+        while let Some(own) = present.pop() {
             let from = self.clusters[own as usize].from;
-            if from != NONE && !std::mem::replace(&mut self.clusters[from as usize].is_there, true) {
-                there.push(from);
+            if from != NONE && !std::mem::replace(&mut self.clusters[from as usize].is_present, true) {
+                present.push(from);
             }
         }
-        // An open one that took effect expected a value; one that expected what nobody made did not, and its value is a phantom.
+        // A compare-and-set that expects a value that was never written cannot take effect, so its new value
+        // is a phantom.
         let phantom = (1..self.clusters.len()).find(|&cluster| {
             let cluster = &self.clusters[cluster];
-            let maker = &self.views[cluster.maker as usize];
-            cluster.is_there && cluster.from == NONE && matches!(maker.operation.call, Call::Cas { .. })
+            let writer = &self.views[cluster.writer as usize];
+            cluster.is_present && cluster.from == NONE && matches!(writer.operation.call, Call::Cas { .. })
         });
         phantom.map(|cluster| {
-            let Cluster { maker, first, .. } = self.clusters[cluster];
-            Fast::NoOrder(if first == NONE { vec![maker] } else { vec![first, maker] })
+            let Cluster { writer, first, .. } = self.clusters[cluster];
+            Fast::NoOrder(if first == NONE { vec![writer] } else { vec![first, writer] })
         })
     }
 
-    /// Links the clusters to chains; two compare-and-sets from one value, or a circle, have no order.
+    /// Links the clusters into chains. Two successful compare-and-sets from the same value are a violation.
     fn link(&mut self) -> Option<Fast> {
         for own in 1..self.clusters.len() {
-            let Cluster { from, maker, is_there, .. } = self.clusters[own];
-            if !is_there || from == NONE {
+            let Cluster { from, writer, is_present, .. } = self.clusters[own];
+            if !is_present || from == NONE {
                 continue;
             }
             let before = self.clusters[from as usize];
             if before.next != NONE {
-                let (other, source) = (self.clusters[before.next as usize], before.maker);
-                // Whoever showed their values tells that they took effect.
-                let evidence = [maker, other.maker, source, self.clusters[own].first, other.first];
+                let (other, source) = (self.clusters[before.next as usize], before.writer);
+                // The readers of their values prove that both took effect.
+                let evidence = [writer, other.writer, source, self.clusters[own].first, other.first];
                 return Some(Fast::NoOrder(evidence.into_iter().filter(|&at| at != NONE).collect()));
             }
-            self.clusters[from as usize].next = place(own);
+            self.clusters[from as usize].next = index(own);
         }
         None
     }
 
-    /// Lists the answers by the value that they show, by ascending call.
+    /// Groups the readers by cluster, each group sorted by invocation time.
     fn collect_readers(&mut self) {
         let mut begin = 0;
         for cluster in &mut self.clusters {
@@ -255,10 +264,10 @@ impl<'a> Key<'a> {
         }
         self.readers = vec![NONE; begin as usize];
         let mut filled: Vec<u32> = self.clusters.iter().map(|cluster| cluster.begin).collect();
-        for (at, &cluster) in self.shows.iter().enumerate().filter(|(_, cluster)| **cluster != NONE) {
-            let place_of = &mut filled[cluster as usize];
-            self.readers[*place_of as usize] = place(at);
-            *place_of += 1;
+        for (at, &cluster) in self.observed.iter().enumerate().filter(|(_, cluster)| **cluster != NONE) {
+            let next_slot = &mut filled[cluster as usize];
+            self.readers[*next_slot as usize] = index(at);
+            *next_slot += 1;
         }
         let views = self.views;
         for cluster in &self.clusters {
@@ -270,25 +279,25 @@ impl<'a> Key<'a> {
         }
     }
 
-    fn in_order(&self) -> Option<Fast> {
+    fn linearize(&self) -> Option<Fast> {
         let (mut roots, mut zones, mut walked) = (Vec::new(), Vec::new(), 0);
         for (at, cluster) in self.clusters.iter().enumerate() {
-            if !cluster.is_there || cluster.from != NONE {
+            if !cluster.is_present || cluster.from != NONE {
                 continue;
             }
-            match self.walk(place(at)) {
+            match self.walk(index(at)) {
                 Ok((zone, length)) => {
-                    roots.push(place(at));
+                    roots.push(index(at));
                     zones.push(zone);
                     walked += length;
                 }
                 Err(evidence) => return Some(Fast::NoOrder(evidence)),
             }
         }
-        if walked < self.clusters.iter().filter(|cluster| cluster.is_there).count() {
-            return Some(Fast::NoOrder(self.circle(&roots)));
+        if walked < self.clusters.iter().filter(|cluster| cluster.is_present).count() {
+            return Some(Fast::NoOrder(self.cycle(&roots)));
         }
-        // The absent key comes first: as if it had been made before everything.
+        // The absent key comes first, as if it had been written before everything else.
         zones[0].first_return = 0;
         zones.iter_mut().skip(1).for_each(|zone| zone.first_return = zone.first_return.saturating_add(1));
         zones.iter_mut().for_each(|zone| zone.last_call = zone.last_call.saturating_add(1));
@@ -297,11 +306,11 @@ impl<'a> Key<'a> {
                 let mut whole = Vec::with_capacity(self.views.len());
                 for block in order {
                     for cluster in self.chain(roots[block as usize]) {
-                        whole.extend(Some(cluster.maker).filter(|&maker| maker != NONE));
+                        whole.extend(Some(cluster.writer).filter(|&writer| writer != NONE));
                         whole.extend_from_slice(self.readers_of(cluster));
                     }
                 }
-                self.with_vague(whole).map(Fast::Order)
+                self.insert_failures(whole).map(Fast::Order)
             }
             Err((one, other)) => {
                 Some(Fast::NoOrder(self.evidence(roots[one as usize], roots[other as usize])))
@@ -319,27 +328,27 @@ impl<'a> Key<'a> {
         std::iter::successors(get(root), move |cluster| get(cluster.next))
     }
 
-    /// The zone of a block, and how many clusters it has; or operations of it that contradict its order.
+    /// Returns the zone of a block and its number of clusters, or the operations that contradict its order.
     fn walk(&self, root: u32) -> Result<(Zone, usize), Vec<u32>> {
         let mut zone = Zone::EMPTY;
         let mut length = 0;
-        // The latest call so far: what comes behind it must not have returned before it.
+        // The latest invocation so far. No later operation in the order may have returned before it.
         let (mut latest, mut latest_at) = (0, NONE);
         for cluster in self.chain(root) {
             length += 1;
-            if cluster.maker != NONE {
-                let maker = &self.views[cluster.maker as usize];
-                if returned(maker) < latest {
-                    return Err(vec![cluster.maker, latest_at]);
+            if cluster.writer != NONE {
+                let writer = &self.views[cluster.writer as usize];
+                if returned(writer) < latest {
+                    return Err(vec![cluster.writer, latest_at]);
                 }
-                if called(maker) > latest || latest_at == NONE {
-                    (latest, latest_at) = (called(maker), cluster.maker);
+                if called(writer) > latest || latest_at == NONE {
+                    (latest, latest_at) = (called(writer), cluster.writer);
                 }
-                zone.add(called(maker), returned(maker));
+                zone.add(called(writer), returned(writer));
             }
             if cluster.readers > 0 {
                 if cluster.zone.first_return < latest {
-                    return Err([cluster.first, latest_at, cluster.maker]
+                    return Err([cluster.first, latest_at, cluster.writer]
                         .into_iter()
                         .filter(|&at| at != NONE)
                         .collect());
@@ -353,8 +362,8 @@ impl<'a> Key<'a> {
         Ok((zone, length))
     }
 
-    /// The makers of a circle of compare-and-sets, each of which expects what another one of them makes.
-    fn circle(&self, roots: &[u32]) -> Vec<u32> {
+    /// Returns the operations of a cycle of compare-and-sets, each of which expects the value of another.
+    fn cycle(&self, roots: &[u32]) -> Vec<u32> {
         let mut is_walked = vec![false; self.clusters.len()];
         for &root in roots {
             let mut at = root;
@@ -364,69 +373,72 @@ impl<'a> Key<'a> {
             }
         }
         let start = (0..self.clusters.len())
-            .find(|&at| self.clusters[at].is_there && !is_walked[at])
-            .expect("something was not walked");
-        let mut makers = Vec::new();
+            .find(|&at| self.clusters[at].is_present && !is_walked[at])
+            .expect("some cluster is not in a chain");
+        let mut writers = Vec::new();
         let mut at = start;
         while !std::mem::replace(&mut is_walked[at], true) {
-            makers.push(self.clusters[at].maker);
-            makers.extend(Some(self.clusters[at].first).filter(|&first| first != NONE));
+            writers.push(self.clusters[at].writer);
+            writers.extend(Some(self.clusters[at].first).filter(|&first| first != NONE));
             at = self.clusters[at].from as usize;
         }
-        makers
+        writers
     }
 
-    /// What shows that two blocks must stand before each other: the ends of their zones, and who makes their values.
+    /// Returns the operations that show that two blocks must precede each other: the ends of their zones, and
+    /// their writers.
     fn evidence(&self, one: u32, other: u32) -> Vec<u32> {
         let mut evidence = Vec::new();
         for root in [one, other] {
             let members = self.chain(root).flat_map(|cluster| {
-                let own = [cluster.maker, cluster.first, cluster.last];
+                let own = [cluster.writer, cluster.first, cluster.last];
                 own.into_iter().filter(|&at| at != NONE)
             });
             let members: Vec<u32> = members.collect();
             let view = |at: &u32| &self.views[*at as usize];
             evidence.extend(members.iter().min_by_key(|at| returned(view(at))));
             evidence.extend(members.iter().max_by_key(|at| called(view(at))));
-            evidence.extend(self.chain(root).map(|cluster| cluster.maker).filter(|&maker| maker != NONE));
+            evidence.extend(self.chain(root).map(|cluster| cluster.writer).filter(|&writer| writer != NONE));
         }
-        // The answer that came last is the one to blame.
+        // The operation that completed last is the culprit.
         let blame = |at: &u32| self.views[*at as usize].answer().map(|(ns, _)| ns);
         evidence.sort_by_key(|at| (std::cmp::Reverse(blame(at)), *at));
         evidence.dedup();
         evidence
     }
 
-    /// The order with the vague failures in it; `None` when they find no place at once.
-    fn with_vague(&self, order: Vec<u32>) -> Option<Vec<u32>> {
-        if self.vague.is_empty() {
+    /// Inserts the failed compare-and-sets that reported no value. Returns `None` if this greedy pass cannot
+    /// place one.
+    fn insert_failures(&self, order: Vec<u32>) -> Option<Vec<u32>> {
+        if self.valueless_failures.is_empty() {
             return Some(order);
         }
-        // For every gap: the latest call before it, the first return behind it, and what stands there.
+        // For each gap in the order: the latest invocation before it, the earliest return after it, and the
+        // current value.
         let count = order.len();
         let view = |at: u32| &self.views[at as usize];
         let mut call_before = vec![0; count + 1];
-        let mut return_behind = vec![u64::MAX; count + 1];
+        let mut return_after = vec![u64::MAX; count + 1];
         let mut value = vec![ABSENT; count + 1];
-        let made: FxHashMap<u32, u32> =
-            self.clusters.iter().enumerate().map(|(at, cluster)| (cluster.maker, place(at))).collect();
+        let written: FxHashMap<u32, u32> =
+            self.clusters.iter().enumerate().map(|(at, cluster)| (cluster.writer, index(at))).collect();
         for (at, &operation) in order.iter().enumerate() {
             call_before[at + 1] = call_before[at].max(called(view(operation)));
-            value[at + 1] = made.get(&operation).copied().unwrap_or(value[at]);
+            value[at + 1] = written.get(&operation).copied().unwrap_or(value[at]);
         }
         for (at, &operation) in order.iter().enumerate().rev() {
-            return_behind[at] = return_behind[at + 1].min(returned(view(operation)));
+            return_after[at] = return_after[at + 1].min(returned(view(operation)));
         }
-        let mut vague = self.vague.clone();
-        vague.sort_by_key(|&(at, _)| (called(view(at)), at));
+        let mut valueless_failures = self.valueless_failures.clone();
+        valueless_failures.sort_by_key(|&(at, _)| (called(view(at)), at));
         let mut placed: Vec<(usize, u32)> = Vec::new();
-        for (at, expected) in vague {
+        for (at, expected) in valueless_failures {
             let (from, to) = (called(view(at)), returned(view(at)));
-            let first = return_behind.partition_point(|&ns| ns < from);
+            let first = return_after.partition_point(|&ns| ns < from);
             let end = call_before.partition_point(|&ns| ns <= to);
-            // Behind all that had returned before its call.
-            let behind = placed.iter().rev().take(64).filter(|(_, other)| returned(view(*other)) < from);
-            let first = behind.map(|(gap, _)| *gap).max().unwrap_or(0).max(first);
+            // It must follow the inserted operations that returned before it was invoked.
+            let earlier = placed.iter().rev().take(64).filter(|(_, other)| returned(view(*other)) < from);
+            let first = earlier.map(|(gap, _)| *gap).max().unwrap_or(0).max(first);
             let gap = (first..end).find(|&gap| value[gap] != expected)?;
             placed.push((gap, at));
         }

@@ -4,27 +4,28 @@ use std::hash::Hasher;
 
 use rustc_hash::FxHasher;
 
-/// So many texts ahead a look is taken at the table: each is a wait for memory, and they wait together.
-pub(super) const AHEAD: usize = 32;
+/// The number of lookups that are prefetched together, so that their cache misses overlap.
+pub(super) const PREFETCH: usize = 32;
 
-/// Texts in the order in which they came.
+/// The distinct texts, numbered in insertion order.
 pub(super) struct Values<'a> {
     texts: Vec<&'a str>,
-    /// At least a third empty, a power of two long: the upper half of the hash and the number of the text plus one; 0: free.
+    /// An open-addressing table whose length is a power of two, at least a third empty. A slot holds the
+    /// upper half of the hash and the text's number plus one, or 0 if it is free.
     slots: Vec<u64>,
 }
 
 impl<'a> Values<'a> {
-    /// With room for so many texts.
-    pub(super) fn with_room_for(count: usize) -> Self {
+    /// Returns a table for at most `count` texts.
+    pub(super) fn with_capacity(count: usize) -> Self {
         let slots = (count + count / 2 + 1).next_power_of_two().max(2);
         Values { texts: Vec::with_capacity(count), slots: vec![0; slots] }
     }
 
-    /// Takes a text in, as the next number; false: it is there already.
+    /// Gives a text the next number. Returns `false` if it is already present.
     pub(super) fn insert(&mut self, text: &'a str) -> bool {
-        assert!(self.texts.len() + 1 < self.slots.len(), "the table has the room that was asked for");
-        let (tag, at) = self.place(text);
+        assert!(self.texts.len() + 1 < self.slots.len(), "the table is within its capacity");
+        let (tag, at) = self.probe(text);
         let is_new = self.slots[at] == 0;
         if is_new {
             self.texts.push(text);
@@ -33,26 +34,26 @@ impl<'a> Values<'a> {
         is_new
     }
 
-    /// The number of a text, from 0.
+    /// Returns the number of a text, starting at 0.
     pub(super) fn number(&self, text: &str) -> Option<u32> {
-        let (_, at) = self.place(text);
+        let (_, at) = self.probe(text);
         number_in(self.slots[at])
     }
 
-    /// Has the places of texts brought near which will be asked for soon, [`AHEAD`] of them at most.
-    pub(super) fn warm<'t>(&self, texts: impl Iterator<Item = &'t str>) {
-        let mut homes = [0; AHEAD];
+    /// Loads the slots of up to [`PREFETCH`] texts into the cache.
+    pub(super) fn prefetch<'t>(&self, texts: impl Iterator<Item = &'t str>) {
+        let mut homes = [0; PREFETCH];
         let mut count = 0;
         for (home, text) in homes.iter_mut().zip(texts) {
             *home = self.home(text).1;
             count += 1;
         }
-        // Nothing but the looks, so that the processor begins the last before the first has come.
-        let near = homes[..count].iter().fold(0, |near, &home| near ^ self.slots[home]);
-        std::hint::black_box(near);
+        // This loop has only loads, so the processor can issue them all before the first completes.
+        let sum = homes[..count].iter().fold(0, |sum, &home| sum ^ self.slots[home]);
+        std::hint::black_box(sum);
     }
 
-    /// Where a text would be if the table held no other, and its part of the hash.
+    /// Returns the hash tag of a text, and its slot if there are no collisions.
     fn home(&self, text: &str) -> (u64, usize) {
         let mut hasher = FxHasher::default();
         hasher.write(text.as_bytes());
@@ -62,8 +63,8 @@ impl<'a> Values<'a> {
         (tag, usize::try_from(hash & u64::from(u32::MAX)).expect("32 bits") & mask)
     }
 
-    /// Where a text is or would be, and its part of the hash.
-    fn place(&self, text: &str) -> (u64, usize) {
+    /// Returns the hash tag of a text, and the slot that holds it or would hold it.
+    fn probe(&self, text: &str) -> (u64, usize) {
         let (tag, mut at) = self.home(text);
         let mask = self.slots.len() - 1;
         while let Some(number) = number_in(self.slots[at]) {
@@ -85,16 +86,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_text_has_its_number_and_comes_once() {
+    fn texts_are_numbered_and_duplicates_rejected() {
         let texts: Vec<String> = (0..1000).map(|number| format!("v{number}")).collect();
-        let mut values = Values::with_room_for(texts.len());
+        let mut values = Values::with_capacity(texts.len());
         assert!(texts.iter().all(|text| values.insert(text)));
         for (number, text) in (0..).zip(&texts) {
             assert_eq!(values.number(text), Some(number));
         }
         assert_eq!(values.number("v1000"), None);
         assert_eq!(values.number(""), None);
-        let mut once = Values::with_room_for(2);
+        let mut once = Values::with_capacity(2);
         assert!(once.insert("v7") && !once.insert("v7"));
     }
 }

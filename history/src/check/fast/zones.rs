@@ -6,11 +6,11 @@
 //! others, including its own predecessor.
 //!
 //! ```text
-//! forward zone:  first return ▏═══════▕ last call     nothing else may be here as a whole, nor another forward zone in part
-//! backward zone: last call ▏───────▕ first return     all its operations overlap
+//! forward zone:  first return ▏═══════▕ last call   may not contain a zone or overlap a forward one
+//! backward zone: last call ▏───────▕ first return   all its operations overlap
 //! ```
 
-/// When a block returned first, and was called last.
+/// The first return and the last call of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Zone {
     pub(crate) first_return: u64,
@@ -18,16 +18,16 @@ pub(crate) struct Zone {
 }
 
 impl Zone {
-    /// Nothing in it yet.
+    /// The zone of a block without operations.
     pub(crate) const EMPTY: Zone = Zone { first_return: u64::MAX, last_call: 0 };
 
-    /// Takes an operation in.
+    /// Extends the zone by an operation.
     pub(crate) fn add(&mut self, called: u64, returned: u64) {
         self.first_return = self.first_return.min(returned);
         self.last_call = self.last_call.max(called);
     }
 
-    /// Takes all of another in.
+    /// Extends the zone by all operations of another.
     pub(crate) fn join(&mut self, other: Zone) {
         self.add(other.last_call, other.first_return);
     }
@@ -40,20 +40,22 @@ impl Zone {
         self.first_return < self.last_call
     }
 
-    /// Where it stands among those that it has no quarrel with: at its lower end; of two that begin together the backward one
-    /// first. (F before B: F's lower end is its first return, before B's last call, which is B's lower end. B before F: B's last call
-    /// is not after F's first return, or each were before the other.)
-    fn place(self) -> (u64, bool) {
+    /// Returns the sort key among zones that do not conflict: the lower end, with backward zones first on
+    /// ties.
+    ///
+    /// If forward F precedes backward B, F's first return is before B's last call, and these are their lower
+    /// ends. If B precedes F, B's last call is not after F's first return, or each would precede the other.
+    fn sort_key(self) -> (u64, bool) {
         (self.first_return.min(self.last_call), self.is_forward())
     }
 }
 
-/// An order of the blocks, or two that must stand before each other.
+/// Returns an order of the blocks, or two blocks that must precede each other.
 pub(crate) fn order(zones: &[Zone]) -> Result<Vec<u32>, (u32, u32)> {
-    let count = u32::try_from(zones.len()).expect("as many zones as operations at most");
+    let count = u32::try_from(zones.len()).expect("there are no more zones than operations");
     let mut order: Vec<u32> = (0..count).collect();
-    order.sort_by_key(|&at| zones[at as usize].place());
-    // The forward zone with the largest last call so far: none of those before it can reach as far as it.
+    order.sort_by_key(|&at| zones[at as usize].sort_key());
+    // The forward zone with the latest last call so far, which reaches further than all earlier ones.
     let mut forward: Option<u32> = None;
     for &at in &order {
         let zone = zones[at as usize];
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_is_found_exactly_when_no_two_must_stand_before_each_other() {
+    fn an_order_exists_unless_two_zones_conflict() {
         // All sets of three zones with ends up to 5.
         let all: Vec<Zone> =
             (0..36).map(|number| Zone { first_return: number / 6, last_call: number % 6 }).collect();
@@ -84,7 +86,7 @@ mod tests {
             for b in &all {
                 for c in &all {
                     let zones = [*a, *b, *c];
-                    let quarrel =
+                    let conflict =
                         |x: usize, y: usize| zones[x].is_before(zones[y]) && zones[y].is_before(zones[x]);
                     match order(&zones) {
                         Ok(order) => {
@@ -95,7 +97,7 @@ mod tests {
                                 }
                             }
                         }
-                        Err((x, y)) => assert!(quarrel(x as usize, y as usize), "{zones:?}"),
+                        Err((x, y)) => assert!(conflict(x as usize, y as usize), "{zones:?}"),
                     }
                 }
             }

@@ -13,15 +13,22 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::check::guarantees::write_order::{Line, Stale, line_of};
+use crate::check::guarantees::write_order::{Stale, WriteOrder, write_order_of};
 use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::history::History;
 use crate::operation::{Call, Operation};
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    Guarantee as Promise, GuaranteeReport as PromiseReport, GuaranteeStatus as Kept, Guarantees as Promises,
+    check_guarantees as promises,
+};
+
 /// A consistency guarantee weaker than linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Promise {
+pub enum Guarantee {
     /// Some order of all operations explains every result and respects each client's order, regardless of
     /// real time.
     SequentialConsistency,
@@ -33,23 +40,23 @@ pub enum Promise {
     ReadYourWrites,
 }
 
-impl Promise {
-    /// All of them.
-    pub const ALL: [Promise; 4] = [
-        Promise::SequentialConsistency,
-        Promise::MonotonicReads,
-        Promise::MonotonicWrites,
-        Promise::ReadYourWrites,
+impl Guarantee {
+    /// All guarantees.
+    pub const ALL: [Guarantee; 4] = [
+        Guarantee::SequentialConsistency,
+        Guarantee::MonotonicReads,
+        Guarantee::MonotonicWrites,
+        Guarantee::ReadYourWrites,
     ];
 
-    /// In words.
+    /// Returns the name of the guarantee.
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
-            Promise::SequentialConsistency => "sequential consistency",
-            Promise::MonotonicReads => "monotonic reads",
-            Promise::MonotonicWrites => "monotonic writes",
-            Promise::ReadYourWrites => "read your writes",
+            Guarantee::SequentialConsistency => "sequential consistency",
+            Guarantee::MonotonicReads => "monotonic reads",
+            Guarantee::MonotonicWrites => "monotonic writes",
+            Guarantee::ReadYourWrites => "read your writes",
         }
     }
 }
@@ -57,7 +64,7 @@ impl Promise {
 /// Whether a guarantee held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kept {
+pub enum GuaranteeStatus {
     /// It held.
     Kept,
     /// The history does not decide it.
@@ -68,38 +75,38 @@ pub enum Kept {
 
 /// The verdict on one guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PromiseReport {
-    /// Which.
-    pub promise: Promise,
-    /// Whether it was kept on all keys.
+pub struct GuaranteeReport {
+    /// The guarantee.
+    pub promise: Guarantee,
+    /// Whether it held on all keys.
     pub verdict: Kept,
-    /// How often it was broken; of sequential consistency the keys on which it was.
+    /// The number of violations. For sequential consistency, the number of keys that violate it.
     pub broken: usize,
-    /// The first time, in a sentence.
+    /// A description of the first violation.
     pub first: Option<String>,
 }
 
-/// How stale reads were.
+/// Statistics on stale reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Staleness {
     /// The number of reads whose staleness can be determined.
     pub reads: usize,
-    /// Those that missed a write that had been answered before they were called.
+    /// The number of reads that missed a write acknowledged before their invocation.
     pub stale: usize,
     /// The longest time from such an acknowledgement to the read.
     pub worst_ns: u64,
     /// The most acknowledged writes that one read missed.
     pub worst_writes: usize,
-    /// The stalest by time, in a sentence.
+    /// A description of the stalest read by time.
     pub worst: Option<String>,
 }
 
-/// All of them.
+/// The results for all guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Promises {
-    /// A verdict each.
-    pub verdicts: Vec<PromiseReport>,
-    /// How stale reads were.
+pub struct Guarantees {
+    /// One verdict per guarantee.
+    pub verdicts: Vec<GuaranteeReport>,
+    /// Statistics on stale reads.
     pub staleness: Staleness,
     /// The number of lost writes.
     pub lost: usize,
@@ -111,7 +118,7 @@ pub struct Promises {
 
 /// Checks all guarantees.
 #[must_use]
-pub fn promises(history: &History, report: &Report) -> Promises {
+pub fn check_guarantees(history: &History, report: &Report) -> Guarantees {
     let mut tally = Tally::default();
     tally.add(history, report);
     tally.finish(history, report)
@@ -120,16 +127,16 @@ pub fn promises(history: &History, report: &Report) -> Promises {
 /// Checks the guarantees key by key, in any order.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// How often, and the key and sentence of the first key.
-    broken: BTreeMap<Promise, (usize, Arc<str>, String)>,
-    is_unknown: BTreeMap<Promise, bool>,
+    /// The number of violations of each guarantee, with the lowest violating key and its description.
+    broken: BTreeMap<Guarantee, (usize, Arc<str>, String)>,
+    is_unknown: BTreeMap<Guarantee, bool>,
     staleness: Staleness,
-    /// The key of the worst of them.
+    /// The key of the stalest read.
     worst_key: Option<Arc<str>>,
 }
 
 impl Tally {
-    /// Takes a history with its report in: one of some keys, or of all.
+    /// Adds a history and its report, which may cover only some of the keys.
     pub fn add(&mut self, history: &History, report: &Report) {
         let verdicts: BTreeMap<&str, Verdict> =
             report.keys.iter().map(|key| (&*key.key, key.verdict)).collect();
@@ -141,11 +148,12 @@ impl Tally {
 
     /// Merges the tally of other keys.
     pub fn join(&mut self, other: Tally) {
-        for (promise, (count, key, what)) in other.broken {
-            let told = self.broken.entry(promise).or_insert_with(|| (0, Arc::clone(&key), what.clone()));
-            told.0 += count;
-            if key < told.1 {
-                (told.1, told.2) = (key, what);
+        for (guarantee, (count, key, description)) in other.broken {
+            let first =
+                self.broken.entry(guarantee).or_insert_with(|| (0, Arc::clone(&key), description.clone()));
+            first.0 += count;
+            if key < first.1 {
+                (first.1, first.2) = (key, description);
             }
         }
         self.is_unknown.extend(other.is_unknown);
@@ -162,26 +170,26 @@ impl Tally {
     /// Returns the verdicts, given the report on all keys and a history with at least the operations that it
     /// names.
     #[must_use]
-    pub fn finish(mut self, history: &History, report: &Report) -> Promises {
+    pub fn finish(mut self, history: &History, report: &Report) -> Guarantees {
         let count = |kinds: &[AnomalyKind]| {
             report.anomalies.iter().filter(|anomaly| kinds.contains(&anomaly.kind)).count()
         };
-        // What servers claimed, or other reads show, tells more of the order than times do.
+        // Reported versions and other reads can reveal more of the order than timestamps do.
         for anomaly in &report.anomalies {
             let client = |at: usize| {
                 anomaly.operations.get(at).and_then(|&id| history.operation(id)).map(|op| op.client)
             };
             if anomaly.kind == AnomalyKind::NonMonotonicRead && client(0).is_some() && client(0) == client(1)
             {
-                let of = |what: String| (0, Arc::clone(&anomaly.key), what);
-                let first = self.broken.entry(Promise::MonotonicReads);
+                let of = |description: String| (0, Arc::clone(&anomaly.key), description);
+                let first = self.broken.entry(Guarantee::MonotonicReads);
                 first.or_insert_with(|| of(anomaly.sentence.clone())).0 += 1;
             }
         }
-        // Sequential consistency of each key is not that of all together; linearizability is.
-        let is_whole = report.verdict == Verdict::Valid || report.keys.len() == 1;
-        Promises {
-            verdicts: Promise::ALL.iter().map(|&promise| self.verdict(promise, is_whole)).collect(),
+        // Unlike linearizability, sequential consistency of each key does not imply that of the whole store.
+        let covers_store = report.verdict == Verdict::Valid || report.keys.len() == 1;
+        Guarantees {
+            verdicts: Guarantee::ALL.iter().map(|&guarantee| self.verdict(guarantee, covers_store)).collect(),
             staleness: self.staleness,
             lost: count(&[AnomalyKind::LostUpdate]),
             duplicated: count(&[AnomalyKind::DuplicateAppend]),
@@ -191,47 +199,47 @@ impl Tally {
 
     fn add_key(&mut self, key: &Arc<str>, operations: &[&Operation], is_linearizable: bool) {
         if is_linearizable {
-            // Then no read was stale, and all is kept.
+            // Linearizability implies all guarantees, and that no read was stale.
             let is_read =
                 |operation: &&&Operation| operation.call == Call::Read && operation.answer().is_some();
             self.staleness.reads += operations.iter().filter(is_read).count();
             return;
         }
-        let Some(line) = line_of(operations) else {
-            return Promise::ALL.iter().for_each(|&promise| self.not_known(promise));
+        let Some(order) = write_order_of(operations) else {
+            return Guarantee::ALL.iter().for_each(|&guarantee| self.mark_unknown(guarantee));
         };
-        self.staleness(key, &line);
-        match line.sequential() {
-            Kept::Kept => {}
-            Kept::Unknown => self.not_known(Promise::SequentialConsistency),
-            Kept::Broken => {
-                let what = format!(
+        self.staleness(key, &order);
+        match order.sequential() {
+            GuaranteeStatus::Kept => {}
+            GuaranteeStatus::Unknown => self.mark_unknown(Guarantee::SequentialConsistency),
+            GuaranteeStatus::Broken => {
+                let description = format!(
                     "no order of the operations on {key} respects each client's order and explains all results"
                 );
-                self.break_it(Promise::SequentialConsistency, key, what);
+                self.add_violation(Guarantee::SequentialConsistency, key, description);
             }
         }
-        for (_, promise, what) in line.sessions() {
-            self.break_it(promise, key, what);
+        for (_, guarantee, description) in order.sessions() {
+            self.add_violation(guarantee, key, description);
         }
     }
 
-    fn not_known(&mut self, promise: Promise) {
-        self.is_unknown.insert(promise, true);
+    fn mark_unknown(&mut self, guarantee: Guarantee) {
+        self.is_unknown.insert(guarantee, true);
     }
 
-    fn break_it(&mut self, promise: Promise, key: &Arc<str>, what: String) {
+    fn add_violation(&mut self, guarantee: Guarantee, key: &Arc<str>, description: String) {
         let (count, first_key, first) =
-            self.broken.entry(promise).or_insert_with(|| (0, Arc::clone(key), what.clone()));
+            self.broken.entry(guarantee).or_insert_with(|| (0, Arc::clone(key), description.clone()));
         *count += 1;
         if key < first_key {
-            (*first_key, *first) = (Arc::clone(key), what);
+            (*first_key, *first) = (Arc::clone(key), description);
         }
     }
 
-    fn staleness(&mut self, key: &Arc<str>, line: &Line<'_>) {
-        self.staleness.reads += line.reads();
-        for Stale { late_ns, writes, sentence } in line.stale() {
+    fn staleness(&mut self, key: &Arc<str>, order: &WriteOrder<'_>) {
+        self.staleness.reads += order.reads();
+        for Stale { late_ns, writes, sentence } in order.stale() {
             self.staleness.stale += 1;
             self.staleness.worst_writes = self.staleness.worst_writes.max(writes);
             if (late_ns, Some(key)) >= (self.staleness.worst_ns, self.worst_key.as_ref()) {
@@ -242,19 +250,19 @@ impl Tally {
         }
     }
 
-    fn verdict(&self, promise: Promise, is_whole: bool) -> PromiseReport {
-        let is_joint = promise == Promise::SequentialConsistency && !is_whole;
-        let verdict = match self.broken.get(&promise) {
-            Some(_) => Kept::Broken,
-            None if is_joint || self.is_unknown.contains_key(&promise) => Kept::Unknown,
-            None => Kept::Kept,
+    fn verdict(&self, guarantee: Guarantee, covers_store: bool) -> GuaranteeReport {
+        let is_joint = guarantee == Guarantee::SequentialConsistency && !covers_store;
+        let verdict = match self.broken.get(&guarantee) {
+            Some(_) => GuaranteeStatus::Broken,
+            None if is_joint || self.is_unknown.contains_key(&guarantee) => GuaranteeStatus::Unknown,
+            None => GuaranteeStatus::Kept,
         };
-        let broken = self.broken.get(&promise);
-        PromiseReport {
-            promise,
+        let broken = self.broken.get(&guarantee);
+        GuaranteeReport {
+            promise: guarantee,
             verdict,
             broken: broken.map_or(0, |(count, ..)| *count),
-            first: broken.map(|(.., what)| what.clone()),
+            first: broken.map(|(.., description)| description.clone()),
         }
     }
 }

@@ -10,11 +10,11 @@ use std::time::Instant;
 use crate::check::decide::{Decision, Evidence, decide, is_tied, recorded, trace_of};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::{
-    Groups, Left, Words, as_left, behind_the_last, fewest, left_there, only_words,
+    Groups, Suffix, Words, as_blind_write, minimize_set, only_words, revealed_state, shortest_failing_suffix,
 };
-use crate::check::witness::txn::{core_of_txns, entry_of, txn_as_left};
+use crate::check::witness::txn::{core_of_txns, entry_of, txn_as_blind_write};
 use crate::history::History;
-use crate::linear::{self, Core, Entry, Limits, Model, smallest_core};
+use crate::linear::{self, Counterexample, Entry, Limits, Model, minimize};
 use crate::models::key::KeyModel;
 use crate::operation::{Answer, Call, OpId, Operation, Value};
 
@@ -80,10 +80,10 @@ impl Certificate {
             let operation = history.operation(id)?;
             let is_base = self.base() == Some(id);
             let entry = match (&operation.call, self) {
-                (Call::Txn(_), _) if is_base => txn_as_left(operation)?,
+                (Call::Txn(_), _) if is_base => txn_as_blind_write(operation)?,
                 (Call::Txn(_), _) => entry_of(operation)?,
                 (_, Certificate::CoreOfWords(_, _, words)) => recorded(&only_words(operation, words)?),
-                (_, _) if is_base => as_left(&recorded(operation))?,
+                (_, _) if is_base => as_blind_write(&recorded(operation))?,
                 (_, _) => recorded(operation),
             };
             Some((id, if is_open { Entry { returned: None, ..entry } } else { entry }))
@@ -103,7 +103,7 @@ const OPERATIONS_MAX: usize = 3_000;
 const APPENDS_MAX: usize = 32;
 
 /// A core of this size is small enough to read.
-const FEW: usize = 10;
+const READABLE_MAX: usize = 10;
 
 /// From this size on, whole values are removed before the search for a core.
 const GROUPED_MIN: usize = 64;
@@ -128,22 +128,26 @@ pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &L
     // Removing all operations on one value preserves linearizability, unless a compare-and-set links it to
     // another.
     let is_cas = |operation: &&Operation| matches!(operation.call, Call::Cas { .. });
-    if !evidence.few.is_empty() && !operations.iter().any(is_cas) {
-        let mut few: Vec<usize> = evidence.few.clone();
-        few.sort_unstable();
-        few.dedup();
-        let few: Vec<&Operation> = few.into_iter().map(|at| operations[at]).collect();
-        let core = shrink(&few, &limits);
+    if !evidence.operations.is_empty() && !operations.iter().any(is_cas) {
+        let mut subset: Vec<usize> = evidence.operations.clone();
+        subset.sort_unstable();
+        subset.dedup();
+        let subset: Vec<&Operation> = subset.into_iter().map(|at| operations[at]).collect();
+        let core = shrink(&subset, &limits);
         if core != Certificate::None {
             return core;
         }
     }
-    let few = few_values(operations, &limits);
-    if few.len() > OPERATIONS_MAX { core_near(operations, evidence, &limits) } else { shrink(&few, &limits) }
+    let subset = relevant_operations(operations, &limits);
+    if subset.len() > OPERATIONS_MAX {
+        core_near(operations, evidence, &limits)
+    } else {
+        shrink(&subset, &limits)
+    }
 }
 
 /// Removes the values that the violation does not need.
-fn few_values<'a>(operations: &[&'a Operation], limits: &Limits<'_>) -> Vec<&'a Operation> {
+fn relevant_operations<'a>(operations: &[&'a Operation], limits: &Limits<'_>) -> Vec<&'a Operation> {
     let counted = || operations.iter().copied().filter(|operation| !operation.is_failed());
     let groups = (GROUPED_MIN..=REDUCED_MAX)
         .contains(&operations.len())
@@ -154,29 +158,29 @@ fn few_values<'a>(operations: &[&'a Operation], limits: &Limits<'_>) -> Vec<&'a 
     let of = |kept: &BTreeSet<usize>| -> Vec<&'a Operation> {
         groups.kept(kept).into_iter().map(|at| all[at]).collect()
     };
-    of(&fewest(groups.count, |kept| fails(&of(kept), limits)))
+    of(&minimize_set(groups.count, |kept| fails(&of(kept), limits)))
 }
 
 /// Finds a core of appends, erasing the words that the violation does not need.
 fn core_of_appends(operations: &[&Operation], limits: &Limits<'_>) -> Certificate {
     let whole = if operations.len() > APPENDS_MAX { Certificate::None } else { shrink(operations, limits) };
-    if whole.few().is_some_and(|(answered, open)| answered.len() + open.len() <= FEW) {
+    if whole.few().is_some_and(|(answered, open)| answered.len() + open.len() <= READABLE_MAX) {
         return whole;
     }
     let words = if operations.len() > REDUCED_MAX { None } else { Words::of(operations) };
     let Some(words) = words else { return whole };
-    let kept = fewest(words.count(), |kept| {
-        let left = words.only(kept);
-        fails(&left.iter().collect::<Vec<_>>(), limits)
+    let kept = minimize_set(words.count(), |kept| {
+        let reduced = words.only(kept);
+        fails(&reduced.iter().collect::<Vec<_>>(), limits)
     });
-    let left = words.only(&kept);
-    let left: Vec<&Operation> = left.iter().collect();
-    if kept.len() > FEW || left.len() > OPERATIONS_MAX {
+    let reduced = words.only(&kept);
+    let reduced: Vec<&Operation> = reduced.iter().collect();
+    if kept.len() > READABLE_MAX || reduced.len() > OPERATIONS_MAX {
         return whole;
     }
-    let (trace, places) = trace_of(&left);
+    let (trace, positions) = trace_of(&reduced);
     let Some(core) = small_core(&trace, limits) else { return whole };
-    let (answered, open) = ids(&left, &places, core);
+    let (answered, open) = ids(&reduced, &positions, core);
     Certificate::CoreOfWords(answered, open, words.texts(&kept))
 }
 
@@ -185,50 +189,50 @@ fn fails(operations: &[&Operation], limits: &Limits<'_>) -> bool {
         && matches!(decide(&at_the_end(operations), limits).0, Decision::NoOrder(_))
 }
 
-fn shrink(few: &[&Operation], limits: &Limits<'_>) -> Certificate {
-    let (trace, places) = trace_of(few);
-    let left = if trace.len() < GROUPED_MIN { None } else { behind_one(&trace, limits) };
-    let behind = left.and_then(|left| core_behind(few, &places, &left, limits));
+fn shrink(subset: &[&Operation], limits: &Limits<'_>) -> Certificate {
+    let (trace, positions) = trace_of(subset);
+    let suffix = if trace.len() < GROUPED_MIN { None } else { failing_suffix(&trace, limits) };
+    let from_base = suffix.and_then(|suffix| core_of_suffix(subset, &positions, &suffix, limits));
     let whole = || {
-        let (answered, open) = ids(few, &places, small_core(&trace, limits)?);
+        let (answered, open) = ids(subset, &positions, small_core(&trace, limits)?);
         Some(Certificate::Core(answered, open))
     };
-    behind.or_else(whole).unwrap_or_default()
+    from_base.or_else(whole).unwrap_or_default()
 }
 
 /// Maps the completed and the open entries of a core to operation ids.
-fn ids(few: &[&Operation], places: &[usize], core: Core) -> (Vec<OpId>, Vec<OpId>) {
-    let ids = |entries: Vec<usize>| entries.into_iter().map(|entry| few[places[entry]].id).collect();
+fn ids(subset: &[&Operation], positions: &[usize], core: Counterexample) -> (Vec<OpId>, Vec<OpId>) {
+    let ids = |entries: Vec<usize>| entries.into_iter().map(|entry| subset[positions[entry]].id).collect();
     (ids(core.answered), ids(core.open))
 }
 
 /// Returns the shortest non-linearizable suffix that starts at a write or delete, or else at any operation
 /// that reveals the state.
-fn behind_one(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Left> {
-    let bases = || trace.iter().enumerate().filter_map(|(at, entry)| Some((at, as_left(entry)?)));
+fn failing_suffix(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Suffix> {
+    let bases = || trace.iter().enumerate().filter_map(|(at, entry)| Some((at, as_blind_write(entry)?)));
     let blind = bases().filter(|(at, _)| KeyModel::is_blind(&trace[*at].op)).collect();
-    behind_the_last::<KeyModel>(trace, blind, limits)
-        .or_else(|| behind_the_last::<KeyModel>(trace, bases().collect(), limits))
+    shortest_failing_suffix::<KeyModel>(trace, blind, limits)
+        .or_else(|| shortest_failing_suffix::<KeyModel>(trace, bases().collect(), limits))
 }
 
-/// Reduces a suffix to a core. `places` maps entries to positions in `few`.
-fn core_behind(
-    few: &[&Operation],
-    places: &[usize],
-    left: &Left,
+/// Reduces a suffix to a core. `positions` maps entries to positions in `few`.
+fn core_of_suffix(
+    subset: &[&Operation],
+    positions: &[usize],
+    suffix: &Suffix,
     limits: &Limits<'_>,
 ) -> Option<Certificate> {
-    let core = Left::with_first(small_core(&left.entries, limits)?);
-    let places: Vec<usize> = left.places.iter().map(|&at| places[at]).collect();
-    let base = few[places[0]].id;
-    let (answered, open) = ids(few, &places, core);
+    let core = Suffix::with_base_first(small_core(&suffix.entries, limits)?);
+    let positions: Vec<usize> = suffix.positions.iter().map(|&at| positions[at]).collect();
+    let base = subset[positions[0]].id;
+    let (answered, open) = ids(subset, &positions, core);
     Some(Certificate::CoreBehind(base, answered, open))
 }
 
 /// Finds a core near the evidence, for a key that is too long to search whole.
 fn core_near(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Certificate {
-    let latest = evidence.few.iter().copied().max_by_key(|&at| operations[at].invoked_ns);
-    let blamed = evidence.few.first().copied().or(evidence.stuck_at);
+    let latest = evidence.operations.iter().copied().max_by_key(|&at| operations[at].invoked_ns);
+    let blamed = evidence.operations.first().copied().or(evidence.stuck_at);
     let suspects = latest.into_iter().chain(blamed);
     suspects.filter_map(|at| core_around(operations, operations[at], limits)).next().unwrap_or_default()
 }
@@ -236,11 +240,13 @@ fn core_near(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>
 /// Widens a window that ends at `suspect` until it is not linearizable.
 fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'_>) -> Option<Certificate> {
     let end = suspect.answered_ns()?;
-    let tells = |operation: &&&Operation| {
+    let reveals_state = |operation: &&&Operation| {
         let came_before = operation.answered_ns().is_some_and(|ns| ns < suspect.invoked_ns);
-        came_before && operation.answer().is_some_and(|answer| left_there(&operation.call, answer).is_some())
+        came_before
+            && operation.answer().is_some_and(|answer| revealed_state(&operation.call, answer).is_some())
     };
-    let mut bases: Vec<u64> = operations.iter().filter(tells).map(|operation| operation.invoked_ns).collect();
+    let mut bases: Vec<u64> =
+        operations.iter().filter(reveals_state).map(|operation| operation.invoked_ns).collect();
     bases.sort_unstable();
     let mut back = 1;
     loop {
@@ -252,25 +258,25 @@ fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'
         if near.len() > OPERATIONS_MAX {
             return None;
         }
-        let (mut trace, places) = trace_of(&near);
+        let (mut trace, positions) = trace_of(&near);
         // Cut the history at the suspect's completion: see `linear::minimize`.
         for entry in &mut trace {
             entry.returned.take_if(|(ns, _)| *ns > end);
         }
         // Concurrent operations may precede the base in the trace.
         let mut called = trace.iter().enumerate().filter(|(_, entry)| entry.called == from);
-        let (at, base) = called.find_map(|(at, entry)| Some((at, as_left(entry)?)))?;
-        let left = Left::behind::<KeyModel>(&trace, at, base);
-        if left.has_none::<KeyModel>(limits) {
-            return core_behind(&near, &places, &left, limits);
+        let (at, base) = called.find_map(|(at, entry)| Some((at, as_blind_write(entry)?)))?;
+        let suffix = Suffix::from_base::<KeyModel>(&trace, at, base);
+        if suffix.fails::<KeyModel>(limits) {
+            return core_of_suffix(&near, &positions, &suffix, limits);
         }
         back *= 4;
     }
 }
 
 /// Finds a core from which no whole value can be removed.
-fn small_core(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
-    let mut core = smallest_core(&KeyModel::default(), trace, limits)?;
+fn small_core(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Counterexample> {
+    let mut core = minimize(&KeyModel::default(), trace, limits)?;
     while let Some(smaller) = without_values(&core, trace, limits) {
         core = smaller;
     }
@@ -278,7 +284,7 @@ fn small_core(trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
 }
 
 /// Removes whole values from a core and minimizes it again. Returns `None` if all are needed.
-fn without_values(core: &Core, trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Core> {
+fn without_values(core: &Counterexample, trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Counterexample> {
     let entries = core.trace::<KeyModel>(trace);
     let seen = entries.iter().map(|entry| (&entry.op, entry.returned.as_ref().map(|(_, answer)| answer)));
     let groups = Groups::of(seen).filter(|groups| groups.count > 1)?;
@@ -286,16 +292,16 @@ fn without_values(core: &Core, trace: &[KeyEntry], limits: &Limits<'_>) -> Optio
         groups.kept(kept).into_iter().map(|at| entries[at].clone()).collect()
     };
     let initial = KeyModel::default();
-    let has_none = |trace: &[KeyEntry]| {
+    let fails = |trace: &[KeyEntry]| {
         matches!(linear::decide(&initial, trace, limits).0, linear::Decision::NoOrder(_))
     };
-    let kept = fewest(groups.count, |kept| has_none(&of(kept)));
+    let kept = minimize_set(groups.count, |kept| fails(&of(kept)));
     if kept.len() == groups.count {
         return None;
     }
-    let smaller = smallest_core(&initial, &of(&kept), limits)?;
+    let smaller = minimize(&initial, &of(&kept), limits)?;
     let back = groups.kept(&kept);
     let whole: Vec<usize> = core.answered.iter().chain(&core.open).copied().collect();
-    let places = |entries: Vec<usize>| entries.into_iter().map(|entry| whole[back[entry]]).collect();
-    Some(Core { answered: places(smaller.answered), open: places(smaller.open) })
+    let positions = |entries: Vec<usize>| entries.into_iter().map(|entry| whole[back[entry]]).collect();
+    Some(Counterexample { answered: positions(smaller.answered), open: positions(smaller.open) })
 }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::check::witness::KeyEntry;
-use crate::linear::{self, Core, Entry, Limits, Model};
+use crate::linear::{self, Counterexample, Entry, Limits, Model};
 use crate::operation::{Answer, Call, Operation, Outcome, Value};
 
 /// The number of reductions tried per key. Each costs one check.
@@ -33,27 +33,27 @@ pub(crate) struct Groups {
 impl Groups {
     /// Groups the operations by the values that they see or leave.
     pub(crate) fn of<'a>(all: impl Iterator<Item = (&'a Call, Option<&'a Answer>)>) -> Option<Groups> {
-        let mut joined = Joined::default();
-        let mut about: Vec<Option<usize>> = Vec::new();
+        let mut sets = UnionFind::default();
+        let mut values: Vec<Option<usize>> = Vec::new();
         for (call, answer) in all {
-            about.push(match (call, answer) {
+            values.push(match (call, answer) {
                 (Call::Append(_) | Call::Txn(_), _) => return None,
-                (Call::Read, Some(Answer::Value(value))) => Some(joined.place(value.as_ref())),
-                (Call::Cas { .. }, Some(Answer::CasFailed(Some(found)))) => Some(joined.place(Some(found))),
-                (Call::Cas { .. }, Some(Answer::CasFailedAbsent)) => Some(joined.place(None)),
-                (Call::Write(value), _) => Some(joined.place(Some(value))),
-                (Call::Delete, _) => Some(joined.place(None)),
+                (Call::Read, Some(Answer::Value(value))) => Some(sets.position(value.as_ref())),
+                (Call::Cas { .. }, Some(Answer::CasFailed(Some(found)))) => Some(sets.position(Some(found))),
+                (Call::Cas { .. }, Some(Answer::CasFailedAbsent)) => Some(sets.position(None)),
+                (Call::Write(value), _) => Some(sets.position(Some(value))),
+                (Call::Delete, _) => Some(sets.position(None)),
                 (Call::Cas { .. }, Some(Answer::CasFailed(None))) | (Call::Read, _) => None,
-                (Call::Cas { expected, new }, _) => Some(joined.join(expected.as_ref(), new)),
+                (Call::Cas { expected, new }, _) => Some(sets.join(expected.as_ref(), new)),
             });
         }
         let mut names: BTreeMap<usize, usize> = BTreeMap::new();
-        let mut group = |place: usize| {
-            let root = joined.root(place);
+        let mut group = |position: usize| {
+            let root = sets.root(position);
             let next = names.len();
             *names.entry(root).or_insert(next)
         };
-        let of: Vec<Option<usize>> = about.into_iter().map(|place| place.map(&mut group)).collect();
+        let of: Vec<Option<usize>> = values.into_iter().map(|position| position.map(&mut group)).collect();
         Some(Groups { count: names.len(), of })
     }
 
@@ -68,19 +68,19 @@ impl Groups {
 }
 
 /// The suffix of a trace that starts at a base operation.
-pub(crate) struct Left {
+pub(crate) struct Suffix {
     pub(crate) entries: Vec<KeyEntry>,
     /// The positions of the entries in the whole trace.
-    pub(crate) places: Vec<usize>,
+    pub(crate) positions: Vec<usize>,
 }
 
-impl Left {
-    /// Returns the suffix that starts at `place`, whose entry is replaced by the blind write `base`.
-    pub(crate) fn behind<M: Model<Op = Call, Ret = Answer>>(
+impl Suffix {
+    /// Returns the suffix that starts at `position`, whose entry is replaced by the blind write `base`.
+    pub(crate) fn from_base<M: Model<Op = Call, Ret = Answer>>(
         trace: &[KeyEntry],
-        place: usize,
+        position: usize,
         base: KeyEntry,
-    ) -> Left {
+    ) -> Suffix {
         let called = base.called;
         let returned = base.returned.as_ref().map_or(u64::MAX, |(ns, _)| *ns);
         let open = |entry: &KeyEntry| Some(Entry { returned: None, ..entry.clone() });
@@ -96,14 +96,14 @@ impl Left {
             }
             Some(_) => Some(entry.clone()),
         };
-        let others = trace.iter().enumerate().filter(|(at, _)| *at != place);
+        let others = trace.iter().enumerate().filter(|(at, _)| *at != position);
         let others = others.filter_map(|(at, entry)| Some((at, count(entry)?)));
-        let (places, entries) = std::iter::once((place, base)).chain(others).unzip();
-        Left { entries, places }
+        let (positions, entries) = std::iter::once((position, base)).chain(others).unzip();
+        Suffix { entries, positions }
     }
 
     /// Puts the base first in a core, as a completed operation, because it shows the starting state.
-    pub(crate) fn with_first(mut core: Core) -> Core {
+    pub(crate) fn with_base_first(mut core: Counterexample) -> Counterexample {
         core.answered.retain(|&at| at != 0);
         core.open.retain(|&at| at != 0);
         core.answered.insert(0, 0);
@@ -111,13 +111,13 @@ impl Left {
     }
 
     /// Whether the suffix is found non-linearizable within the limits.
-    pub(crate) fn has_none<M: Model<Op = Call, Ret = Answer> + Default>(&self, limits: &Limits<'_>) -> bool {
+    pub(crate) fn fails<M: Model<Op = Call, Ret = Answer> + Default>(&self, limits: &Limits<'_>) -> bool {
         matches!(linear::decide(&M::default(), &self.entries, limits).0, linear::Decision::NoOrder(_))
     }
 }
 
 /// Returns the state of the key after a completed operation, if its result reveals it.
-pub(crate) fn left_there<'a>(call: &'a Call, answer: &'a Answer) -> Option<Option<&'a Value>> {
+pub(crate) fn revealed_state<'a>(call: &'a Call, answer: &'a Answer) -> Option<Option<&'a Value>> {
     match (call, answer) {
         (Call::Write(value), _) | (Call::Cas { new: value, .. }, Answer::CasDone) => Some(Some(value)),
         (Call::Read, Answer::Value(value)) => Some(value.as_ref()),
@@ -128,30 +128,30 @@ pub(crate) fn left_there<'a>(call: &'a Call, answer: &'a Answer) -> Option<Optio
 }
 
 /// Converts an operation to a write or delete of the state that it reveals.
-pub(crate) fn as_left(entry: &KeyEntry) -> Option<KeyEntry> {
+pub(crate) fn as_blind_write(entry: &KeyEntry) -> Option<KeyEntry> {
     let (ns, answer) = entry.returned.as_ref()?;
-    let left = left_there(&entry.op, answer)?;
-    let op = left.map_or(Call::Delete, |value| Call::Write(value.clone()));
+    let state = revealed_state(&entry.op, answer)?;
+    let op = state.map_or(Call::Delete, |value| Call::Write(value.clone()));
     Some(Entry { op, called: entry.called, returned: Some((*ns, Answer::Done)) })
 }
 
 /// Returns the non-linearizable suffix with the latest base, if any. `bases` pairs positions with blind
 /// writes.
-pub(crate) fn behind_the_last<M: Model<Op = Call, Ret = Answer> + Default>(
+pub(crate) fn shortest_failing_suffix<M: Model<Op = Call, Ret = Answer> + Default>(
     trace: &[KeyEntry],
     mut bases: Vec<(usize, KeyEntry)>,
     limits: &Limits<'_>,
-) -> Option<Left> {
+) -> Option<Suffix> {
     bases.sort_by_key(|(_, base)| base.called);
     // A shorter suffix is less likely to contain the violation, so bisection finds nearly the last.
     let (mut low, mut high) = (0, bases.len());
     let mut best = None;
     while low < high {
         let middle = usize::midpoint(low, high);
-        let (place, base) = bases[middle].clone();
-        let left = Left::behind::<M>(trace, place, base);
-        if left.has_none::<M>(limits) {
-            best = Some(left);
+        let (position, base) = bases[middle].clone();
+        let suffix = Suffix::from_base::<M>(trace, position, base);
+        if suffix.fails::<M>(limits) {
+            best = Some(suffix);
             low = middle + 1;
         } else {
             high = middle;
@@ -162,39 +162,39 @@ pub(crate) fn behind_the_last<M: Model<Op = Call, Ret = Answer> + Default>(
 
 /// A union-find structure over values.
 #[derive(Default)]
-struct Joined<'a> {
-    places: HashMap<Option<&'a Value>, usize>,
+struct UnionFind<'a> {
+    positions: HashMap<Option<&'a Value>, usize>,
     parents: Vec<usize>,
 }
 
-impl<'a> Joined<'a> {
-    fn place(&mut self, value: Option<&'a Value>) -> usize {
+impl<'a> UnionFind<'a> {
+    fn position(&mut self, value: Option<&'a Value>) -> usize {
         let parents = &mut self.parents;
-        *self.places.entry(value).or_insert_with(|| {
+        *self.positions.entry(value).or_insert_with(|| {
             parents.push(parents.len());
             parents.len() - 1
         })
     }
 
     fn join(&mut self, one: Option<&'a Value>, other: &'a Value) -> usize {
-        let (one, other) = (self.place(one), self.place(Some(other)));
+        let (one, other) = (self.position(one), self.position(Some(other)));
         let (one, other) = (self.root(one), self.root(other));
         self.parents[one] = other;
         other
     }
 
-    fn root(&mut self, mut place: usize) -> usize {
-        while self.parents[place] != place {
+    fn root(&mut self, mut position: usize) -> usize {
+        while self.parents[position] != position {
             // Path halving.
-            self.parents[place] = self.parents[self.parents[place]];
-            place = self.parents[place];
+            self.parents[position] = self.parents[self.parents[position]];
+            position = self.parents[position];
         }
-        place
+        position
     }
 }
 
 /// Removes as many of `count` parts as possible while `fails` holds, and returns the rest (delta debugging).
-pub(crate) fn fewest(count: usize, mut fails: impl FnMut(&BTreeSet<usize>) -> bool) -> BTreeSet<usize> {
+pub(crate) fn minimize_set(count: usize, mut fails: impl FnMut(&BTreeSet<usize>) -> bool) -> BTreeSet<usize> {
     let mut kept: BTreeSet<usize> = (0..count).collect();
     let mut size = count.div_ceil(2);
     let mut trials = 0;
@@ -232,19 +232,21 @@ impl<'a> Words<'a> {
             Call::Append(word) => word.chars().last(),
             Call::Read | Call::Write(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => None,
         });
-        let mark = first.filter(|mark| [',', ' '].contains(mark))?;
+        let separator = first.filter(|separator| [',', ' '].contains(separator))?;
         let mut all = Words { operations: operations.to_vec(), words: Vec::new(), of: Vec::new() };
-        let mut places: HashMap<&str, usize> = HashMap::new();
+        let mut positions: HashMap<&str, usize> = HashMap::new();
         let mut total = 0;
         for operation in operations {
             let text: &'a str = match (&operation.call, operation.answer()) {
-                (Call::Append(word), _) if word.len() > 1 && word.find(mark) == Some(word.len() - 1) => word,
+                (Call::Append(word), _) if word.len() > 1 && word.find(separator) == Some(word.len() - 1) => {
+                    word
+                }
                 (Call::Read, Some(Answer::Value(Some(value)))) => value,
                 (Call::Read, _) => "",
                 _ => return None,
             };
-            let words = text.split_inclusive(mark).map(|word| {
-                *places.entry(word).or_insert_with(|| {
+            let words = text.split_inclusive(separator).map(|word| {
+                *positions.entry(word).or_insert_with(|| {
                     all.words.push(word);
                     all.words.len() - 1
                 })
@@ -271,13 +273,13 @@ impl<'a> Words<'a> {
 
     /// The operations as if only these words had ever been appended.
     pub(crate) fn only(&self, kept: &BTreeSet<usize>) -> Vec<Operation> {
-        let mut left = Vec::new();
+        let mut reduced = Vec::new();
         for (operation, words) in self.operations.iter().zip(&self.of) {
             let value: String =
                 words.iter().filter(|word| kept.contains(word)).map(|&word| self.words[word]).collect();
-            left.extend(erased(operation, value));
+            reduced.extend(erased(operation, value));
         }
-        left
+        reduced
     }
 }
 
@@ -295,13 +297,13 @@ fn erased(operation: &Operation, value: String) -> Option<Operation> {
 
 /// Like [`Words::only`], for one operation and the words of a certificate.
 pub(crate) fn only_words(operation: &Operation, kept: &[Value]) -> Option<Operation> {
-    let mark = kept.first().and_then(|word| word.chars().last()).unwrap_or(',');
+    let separator = kept.first().and_then(|word| word.chars().last()).unwrap_or(',');
     let text: &str = match (&operation.call, operation.answer()) {
         (Call::Append(word), _) => word,
         (_, Some(Answer::Value(Some(value)))) => value,
         _ => "",
     };
-    let pieces = text.split_inclusive(mark);
+    let pieces = text.split_inclusive(separator);
     let value = pieces.filter(|piece| kept.iter().any(|word| word.as_str() == *piece)).collect();
     erased(operation, value)
 }

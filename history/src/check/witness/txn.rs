@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::witness::reduce::{Left, behind_the_last};
+use crate::check::witness::reduce::{Suffix, shortest_failing_suffix};
 use crate::check::witness::{Certificate, KeyEntry};
-use crate::linear::{Entry, Limits, smallest_core};
-use crate::models::tagged::{TxnModel, after, as_left, without_versions};
+use crate::linear::{Entry, Limits, minimize};
+use crate::models::tagged::{TxnModel, after, as_blind_write, without_versions};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// The largest history that is searched for a core without a base.
@@ -19,14 +19,14 @@ pub(crate) fn core_of_txns(operations: &[&Operation], limits: &Limits<'_>) -> Ce
         operations.iter().copied().filter(|operation| !operation.is_failed()).collect();
     let entries: Option<Vec<KeyEntry>> = counted.iter().map(|operation| entry_of(operation)).collect();
     let Some(trace) = entries else { return Certificate::None };
-    if let Some(certificate) = core_behind(&counted, &trace, limits) {
+    if let Some(certificate) = core_of_suffix(&counted, &trace, limits) {
         return certificate;
     }
     if trace.len() > OPERATIONS_MAX {
         return Certificate::None;
     }
-    let ids = |places: Vec<usize>| places.into_iter().map(|at| counted[at].id).collect();
-    smallest_core(&TxnModel::default(), &trace, limits)
+    let ids = |positions: Vec<usize>| positions.into_iter().map(|at| counted[at].id).collect();
+    minimize(&TxnModel::default(), &trace, limits)
         .map_or(Certificate::None, |core| Certificate::Core(ids(core.answered), ids(core.open)))
 }
 
@@ -37,28 +37,28 @@ pub(crate) fn entry_of(operation: &Operation) -> Option<KeyEntry> {
 }
 
 /// Converts a transaction to a blind write of the state that it reveals.
-pub(crate) fn txn_as_left(operation: &Operation) -> Option<KeyEntry> {
+pub(crate) fn txn_as_blind_write(operation: &Operation) -> Option<KeyEntry> {
     let (Call::Txn(txn), Some(Answer::Txn(ret))) = (&operation.call, operation.answer()) else { return None };
-    let (op, answer) = as_left(&after(txn, ret));
+    let (op, answer) = as_blind_write(&after(txn, ret));
     Some(Entry { op, called: operation.invoked_ns, returned: Some((operation.answered_ns()?, answer)) })
 }
 
 /// Finds a core in the shortest non-linearizable suffix, if there is one.
-fn core_behind(operations: &[&Operation], trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Certificate> {
+fn core_of_suffix(operations: &[&Operation], trace: &[KeyEntry], limits: &Limits<'_>) -> Option<Certificate> {
     let keys: BTreeSet<&Value> = trace.iter().flat_map(|entry| keys_of(&entry.op)).collect();
-    let tells_all = |at: &usize| match (&operations[*at].call, operations[*at].answer()) {
+    let reveals_all_keys = |at: &usize| match (&operations[*at].call, operations[*at].answer()) {
         (Call::Txn(txn), Some(Answer::Txn(ret))) => {
-            let left = after(txn, ret);
-            keys.iter().all(|&key| left.contains_key(key))
+            let state = after(txn, ret);
+            keys.iter().all(|&key| state.contains_key(key))
         }
         (_, _) => false,
     };
-    let base = |at: usize| Some((at, txn_as_left(operations[at])?));
-    let bases = (0..trace.len()).filter(tells_all).filter_map(base).collect();
-    let left = behind_the_last::<TxnModel>(trace, bases, limits)?;
-    let core = Left::with_first(smallest_core(&TxnModel::default(), &left.entries, limits)?);
-    let id = |at: usize| operations[left.places[at]].id;
-    let ids = |few: Vec<usize>| few.into_iter().map(id).collect();
+    let base = |at: usize| Some((at, txn_as_blind_write(operations[at])?));
+    let bases = (0..trace.len()).filter(reveals_all_keys).filter_map(base).collect();
+    let suffix = shortest_failing_suffix::<TxnModel>(trace, bases, limits)?;
+    let core = Suffix::with_base_first(minimize(&TxnModel::default(), &suffix.entries, limits)?);
+    let id = |at: usize| operations[suffix.positions[at]].id;
+    let ids = |subset: Vec<usize>| subset.into_iter().map(id).collect();
     Some(Certificate::CoreBehind(id(0), ids(core.answered), ids(core.open)))
 }
 

@@ -1,22 +1,22 @@
-//! The compact form of our own histories: frames of records, each with its length and checksums, so that a file can be
-//! appended to, cut by a crash, and read without being held in memory.
+//! The binary history format: frames of records, each with a length and checksums. A file can be appended to,
+//! survives truncation by a crash, and can be read as a stream.
 //!
 //! ```text
 //! file   magic (8 bytes) version (u32), then frames; the first frame is the header, in JSON
-//! frame  length of the payload (u32) │ CRC-32 of these four bytes (u32) │ CRC-32 of the payload (u32) │ payload
-//! payload of a frame of records: one record after the other
-//! record tag, then numbers as varints (7 bits a byte, low first) and texts (length, bytes)
+//! frame  payload length (u32) │ CRC-32 of the length (u32) │ CRC-32 of the payload (u32) │ payload
+//! payload of a frame of records: the records, concatenated
+//! record tag, then numbers as varints (7 bits per byte, low bits first) and strings (length, bytes)
 //!        0 invoke  op± time± client key call
 //!        1 ok      op± time± node answer claims      2 failed / 3 unknown  op± time± node reason
 //!        4 fault   time± process what value
 //! ```
 //!
-//! All fixed numbers are little-endian. `op±` and `time±` are differences to the record before, zigzag, from 0 at the head of
-//! each frame. Keys and nodes are numbers of texts that the frame has named before, plus one; 0 names a new one. So each frame
-//! can be read alone.
+//! Fixed-width integers are little-endian. `op±` and `time±` are zigzag-encoded deltas from the previous
+//! record, starting from 0 in each frame. A key or node is a 1-based index into the frame's name table, or 0
+//! followed by a new name. Each frame can thus be decoded independently.
 //!
-//! A frame that is cut, or zeros, at the end of the file is what a crash leaves: a warning, and the rest is read. Any
-//! other damage is an error that names the byte.
+//! A crash can leave a truncated frame or zeros at the end of the file. That is a warning, and the earlier
+//! frames are read. Any other corruption is an error with a byte offset.
 
 mod pack;
 pub(crate) mod write;
@@ -30,57 +30,53 @@ use crate::formats::jsonl::Header;
 use crate::formats::record::Record;
 use crate::formats::source::Source;
 
-/// The first bytes: not text, and not survived by anything that changes line ends.
+/// The magic bytes. They are not valid text, and any conversion of line endings corrupts them.
 pub const MAGIC: [u8; 8] = *b"\x89OHB\r\n\x1a\n";
 
 /// The version that is written. Version 1, which has no transactions, is read as well.
 pub const BINARY_VERSION: u32 = 2;
 
-/// Length of magic and version.
+/// The length of the magic bytes and the version.
 pub(crate) const HEAD_BYTES: usize = 12;
 
-/// Length and two checksums.
+/// The size of a frame header: the length and two checksums.
 pub(crate) const FRAME_HEAD_BYTES: usize = 12;
 
-/// The longest payload: that of a full frame and one value of any length that our lines may have.
+/// The largest payload: a full frame plus one value as long as the longest JSON line.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = crate::formats::jsonl::LINE_BYTES_MAX + (1 << 20);
 
-const HINT: &str = "restore the file; what stands before this byte can be read if you cut it there";
+const HINT: &str = "restore the file, or truncate it at this byte to read the records before it";
 
-/// What the next bytes hold.
+/// The result of reading a frame.
 pub(crate) enum Frame {
     /// A payload.
     Whole(Vec<u8>),
-    /// Nothing: the file ends here.
+    /// The end of the file.
     End,
-    /// What a crash leaves at the end: so many bytes.
+    /// A torn tail of this many bytes, left by a crash.
     Torn(u64),
 }
 
 /// Reads frames.
 pub(crate) struct Frames<R> {
     inner: BufReader<R>,
-    /// Where the next frame begins.
+    /// The offset of the next frame.
     pub(crate) offset: u64,
 }
 
 impl<R: Read> Frames<R> {
-    /// Reads magic and version.
+    /// Reads and validates the magic bytes and the version.
     pub(crate) fn new(inner: R) -> Result<Self, ParseError> {
         let mut inner = BufReader::new(inner);
         let mut head = [0; HEAD_BYTES];
         let length = read_up_to(&mut inner, &mut head)?;
         if length < head.len() || head[..8] != MAGIC {
-            return Err(ParseError::at(
-                Place::Byte(0),
-                "no binary history: its first bytes are others",
-                HINT,
-            ));
+            return Err(ParseError::at(Place::Byte(0), "not a binary history: wrong magic bytes", HINT));
         }
         let version = u32::from_le_bytes([head[8], head[9], head[10], head[11]]);
         if !(1..=BINARY_VERSION).contains(&version) {
             let detail = format!("binary history format {version}, this build reads 1 to {BINARY_VERSION}");
-            return Err(ParseError::at(Place::Byte(8), detail, "use the ordeal that wrote it"));
+            return Err(ParseError::at(Place::Byte(8), detail, "use the version of ordeal that wrote it"));
         }
         Ok(Frames { inner, offset: HEAD_BYTES as u64 })
     }
@@ -98,7 +94,7 @@ impl<R: Read> Frames<R> {
         let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let wrong = |detail: &str| Err(ParseError::at(Place::Byte(start), detail, HINT));
         if word(4) != crc32fast::hash(&head[..4]) {
-            // The room was made, but the bytes never came.
+            // The file may have been extended without the data reaching the disk.
             return match self.zeros_to_the_end()? {
                 Some(more) if head == [0; FRAME_HEAD_BYTES] => Ok(Frame::Torn(length as u64 + more)),
                 Some(_) | None => wrong("the length of a frame is damaged"),
@@ -106,7 +102,7 @@ impl<R: Read> Frames<R> {
         }
         let payload_length = word(0) as usize;
         if payload_length > PAYLOAD_BYTES_MAX {
-            return wrong("a frame that is longer than any that is written");
+            return wrong("a frame exceeds the maximum length");
         }
         let mut payload = Vec::new();
         let wanted = payload_length as u64;
@@ -115,7 +111,8 @@ impl<R: Read> Frames<R> {
             return Ok(Frame::Torn((FRAME_HEAD_BYTES + payload.len()) as u64));
         }
         if crc32fast::hash(&payload) != word(8) {
-            // Pages of the last frame that never came read as zeros; anything behind it was written after it was whole.
+            // Unwritten pages of the last frame read as zeros. If any data follows, the frame was once
+            // complete.
             return match self.zeros_to_the_end()? {
                 Some(more) if payload.last() == Some(&0) || payload.is_empty() => {
                     Ok(Frame::Torn((FRAME_HEAD_BYTES + payload.len()) as u64 + more))
@@ -127,7 +124,7 @@ impl<R: Read> Frames<R> {
         Ok(Frame::Whole(payload))
     }
 
-    /// Whether nothing but zeros follows, and how many.
+    /// Returns the number of remaining bytes if they are all zero.
     fn zeros_to_the_end(&mut self) -> Result<Option<u64>, ParseError> {
         let mut page = [0; 4096];
         let mut count = 0;
@@ -176,7 +173,7 @@ impl<R: Read> Binary<R> {
         let header = match frames.next()? {
             Frame::Whole(payload) => header_of(&payload)?,
             Frame::End | Frame::Torn(_) => {
-                let detail = "the file ends before its header is whole";
+                let detail = "the file ends before its header is complete";
                 return Err(ParseError::at(
                     Place::Byte(HEAD_BYTES as u64),
                     detail,
@@ -200,7 +197,7 @@ impl<R: Read> Binary<R> {
 
 fn header_of(payload: &[u8]) -> Result<Header, ParseError> {
     serde_json::from_slice(payload).map_err(|error| {
-        ParseError::at(Place::Byte(HEAD_BYTES as u64), format!("the header of the history: {error}"), HINT)
+        ParseError::at(Place::Byte(HEAD_BYTES as u64), format!("invalid history header: {error}"), HINT)
     })
 }
 
@@ -216,7 +213,7 @@ impl<R: Read> Source for Binary<R> {
                 Frame::Torn(bytes) => {
                     self.is_torn = true;
                     self.warnings.push(format!(
-                        "byte {}: the last records are torn ({bytes} bytes), the history before them is read",
+                        "byte {}: the last records are torn ({bytes} bytes) and were ignored",
                         self.frame_start
                     ));
                 }
@@ -249,5 +246,5 @@ impl<R: Read> Source for Binary<R> {
     }
 }
 
-/// A text that a frame names often.
-pub(crate) type Named = Arc<str>;
+/// An entry of a frame's name table.
+pub(crate) type Name = Arc<str>;

@@ -1,4 +1,4 @@
-//! The records of a frame as bytes, and back. See [`crate::formats::binary`].
+//! Encodes and decodes the records of a frame. See [`crate::formats::binary`].
 
 mod txn;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHasher;
 
-use crate::formats::binary::Named;
+use crate::formats::binary::Name;
 use crate::formats::record::{FaultNote, Record};
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value, Version, Versions};
 
@@ -18,14 +18,14 @@ const FAILED: u8 = 2;
 const UNKNOWN: u8 = 3;
 const FAULT: u8 = 4;
 
-/// Texts that one frame names: more than a full frame can hold.
+/// The size limit of the name table, which is more than a full frame can hold.
 const NAMES_MAX: usize = 1 << 16;
 
 /// Writes the records of one frame.
 #[derive(Debug, Default)]
 pub(crate) struct Packer {
     pub(crate) bytes: Vec<u8>,
-    names: HashMap<Named, u64>,
+    names: HashMap<Name, u64>,
     op: u64,
     time_ns: u64,
 }
@@ -177,7 +177,7 @@ impl Packer {
     }
 }
 
-/// A difference as a number that is small where the difference is, of either sign.
+/// Encodes a signed delta so that small magnitudes become small numbers.
 fn zigzag(difference: u64) -> u64 {
     (difference << 1) ^ 0u64.wrapping_sub(difference >> 63)
 }
@@ -186,10 +186,10 @@ fn unzigzag(number: u64) -> u64 {
     (number >> 1) ^ 0u64.wrapping_sub(number & 1)
 }
 
-/// Reads the records of frames. Any bytes give a record or an error.
+/// Decodes the records of frames. Arbitrary input yields a record or an error, never a panic.
 #[derive(Debug, Default)]
 pub(crate) struct Unpacker {
-    names: Vec<Named>,
+    names: Vec<Name>,
     recent: Recent,
     op: u64,
     time_ns: u64,
@@ -198,13 +198,13 @@ pub(crate) struct Unpacker {
 type Unpacked<T> = Result<T, String>;
 
 impl Unpacker {
-    /// What the frame before has named is not named in this one.
+    /// Resets the name table and the deltas, which are local to a frame.
     pub(crate) fn begin_frame(&mut self) {
         self.names.clear();
         (self.op, self.time_ns) = (0, 0);
     }
 
-    /// Takes a record from the front of the bytes.
+    /// Decodes a record and advances `bytes` past it.
     pub(crate) fn record(&mut self, bytes: &mut &[u8]) -> Unpacked<Record> {
         match byte(bytes)? {
             INVOKE => {
@@ -249,17 +249,17 @@ impl Unpacker {
         Ok(self.time_ns)
     }
 
-    fn name(&mut self, bytes: &mut &[u8]) -> Unpacked<Named> {
+    fn name(&mut self, bytes: &mut &[u8]) -> Unpacked<Name> {
         let number = number(bytes)?;
         if number == 0 {
-            let name: Named = self.recent.share(text(bytes)?);
+            let name: Name = self.recent.share(text(bytes)?);
             if self.names.len() < NAMES_MAX {
                 self.names.push(Arc::clone(&name));
             }
             return Ok(name);
         }
         let known = usize::try_from(number - 1).ok().and_then(|at| self.names.get(at));
-        known.cloned().ok_or_else(|| format!("name {number} was not named before"))
+        known.cloned().ok_or_else(|| format!("undefined name index {number}"))
     }
 
     fn value(&mut self, bytes: &mut &[u8]) -> Unpacked<Value> {
@@ -299,17 +299,17 @@ impl Unpacker {
     }
 }
 
-/// Texts that were read a short time ago: whoever reads a value mostly sees one that was just written, and then both share it. A
-/// text has one place; what is there already is forgotten.
+/// A direct-mapped cache of recently decoded strings. A read usually returns a value that was just written,
+/// and the two then share one allocation.
 #[derive(Debug)]
 struct Recent {
     texts: Vec<Arc<str>>,
 }
 
-/// Places: 64 KiB of them, which stay in the cache beside the texts.
+/// The number of slots. They take 64 KiB, and so stay in the CPU cache with their strings.
 const RECENT: usize = 4096;
 
-/// Longer texts are not compared.
+/// Longer strings are not cached.
 const RECENT_BYTES_MAX: usize = 64;
 
 impl Default for Recent {
@@ -325,8 +325,9 @@ impl Recent {
         }
         let mut hasher = FxHasher::default();
         hasher.write(text.as_bytes());
-        let place = usize::try_from(hasher.finish() % RECENT as u64).expect("a place in a small table");
-        let known = &mut self.texts[place];
+        let slot =
+            usize::try_from(hasher.finish() % RECENT as u64).expect("the index is below the table size");
+        let known = &mut self.texts[slot];
         if **known != *text {
             *known = Arc::from(text);
         }
@@ -335,11 +336,11 @@ impl Recent {
 }
 
 fn unknown(what: &str, found: u8) -> String {
-    format!("{found} is no kind of {what}")
+    format!("invalid {what} tag {found}")
 }
 
 fn byte(bytes: &mut &[u8]) -> Unpacked<u8> {
-    let (first, rest) = bytes.split_first().ok_or("the frame ends inside of a record")?;
+    let (first, rest) = bytes.split_first().ok_or("the frame ends inside a record")?;
     *bytes = rest;
     Ok(*first)
 }
@@ -357,15 +358,15 @@ fn number(bytes: &mut &[u8]) -> Unpacked<u64> {
             return Ok(number);
         }
     }
-    Err("a number of more than 64 bits".to_owned())
+    Err("a number exceeds 64 bits".to_owned())
 }
 
 fn text<'a>(bytes: &mut &'a [u8]) -> Unpacked<&'a str> {
     let length = number(bytes)?;
     let length = usize::try_from(length).ok().filter(|&length| length <= bytes.len());
-    let (text, rest) = bytes.split_at(length.ok_or("a text that is longer than its frame")?);
+    let (text, rest) = bytes.split_at(length.ok_or("a string is longer than its frame")?);
     *bytes = rest;
-    std::str::from_utf8(text).map_err(|_| "a text that is not UTF-8".to_owned())
+    std::str::from_utf8(text).map_err(|_| "a string is not valid UTF-8".to_owned())
 }
 
 fn claim(bytes: &mut &[u8]) -> Unpacked<Claim> {

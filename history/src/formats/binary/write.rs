@@ -1,4 +1,5 @@
-//! Writes the compact form, see [`crate::formats::binary`]: a frame at a time, so that whoever is killed leaves whole frames.
+//! Writes the [binary format](crate::formats::binary) a frame at a time, so that a killed process leaves
+//! complete frames.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -10,10 +11,11 @@ use crate::formats::error::{FormatError, ParseError, io_error};
 use crate::formats::jsonl::Header;
 use crate::formats::record::Record;
 
-/// A frame is written when it is this long: a crash costs at most so much, and its head is a thousandth of it.
+/// The size at which a frame is written. A crash loses at most this much, and the header adds under 0.1%.
 const FRAME_BYTES: usize = 16 << 10;
 
-/// Appends records to a file. After the first error nothing more is written, so that only the end can be torn.
+/// Appends records to a file. After the first error nothing more is written, so that only the end can be
+/// torn.
 #[derive(Debug)]
 pub struct BinaryWriter {
     path: PathBuf,
@@ -43,11 +45,11 @@ impl BinaryWriter {
     /// Opens a file for appending, and truncates a torn last frame.
     ///
     /// # Errors
-    /// [`FormatError`] where it cannot be opened, or is damaged anywhere but at its end.
+    /// [`FormatError`] if the file cannot be opened, or is corrupt anywhere but at its end.
     pub fn append(path: &Path) -> Result<Self, FormatError> {
         let open = OpenOptions::new().read(true).write(true).open(path);
         let mut file = open.map_err(|error| io_error(path, error))?;
-        let whole = whole_bytes(&file).map_err(|error| error.in_file(path))?;
+        let whole = valid_length(&file).map_err(|error| error.in_file(path))?;
         file.set_len(whole).map_err(|error| io_error(path, error))?;
         file.seek(SeekFrom::Start(whole)).map_err(|error| io_error(path, error))?;
         Ok(BinaryWriter::on(path, file))
@@ -57,7 +59,7 @@ impl BinaryWriter {
         BinaryWriter { path: path.to_owned(), file, packer: Packer::default(), has_failed: false }
     }
 
-    /// Adds a record, which is in the file at the latest after [`BinaryWriter::flush`].
+    /// Buffers a record. It is written by the next [`BinaryWriter::flush`] at the latest.
     ///
     /// # Errors
     /// [`FormatError::Io`].
@@ -77,7 +79,7 @@ impl BinaryWriter {
         }
         if packer.bytes.len() > PAYLOAD_BYTES_MAX {
             let detail =
-                format!("a record of {} bytes, at most {PAYLOAD_BYTES_MAX} can be read", packer.bytes.len());
+                format!("a record of {} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}", packer.bytes.len());
             self.has_failed = true;
             return Err(io_error(&self.path, io::Error::other(detail)));
         }
@@ -91,7 +93,7 @@ impl BinaryWriter {
     pub fn sync(&mut self) -> Result<(), FormatError> {
         self.flush()?;
         let result = self.file.sync_all();
-        self.note(result)
+        self.record_error(result)
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
@@ -99,10 +101,10 @@ impl BinaryWriter {
             return Err(io_error(&self.path, io::Error::other("an earlier write failed")));
         }
         let result = self.file.write_all(bytes);
-        self.note(result)
+        self.record_error(result)
     }
 
-    fn note(&mut self, result: io::Result<()>) -> Result<(), FormatError> {
+    fn record_error(&mut self, result: io::Result<()>) -> Result<(), FormatError> {
         self.has_failed |= result.is_err();
         result.map_err(|error| io_error(&self.path, error))
     }
@@ -118,18 +120,18 @@ fn frame(payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Up to where the file is whole.
-fn whole_bytes(file: &File) -> Result<u64, ParseError> {
+/// Returns the length of the file without its torn tail.
+fn valid_length(file: &File) -> Result<u64, ParseError> {
     let mut frames = Frames::new(file)?;
     loop {
         match frames.next()? {
             Frame::Whole(_) => {}
-            // Without its header a file says nothing.
+            // A file without a complete header is unusable.
             Frame::End | Frame::Torn(_) if frames.offset == HEAD_BYTES as u64 => {
                 let place = crate::formats::error::Place::Byte(HEAD_BYTES as u64);
                 return Err(ParseError::at(
                     place,
-                    "the file ends before its header is whole",
+                    "the file ends before its header is complete",
                     "remove the file",
                 ));
             }

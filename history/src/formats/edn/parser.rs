@@ -1,4 +1,5 @@
-//! Parses JSON, EDN and the rest of what Clojure prints (`#object[…]`, `#:ns{…}`, `#"regex"`, `#'var`, `#<…>`).
+//! Parses JSON, EDN and the rest of what Clojure prints (`#object[…]`, `#:ns{…}`, `#"regex"`, `#'var`,
+//! `#<…>`).
 //!
 //! Any input yields a form or an error with line and column, never a panic. Depth and size are bounded.
 
@@ -116,8 +117,8 @@ impl<'a> Parser<'a> {
         form
     }
 
-    /// Parses a map or record without building it: `field` gets each name and parses its value. Returns `false`
-    /// if the next form is of another kind.
+    /// Parses a map or record without building it: `field` gets each name and parses its value. Returns
+    /// `false` if the next form is of another kind.
     #[inline]
     pub(crate) fn fields(&mut self, mut field: impl FnMut(&[u8], &mut Self) -> Parsed<()>) -> Parsed<bool> {
         if self.peek()? == Some(b'#') && self.rest().get(1).is_some_and(u8::is_ascii_alphabetic) {
@@ -525,8 +526,9 @@ fn number(word: &str, syntax: Syntax) -> Option<Form> {
         let radix = radix.parse().ok().filter(|radix| (2..=36).contains(radix))?;
         return Some(integer(&u128::from_str_radix(digits, radix).ok()?.to_string()));
     }
-    if let Some((over, under)) = unsigned.split_once('/') {
-        return (is_digits(over) && is_digits(under)).then(|| Form::Number(format!("{sign}{unsigned}")));
+    if let Some((numerator, denominator)) = unsigned.split_once('/') {
+        return (is_digits(numerator) && is_digits(denominator))
+            .then(|| Form::Number(format!("{sign}{unsigned}")));
     }
     let exact = unsigned.strip_suffix('M');
     let value = exact.unwrap_or(unsigned).parse::<f64>().ok().filter(|value| value.is_sign_positive())?;

@@ -1,7 +1,7 @@
 //! Reads the top-level forms of a file in bounded memory.
 //!
-//! A file is a sequence of forms, or one vector or list that holds them. The parser works on a slice: when it gets
-//! close to the end of the buffer, the buffer is refilled and the form is parsed again.
+//! A file is a sequence of forms, or one vector or list that holds them. The parser works on a slice: when it
+//! gets close to the end of the buffer, the buffer is refilled and the form is parsed again.
 
 use std::io::Read;
 

@@ -13,7 +13,7 @@ pub enum Form {
     Nil,
     /// `true` or `false`.
     Bool(bool),
-    /// An integer of 64 bits.
+    /// A 64-bit integer.
     Int(i64),
     /// Any other number, in canonical spelling: a long integer, a decimal, a ratio.
     Number(String),
@@ -97,8 +97,9 @@ impl Form {
         self == other || self.to_value() == other.to_value()
     }
 
-    /// Returns the text that stands for the form in a history. A string stands for itself, and keeps its quotes only if
-    /// it could be taken for another form. All else is canonical EDN, so that equal forms have equal texts.
+    /// Returns the text that stands for the form in a history. A string stands for itself, and keeps its
+    /// quotes only if it could be taken for another form. All else is canonical EDN, so that equal forms have
+    /// equal texts.
     pub(crate) fn to_value(&self) -> String {
         match self {
             Form::Text(text) if !looks_like_a_form(text) || Form::of_value(text) == *self => text.clone(),
@@ -120,7 +121,7 @@ impl Form {
     }
 }
 
-/// A cheap test that spares plain words the parser.
+/// A cheap test that avoids running the parser on plain words.
 fn looks_like_a_form(text: &str) -> bool {
     match text.as_bytes().first() {
         Some(b'0'..=b'9' | b'-' | b'+' | b'"' | b':' | b'[' | b'(' | b'{' | b'#' | b'\\') => true,
@@ -167,7 +168,7 @@ fn write_char(f: &mut fmt::Formatter<'_>, char: char) -> fmt::Result {
     }
 }
 
-/// A string in quotes, as EDN and JSON both read it.
+/// Writes a quoted string that is valid in both EDN and JSON.
 fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_char('"')?;
     for char in text.chars() {
@@ -184,7 +185,8 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_char('"')
 }
 
-/// A form as JSON: keywords, symbols and characters become strings, lists and sets arrays.
+/// Displays a form as JSON. Keywords, symbols and characters become strings, and lists and sets become
+/// arrays.
 pub(crate) struct Json<'a>(pub(crate) &'a Form);
 
 impl fmt::Display for Json<'_> {

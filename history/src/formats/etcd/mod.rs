@@ -1,8 +1,9 @@
-//! The reports of etcd's robustness tests: a directory with `client-<id>/operations.json` for each client, or these
-//! files concatenated. Each is a stream of Porcupine operations: `{"ClientId", "Input", "Call", "Output", "Return"}`.
+//! The reports of etcd's robustness tests: a directory with `client-<id>/operations.json` for each client, or
+//! these files concatenated. Each is a stream of Porcupine operations:
+//! `{"ClientId", "Input", "Call", "Output", "Return"}`.
 //!
-//! Go omits zero values or not depending on the version, so a missing field is zero. An unknown request field that
-//! is set is an error, because the model would ignore it.
+//! Go omits zero values or not depending on the version, so a missing field is zero. An unknown request field
+//! that is set is an error, because the model would ignore it.
 
 pub(super) mod projection;
 
@@ -63,9 +64,9 @@ pub(super) fn unchecked_watches(directory: &Path) -> Option<String> {
 
 /// Presents a report as Jepsen entries with `:f :etcd`. At equal times, invocations come first.
 pub(super) fn lines(entries: Vec<Entry>) -> Vec<Line> {
-    let (mut lines, mut lanes) = (Vec::new(), Lanes::default());
+    let (mut lines, mut processes) = (Vec::new(), Processes::default());
     for entry in entries {
-        let process = Form::Int(lanes.assign(&entry).into());
+        let process = Form::Int(processes.assign(&entry).into());
         let line = Line { place: entry.place, process, f: Form::keyword("etcd"), ..Line::default() };
         let completion = match entry.error() {
             Some(error) => line.clone().with("error", Form::Text(error.to_owned())),
@@ -87,7 +88,7 @@ pub(super) fn lines(entries: Vec<Entry>) -> Vec<Line> {
     lines
 }
 
-/// Types an operation that [`lines`] produced.
+/// Decodes an operation that [`lines`] produced.
 pub(crate) fn decode(op: &Op) -> Result<(Request, Option<Response>), String> {
     let request = request(&op.argument)?;
     let response = op.ok().map(|output| response(&request, output)).transpose()?;
@@ -130,7 +131,7 @@ impl Entry {
         };
         let (client, call_ns, return_ns) = (unsigned("ClientId")?, unsigned("Call")?, unsigned("Return")?);
         if return_ns < call_ns {
-            return Err(format!("it returns at {return_ns} ns, before its call at {call_ns} ns"));
+            return Err(format!("the operation returns at {return_ns} ns, before its call at {call_ns} ns"));
         }
         if form.get("Output").is_nil() {
             return Err("the operation has no Output".to_owned());
@@ -148,22 +149,22 @@ impl Entry {
 
 /// Assigns process numbers such that each process has one pending operation at a time.
 #[derive(Default)]
-struct Lanes {
+struct Processes {
     /// For each client, its processes and the time until which each is busy.
     busy: BTreeMap<u64, Vec<(u32, u64)>>,
     count: u32,
 }
 
-impl Lanes {
+impl Processes {
     fn assign(&mut self, entry: &Entry) -> u32 {
-        let lanes = self.busy.entry(entry.client).or_default();
-        let at = lanes.iter().position(|(_, busy_ns)| *busy_ns < entry.call_ns).unwrap_or_else(|| {
-            lanes.push((self.count, 0));
+        let processes = self.busy.entry(entry.client).or_default();
+        let at = processes.iter().position(|(_, busy_ns)| *busy_ns < entry.call_ns).unwrap_or_else(|| {
+            processes.push((self.count, 0));
             self.count += 1;
-            lanes.len() - 1
+            processes.len() - 1
         });
-        lanes[at].1 = entry.return_ns;
-        lanes[at].0
+        processes[at].1 = entry.return_ns;
+        processes[at].0
     }
 }
 
@@ -217,7 +218,7 @@ fn each<T>(form: &Form, name: &str, read: impl Fn(&Form) -> Result<T, String>) -
 fn only<'a>(form: &'a Form, names: &[&str]) -> Result<&'a Form, String> {
     let Form::Map(fields) = form else { return Ok(form) };
     let unknown = fields.iter().find(|(name, _)| !name.name().is_some_and(|name| names.contains(&name)));
-    unknown.map_or(Ok(form), |(name, _)| Err(format!("the etcd model does not know the field {name}")))
+    unknown.map_or(Ok(form), |(name, _)| Err(format!("the etcd model does not support the field {name}")))
 }
 
 /// A report holds only the hash of a long value.

@@ -1,7 +1,7 @@
 //! Projects an etcd report onto reads, writes and deletes of single keys, for tools that know only registers.
 //!
-//! The projection drops revisions, guards, atomicity and ranges. If it is not linearizable, neither is the report,
-//! but the converse does not hold: its verdict is never `valid`.
+//! The projection drops revisions, guards, atomicity and ranges. If it is not linearizable, neither is the
+//! report, but the converse does not hold: its verdict is never `valid`.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,18 @@ use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Valu
 pub(crate) struct Projection {
     events: std::vec::IntoIter<Event>,
     /// The number of requests left out, by reason.
-    left_out: BTreeMap<&'static str, usize>,
+    skipped: BTreeMap<&'static str, usize>,
 }
 
 impl Projection {
     pub(crate) fn of(entries: &[Entry]) -> Result<Self, ParseError> {
-        let (mut events, mut left_out, mut lanes) = (Vec::new(), BTreeMap::new(), super::Lanes::default());
+        let (mut events, mut skipped, mut processes) =
+            (Vec::new(), BTreeMap::new(), super::Processes::default());
         for entry in entries {
-            let calls = project(entry, &mut |reason| *left_out.entry(reason).or_default() += 1);
+            let calls = project(entry, &mut |reason| *skipped.entry(reason).or_default() += 1);
             let hint = "convert to jepsen or elle without --model, which keeps the whole report";
             for (key, call, answer) in calls.map_err(|detail| ParseError::at(entry.place, detail, hint))? {
-                let (op, client) = (OpId(events.len() as u64 / 2), ClientId(lanes.assign(entry)));
+                let (op, client) = (OpId(events.len() as u64 / 2), ClientId(processes.assign(entry)));
                 let outcome = entry.error().map_or(Outcome::Ok(answer, Claim::default()), |error| {
                     Outcome::Unknown(error.to_owned())
                 });
@@ -37,7 +38,7 @@ impl Projection {
             Event::Invoke { time_ns, .. } => (*time_ns, 0),
             Event::Return { time_ns, .. } => (*time_ns, 1),
         });
-        Ok(Projection { events: events.into_iter(), left_out })
+        Ok(Projection { events: events.into_iter(), skipped })
     }
 }
 
@@ -51,7 +52,7 @@ impl Source for Projection {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.left_out
+        self.skipped
             .iter()
             .map(|(reason, count)| format!("{count} operations are left out: {reason}"))
             .collect()
@@ -65,13 +66,13 @@ impl Source for Projection {
 
 fn project(
     entry: &Entry,
-    leave_out: &mut impl FnMut(&'static str),
+    count_skipped: &mut impl FnMut(&'static str),
 ) -> Result<Vec<(Value, Call, Answer)>, String> {
     let request = super::request(&entry.input)?;
     let response = super::response(&request, &entry.output)?;
     let is_known = entry.error().is_none() && !response.is_partial;
     let mut skip = |reason| {
-        leave_out(reason);
+        count_skipped(reason);
         Ok(Vec::new())
     };
     let read = |key: &Value, result: &RangeResult| {

@@ -1,5 +1,5 @@
-//! That the three ways to search lose nothing between them: turns of one configuration, sweeps of one a level, so that a few
-//! operations are enough for every way to take over from every other; against all orders.
+//! Checks against brute force that switching strategies loses no linearization. Turns and beam widths of one
+//! configuration make every strategy take over from every other within a few operations.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -11,37 +11,38 @@ use super::*;
 use crate::linear::{Entry, all_orders, replay};
 use crate::models::{Register, RegisterOp, RegisterRet};
 
-/// So many histories: a few seconds in the build of the tests. `ORDEAL_HISTORIES` asks for more.
+/// The default number of histories, which takes a few seconds. `ORDEAL_HISTORIES` overrides it.
 const HISTORIES: u64 = 20_000;
 
 type RegisterTrace = Vec<Entry<RegisterOp<u8>, RegisterRet<u8>>>;
 
-fn op(random: &mut Pcg64) -> RegisterOp<u8> {
-    let value = |random: &mut Pcg64| random.random_range(0..3);
-    match random.random_range(0..4) {
+fn op(rng: &mut Pcg64) -> RegisterOp<u8> {
+    let value = |rng: &mut Pcg64| rng.random_range(0..3);
+    match rng.random_range(0..4) {
         0 | 1 => RegisterOp::Read,
-        2 => RegisterOp::Write(value(random)),
-        _ => RegisterOp::Cas(value(random), value(random)),
+        2 => RegisterOp::Write(value(rng)),
+        _ => RegisterOp::Cas(value(rng), value(rng)),
     }
 }
 
-/// A register with moments of effect drawn at random; many operations never return, and some answers are changed.
-fn history(random: &mut Pcg64) -> RegisterTrace {
-    let count = random.random_range(4..10);
+/// Generates a register history with random linearization points. Many operations never return, and some
+/// results are corrupted.
+fn history(rng: &mut Pcg64) -> RegisterTrace {
+    let count = rng.random_range(4..10);
     let mut drafts: Vec<(u64, u64, RegisterOp<u8>)> = (0..count)
         .map(|_| {
-            let called = random.random_range(0..20);
-            (called + random.random_range(0..10), called, op(random))
+            let called = rng.random_range(0..20);
+            (called + rng.random_range(0..10), called, op(rng))
         })
         .collect();
     drafts.sort_unstable_by_key(|&(effect, called, _)| (effect, called));
     let mut state = Register(0);
     let entries = drafts.into_iter().map(|(effect, called, op)| {
-        let ret = match (&op, random.random_range(0..10)) {
-            (RegisterOp::Read, 0..3) => RegisterRet::Value(random.random_range(0..3)),
+        let ret = match (&op, rng.random_range(0..10)) {
+            (RegisterOp::Read, 0..3) => RegisterRet::Value(rng.random_range(0..3)),
             (_, 3..6) => return Entry { op, called, returned: None },
             (..) => {
-                let next = state.step(&op, None).expect("it is a specification");
+                let next = state.step(&op, None).expect("every operation can take effect");
                 let ret = match op {
                     RegisterOp::Read => RegisterRet::Value(state.0),
                     RegisterOp::Cas(expected, _) if expected != state.0 => RegisterRet::Refused,
@@ -51,43 +52,45 @@ fn history(random: &mut Pcg64) -> RegisterTrace {
                 ret
             }
         };
-        Entry { op, called, returned: Some((effect + random.random_range(0..10), ret)) }
+        Entry { op, called, returned: Some((effect + rng.random_range(0..10), ret)) }
     });
     entries.collect()
 }
 
-/// What a search finds that only goes these ways.
-fn found_by(trace: &RegisterTrace, ways: &'static [Way], limits: &Limits<'_>) -> Decision {
+/// Decides a trace with only these strategies.
+fn found_by(trace: &RegisterTrace, strategies: &'static [Strategy], limits: &Limits<'_>) -> Decision {
     let (classes, members) = Classes::of(&Register(0), trace);
     let plan = Plan::new(&classes.all, &members);
     let mut states = States::new(&Register(0), trace);
-    Search::new(&plan, &mut states, limits, Turn::of(ways, 1)).go_on(u64::MAX).expect("it ends")
+    Search::new(&plan, &mut states, limits, Turn::of(strategies, 1))
+        .resume(u64::MAX)
+        .expect("the search terminates")
 }
 
-/// What two searches find that go on from one that was begun.
+/// Starts a single search and continues it as a pair.
 fn found_by_a_pair(trace: &RegisterTrace, limits: &Limits<'_>) -> Decision {
     let (classes, members) = Classes::of(&Register(0), trace);
     let plan = Plan::new(&classes.all, &members);
     let mut states = States::new(&Register(0), trace);
-    let mut search = Search::new(&plan, &mut states, limits, Turn::of(&Way::ALL, 1));
-    search.go_on(3).unwrap_or_else(|| decide_as_pair(search).0)
+    let mut search = Search::new(&plan, &mut states, limits, Turn::of(&Strategy::ALL, 1));
+    search.resume(3).unwrap_or_else(|| decide_as_pair(search).0)
 }
 
 #[test]
-fn each_of_two_searches_decides_alone_and_both_the_same_on_any_number_of_cores() {
-    let mut random = Pcg64::seed_from_u64(18);
+fn paired_searches_are_complete_and_independent_of_thread_count() {
+    let mut rng = Pcg64::seed_from_u64(18);
     let stop = AtomicBool::new(false);
     let deadline = Instant::now() + Duration::from_secs(24 * 3600);
     let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
     let pool = |threads| rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
     let (one, two) = (pool(1), pool(2));
     for _ in 0..HISTORIES / 10 {
-        let trace = history(&mut random);
+        let trace = history(&mut rng);
         let expected = all_orders(&Register(0), &trace);
-        for ways in [&[Way::Dive, Way::Sweep][..], &[Way::Wide]] {
-            match found_by(&trace, ways, &limits) {
+        for strategies in [&[Strategy::Dive, Strategy::Sweep][..], &[Strategy::Wide]] {
+            match found_by(&trace, strategies, &limits) {
                 Decision::Order(order) => assert_eq!(replay(&Register(0), &trace, &order), Ok(())),
-                decision => assert!(!expected, "{ways:?}: {decision:?} at {trace:#?}"),
+                decision => assert!(!expected, "{strategies:?}: {decision:?} at {trace:#?}"),
             }
         }
         let decision = one.install(|| found_by_a_pair(&trace, &limits));
@@ -97,22 +100,22 @@ fn each_of_two_searches_decides_alone_and_both_the_same_on_any_number_of_cores()
 }
 
 #[test]
-fn the_ways_take_over_from_each_other_and_lose_nothing() {
+fn switching_strategies_loses_no_linearization() {
     let rounds = std::env::var("ORDEAL_HISTORIES").ok().and_then(|count| count.parse().ok());
-    let mut random = Pcg64::seed_from_u64(17);
+    let mut rng = Pcg64::seed_from_u64(17);
     let stop = AtomicBool::new(false);
     let deadline = Instant::now() + Duration::from_secs(24 * 3600);
     let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
     let (mut valid, mut invalid, mut swept, mut again) = (0_u64, 0_u64, 0_u64, 0_u64);
     for _ in 0..rounds.unwrap_or(HISTORIES) {
-        let trace = history(&mut random);
+        let trace = history(&mut rng);
         let (classes, members) = Classes::of(&Register(0), &trace);
         let plan = Plan::new(&classes.all, &members);
         let mut states = States::new(&Register(0), &trace);
-        let mut search = Search::new(&plan, &mut states, &limits, Turn::of(&Way::ALL, 1));
+        let mut search = Search::new(&plan, &mut states, &limits, Turn::of(&Strategy::ALL, 1));
         search.sweep = Sweep { level: 0, left: 1, width: 1 };
         let expected = all_orders(&Register(0), &trace);
-        match search.go_on(u64::MAX).expect("it ends") {
+        match search.resume(u64::MAX).expect("the search terminates") {
             Decision::Order(order) => {
                 assert!(expected, "{order:?} of {trace:#?}");
                 assert_eq!(replay(&Register(0), &trace, &order), Ok(()), "{trace:#?}");

@@ -10,8 +10,9 @@ use super::database::{Config, Datatype, Engine, Op, Txn, generate};
 /// Added to the keys and processes of a script, to keep them apart from those of a generated history.
 const OFFSET: u32 = 1_000_000;
 
-/// Parses a script. `x+1` writes, `x=12` reads 1 and 2, and `,` separates concurrent transactions. `later` starts
-/// a transaction after the previous ones have completed, and `then` does so on the previous one's process.
+/// Parses a script. `x+1` writes, `x=12` reads 1 and 2, and `,` separates concurrent transactions. `later`
+/// starts a transaction after the previous ones have completed, and `then` does so on the previous one's
+/// process.
 fn script(text: &str, mut now: u64) -> Vec<Txn> {
     let mut process = OFFSET;
     let parse = |text: &str| {

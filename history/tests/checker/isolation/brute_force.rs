@@ -25,13 +25,13 @@ struct Search<'a> {
 impl Search<'_> {
     fn extend(&mut self) -> bool {
         let history = self.history;
-        let left: Vec<usize> = (0..history.len()).filter(|at| !self.order.contains(at)).collect();
-        if left.iter().all(|&at| history[at].status != Status::Committed) {
+        let remaining: Vec<usize> = (0..history.len()).filter(|at| !self.order.contains(at)).collect();
+        if remaining.iter().all(|&at| history[at].status != Status::Committed) {
             return true;
         }
-        left.iter().any(|&at| {
+        remaining.iter().any(|&at| {
             let txn = &history[at];
-            let must_wait = left.iter().any(|&other| self.precedes(&history[other], txn));
+            let must_wait = remaining.iter().any(|&other| self.precedes(&history[other], txn));
             if txn.status == Status::Aborted || must_wait || !self.can_commit(txn) {
                 return false;
             }

@@ -1,10 +1,11 @@
-//! Transactions and what they are answered, within a record.
+//! Encodes and decodes transactions and their results within a record.
 //!
 //! ```text
-//! txn      compares, then operations of both branches, each a list: how many, and one after the other
+//! txn      three lists, each a count and its items: the guards, and the operations of both branches
 //! compare  key test   0 is / 1 is not  value or none      2 has version
 //! operation           0 get / 3 delete  key               1 put / 2 append  key value
-//! ret      0 or 1 (succeeded), then a list of what was told: 0 value  value or none, version or none   1 made  version or none
+//! ret      0 or 1 (succeeded), then a list of results
+//! result              0 value  value or none, version or none             1 made  version or none
 //! ```
 
 use super::{Packer, Unpacked, Unpacker, byte, number, unknown};
@@ -54,8 +55,8 @@ impl Packer {
     pub(super) fn txn_ret(&mut self, ret: &KeyTxnRet) {
         self.bytes.push(u8::from(ret.succeeded));
         self.number(ret.told.len() as u64);
-        for told in &ret.told {
-            match told {
+        for result in &ret.told {
+            match result {
                 Told::Value(seen) => {
                     self.bytes.push(0);
                     self.optional(seen.as_ref().map(|(value, _)| value));
@@ -121,7 +122,7 @@ impl Unpacker {
                 None => None,
             })),
             1 => Ok(Told::Made(optional_version(bytes)?)),
-            other => Err(unknown("answer of an operation", other)),
+            other => Err(unknown("operation result", other)),
         })?;
         Ok(KeyTxnRet { succeeded, told })
     }
@@ -143,7 +144,7 @@ fn flag(bytes: &mut &[u8]) -> Unpacked<bool> {
     }
 }
 
-/// A list; each of its items has a byte at least, so that a number that lies ends at the end of the frame.
+/// Decodes a list. Each item takes at least one byte, so a corrupt count fails at the end of the frame.
 fn many<T>(bytes: &mut &[u8], mut each: impl FnMut(&mut &[u8]) -> Unpacked<T>) -> Unpacked<Vec<T>> {
     let count = number(bytes)?;
     let mut all = Vec::new();
