@@ -1,4 +1,5 @@
-//! Throughput of external clients: Python processes that forward each operation to a no-op server on loopback.
+//! Throughput of external clients: Python processes that forward each operation to a no-op server on
+//! loopback.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -29,7 +30,7 @@ fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
-        listener.incoming().flatten().for_each(|it| drop(thread::spawn(move || serve(&it))))
+        listener.incoming().flatten().for_each(|it| drop(thread::spawn(move || serve(&it))));
     });
     let mut file = tempfile::NamedTempFile::new()?;
     writeln!(file, "{SYSTEM}ports.client = {}", address.port())?;

@@ -1,11 +1,12 @@
-//! What the harness itself takes: its clients at work against a server that answers at once, every call and return recorded.
+//! Throughput of the harness itself: its clients call a server that replies at once, and every invocation and
+//! return is recorded.
 //!
 //! ```text
 //! cargo bench -p ordeal-harness --bench record          # 32 clients, 3 s
 //! ```
 //!
-//! 50,000 operations a second are promised on two cores, which the server shares. Each is a question and an answer over a connection of
-//! its own on loopback, so the kernel is in it as in a run.
+//! The target is 50,000 operations per second on two cores, which the server shares. Each operation is a
+//! round trip on the client's loopback connection, so the kernel's cost is included, as in a real run.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -24,10 +25,10 @@ use ordeal_history::{Answer, Call, Claim, Header, Outcome, Recorder};
 const CLIENTS: u32 = 32;
 const TIME: Duration = Duration::from_secs(3);
 
-/// It has no nodes of its own: somebody listens, and answers everybody.
+/// A system without nodes: one echo server replies to every client.
 struct Echo(SocketAddr);
 
-struct Asker(TcpStream);
+struct EchoClient(TcpStream);
 
 impl System for Echo {
     fn name(&self) -> String {
@@ -35,7 +36,7 @@ impl System for Echo {
     }
 
     fn command(&self, _place: &Place) -> Command {
-        unreachable!("nobody starts a node")
+        unreachable!("the benchmark starts no nodes")
     }
 
     fn ready(&self, _line: &str) -> Option<SocketAddr> {
@@ -43,9 +44,9 @@ impl System for Echo {
     }
 
     fn client(&self, _setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        let stream = TcpStream::connect(self.0).context("the server listens")?;
+        let stream = TcpStream::connect(self.0).context("connect to the echo server")?;
         stream.set_nodelay(true)?;
-        Ok(Box::new(Asker(stream)))
+        Ok(Box::new(EchoClient(stream)))
     }
 
     fn view(&self, _address: SocketAddr, _timeout: Duration) -> Option<NodeView> {
@@ -53,11 +54,11 @@ impl System for Echo {
     }
 }
 
-impl SystemClient for Asker {
+impl SystemClient for EchoClient {
     fn call(&mut self, _key: &str, call: &Call) -> (Outcome, Option<NodeId>) {
         let mut answer = [0; 64];
-        let asked = self.0.write_all(&answer).and_then(|()| self.0.read_exact(&mut answer));
-        match (asked, call) {
+        let requested = self.0.write_all(&answer).and_then(|()| self.0.read_exact(&mut answer));
+        match (requested, call) {
             (Err(error), _) => (Outcome::Unknown(error.to_string()), None),
             (Ok(()), Call::Read) => (Outcome::Ok(Answer::Value(None), Claim::default()), Some(NodeId(1))),
             (Ok(()), _) => (Outcome::Ok(Answer::Done, Claim::default()), Some(NodeId(1))),
@@ -69,9 +70,8 @@ fn serve(listener: &TcpListener) {
     for stream in listener.incoming().flatten() {
         std::thread::spawn(move || {
             let mut stream = stream;
-            let mut question = [0; 64];
-            // Until the client is gone.
-            while stream.read_exact(&mut question).and_then(|()| stream.write_all(&question)).is_ok() {}
+            let mut request = [0; 64];
+            while stream.read_exact(&mut request).and_then(|()| stream.write_all(&request)).is_ok() {}
         });
     }
 }
@@ -80,8 +80,8 @@ fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || serve(&listener));
-    let asked = Asked { clients: Some(CLIENTS), rate: Some(100_000), ..Asked::default() };
-    let settings: Settings = asked.settings(1, Vec::<FaultKind>::new());
+    let requested = Asked { clients: Some(CLIENTS), rate: Some(100_000), ..Asked::default() };
+    let settings: Settings = requested.settings(1, Vec::<FaultKind>::new());
     let dir = tempfile::tempdir()?;
     let recorder = Arc::new(Recorder::create(&dir.path().join("history.jsonl"), &Header::default())?);
     let keys = Arc::new(KeyPool::new(settings.clients, settings.keys, settings.workload));
@@ -96,12 +96,12 @@ fn main() -> anyhow::Result<()> {
     let lanes = Lanes::start(&config)?;
     let start = Instant::now();
     std::thread::sleep(TIME);
-    let (answered, failed, unknown) = lanes.tally().counts();
-    let rate = answered as f64 / start.elapsed().as_secs_f64();
+    let (completed, failed, unknown) = lanes.tally().counts();
+    let rate = completed as f64 / start.elapsed().as_secs_f64();
     lanes.stop()?;
     let bytes = std::fs::metadata(dir.path().join("history.jsonl"))?.len();
     println!(
-        "{rate:.0} operations a second, {failed} failed, {unknown} unknown; {} MB recorded",
+        "{rate:.0} operations per second, {failed} failed, {unknown} unknown; {} MB recorded",
         bytes >> 20
     );
     Ok(())

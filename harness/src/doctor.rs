@@ -197,23 +197,23 @@ fn child() -> anyhow::Result<String> {
 }
 
 fn disk(dir: &Path) -> anyhow::Result<String> {
-    let place = dir.canonicalize().context("the current directory")?;
-    let file = place.join(format!(".ordeal-doctor-{}", std::process::id()));
+    let path = dir.canonicalize().context("the current directory")?;
+    let file = path.join(format!(".ordeal-doctor-{}", std::process::id()));
     let written = std::fs::write(&file, [0; 4096]).and_then(|()| std::fs::File::open(&file)?.sync_all());
     let _ = std::fs::remove_file(&file);
     written.with_context(|| {
-        format!("write in {}\nhint: choose another place with `ordeal run --store DIR`", place.display())
+        format!("write in {}\nhint: choose another place with `ordeal run --store DIR`", path.display())
     })?;
-    let room = statvfs(&place).with_context(|| format!("free space of {}", place.display()))?;
-    let free = room.blocks_available() * room.fragment_size();
+    let stats = statvfs(&path).with_context(|| format!("free space of {}", path.display()))?;
+    let free = stats.blocks_available() * stats.fragment_size();
     ensure!(
         free >= DISK_BYTES_MIN,
         "{} MiB are free in {}, a run needs {}\nhint: choose another place with `ordeal run --store DIR`",
         free >> 20,
-        place.display(),
+        path.display(),
         DISK_BYTES_MIN >> 20
     );
-    Ok(format!("{} can be written, {} MiB are free", place.display(), free >> 20))
+    Ok(format!("{} can be written, {} MiB are free", path.display(), free >> 20))
 }
 
 fn open_files() -> anyhow::Result<String> {
@@ -233,7 +233,7 @@ fn namespaces() -> Vec<Check> {
         Ok(trial) => (trial, Ok("user, network, mount and pid namespaces with a fresh /proc")),
         Err(refused) => match Trial::in_child(false) {
             Ok(trial) => (trial, Err(refused)),
-            Err(_) => return vec![check(what, State::Missing, Err(explained(refused)))],
+            Err(_) => return vec![check(what, State::Missing, Err(with_sysctl_hint(refused)))],
         },
     };
     let root = if nix::unistd::geteuid().is_root() { "as root" } else { "without root" };
@@ -252,19 +252,19 @@ fn namespaces() -> Vec<Check> {
         };
         checks.push(check(&step.what, State::Missing, found));
     }
-    let treated = match trial.untreated {
+    let packets = match trial.untreated {
         None if !is_complete => Err(anyhow::anyhow!("not tried, because an earlier step failed")),
         None => Ok("NFQUEUE has an effect: `--faults packets`".to_owned()),
         Some(why) => Err(anyhow::anyhow!("{why}; runs leave `packets` out of their faults")),
     };
-    checks.push(check("treat packets", State::Missing, treated));
+    checks.push(check("treat packets", State::Missing, packets));
     checks
 }
 
 /// Adds the sysctl that probably caused the refusal.
-fn explained(refused: anyhow::Error) -> anyhow::Error {
+fn with_sysctl_hint(refused: anyhow::Error) -> anyhow::Error {
     let setting = |name: &str| std::fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
-    let culprits = [
+    let causes = [
         ("user/max_user_namespaces", "0", "sysctl -w user.max_user_namespaces=10000"),
         ("kernel/unprivileged_userns_clone", "0", "sysctl -w kernel.unprivileged_userns_clone=1"),
         (
@@ -273,8 +273,8 @@ fn explained(refused: anyhow::Error) -> anyhow::Error {
             "sysctl -w kernel.apparmor_restrict_unprivileged_userns=0",
         ),
     ];
-    let culprit = culprits.into_iter().find(|(name, bad, _)| setting(name).trim() == *bad);
-    match culprit {
+    let cause = causes.into_iter().find(|(name, bad, _)| setting(name).trim() == *bad);
+    match cause {
         Some((name, bad, hint)) => anyhow::anyhow!("{refused:#} ({name} is {bad})\nhint: as root: {hint}"),
         None => refused,
     }
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_stands_on_a_line_of_its_own() {
+    fn a_hint_is_printed_on_its_own_line() {
         let failed = check(
             "program ip",
             State::Missing,
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_cannot_be_written_is_named() {
+    fn an_unwritable_directory_is_named() {
         let error = disk(Path::new("/proc/self/fdinfo")).expect_err("not even root writes there");
         assert!(format!("{error:#}").contains("/fdinfo"), "{error:#}");
         assert!(disk(tempfile::tempdir().unwrap().path()).is_ok());

@@ -5,10 +5,14 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+// The name of the first release.
+#[doc(hidden)]
+pub use self::ResourceLimit as Strain;
+
 /// A resource limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "short_of")]
-pub enum Strain {
+pub enum ResourceLimit {
     /// Throttles the CPU by stopping the node 20 times per second.
     Cpu {
         /// The share of time for which it runs, from 1 to 99.
@@ -26,32 +30,32 @@ pub enum Strain {
     },
 }
 
-impl Strain {
+impl ResourceLimit {
     /// The expected syntax, for error messages.
     pub const EXPECTED: &str = "a resource limit, like cpu=20%, files=6 or memory=64mb";
 }
 
-impl fmt::Display for Strain {
+impl fmt::Display for ResourceLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Strain::Cpu { percent } => write!(f, "cpu={percent}%"),
-            Strain::Files { more } => write!(f, "files={more}"),
-            Strain::Memory { more_mb } => write!(f, "memory={more_mb}mb"),
+            ResourceLimit::Cpu { percent } => write!(f, "cpu={percent}%"),
+            ResourceLimit::Files { more } => write!(f, "files={more}"),
+            ResourceLimit::Memory { more_mb } => write!(f, "memory={more_mb}mb"),
         }
     }
 }
 
-impl FromStr for Strain {
+impl FromStr for ResourceLimit {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let read = |(name, value): (&str, &str)| match name {
             "cpu" => {
                 let percent = value.strip_suffix('%')?.parse().ok()?;
-                (1..100).contains(&percent).then_some(Strain::Cpu { percent })
+                (1..100).contains(&percent).then_some(ResourceLimit::Cpu { percent })
             }
-            "files" => Some(Strain::Files { more: value.parse().ok()? }),
-            "memory" => Some(Strain::Memory { more_mb: value.strip_suffix("mb")?.parse().ok()? }),
+            "files" => Some(ResourceLimit::Files { more: value.parse().ok()? }),
+            "memory" => Some(ResourceLimit::Memory { more_mb: value.strip_suffix("mb")?.parse().ok()? }),
             _ => None,
         };
         text.split_once('=').and_then(read).ok_or(Self::EXPECTED)
@@ -63,12 +67,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_read() {
+    fn text_form_round_trips() {
         for text in ["cpu=1%", "cpu=99%", "files=0", "memory=64mb"] {
-            assert_eq!(text.parse::<Strain>().map(|strain| strain.to_string()).as_deref(), Ok(text));
+            assert_eq!(text.parse::<ResourceLimit>().map(|limit| limit.to_string()).as_deref(), Ok(text));
         }
         for text in ["", "cpu=0%", "cpu=100%", "cpu=7", "files=-1", "memory=64", "time=1%"] {
-            assert_eq!(text.parse::<Strain>(), Err(Strain::EXPECTED), "{text}");
+            assert_eq!(text.parse::<ResourceLimit>(), Err(ResourceLimit::EXPECTED), "{text}");
         }
     }
 }

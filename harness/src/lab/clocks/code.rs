@@ -1,9 +1,9 @@
 //! The x86-64 replacements for the vDSO's time functions, assembled for the addresses of one process.
 //!
 //! ```text
-//!   look(clock):  retry: read the page's generation; wait while it is odd
+//!   read(clock):  retry: read the page's generation; wait while it is odd
 //!                        raw = the kernel's clock_gettime(clock), in nanoseconds
-//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, every other beat)
+//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, in every other half-period)
 //!                        seen = max(seen, raw + least); retry if the generation has changed
 //! ```
 //!
@@ -15,10 +15,10 @@ use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, DynasmLabelApi, VecAssembler, dynasm};
 
 use super::page::{
-    AHEAD, ASKED, BEAT, CLOCKS, FROM, GENERATION, LEAST, RAW, SEEN, SLOPE, SLOTS, SWING, TOLD,
+    AHEAD, BEAT, CLOCKS, FROM, GENERATION, LEAST, RAW, READY, REQUEST, SEEN, SLOPE, SLOTS, SWING,
 };
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 const SECOND: i32 = 1_000_000_000;
 
 /// Functions, ready to be written to their addresses.
@@ -38,10 +38,10 @@ pub(super) struct Code {
 
 /// The addresses that the code refers to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Places {
-    /// Where the code will be.
+pub(super) struct Addresses {
+    /// The address of the replacement code.
     pub(super) code: u64,
-    /// Where the page is.
+    /// The address of the shared page.
     pub(super) page: u64,
     /// The kernel's own `clock_gettime`.
     pub(super) clock_gettime: u64,
@@ -51,18 +51,18 @@ pub(super) struct Places {
 
 type Assembler = VecAssembler<X64Relocation>;
 
-pub(super) fn assemble(places: Places) -> anyhow::Result<Code> {
-    let base = usize::try_from(places.code).context("the address of the code")?;
+pub(super) fn assemble(addresses: Addresses) -> anyhow::Result<Code> {
+    let base = usize::try_from(addresses.code).context("the address of the code")?;
     let mut ops = Assembler::new(base);
-    let address = |ops: &Assembler| places.code + ops.offset().0 as u64;
-    look(&mut ops, places.clock_gettime);
-    answer(&mut ops);
+    let address = |ops: &Assembler| addresses.code + ops.offset().0 as u64;
+    read_clock(&mut ops, addresses.clock_gettime);
+    report_reading(&mut ops);
     let clock_gettime = address(&ops);
-    of_clock_gettime(&mut ops, places.page);
+    emit_clock_gettime(&mut ops, addresses.page);
     let gettimeofday = address(&ops);
-    of_gettimeofday(&mut ops, places.page, places.gettimeofday);
+    emit_gettimeofday(&mut ops, addresses.page, addresses.gettimeofday);
     let time = address(&ops);
-    of_time(&mut ops, places.page);
+    emit_time(&mut ops, addresses.page);
     let trap = address(&ops);
     dynasm!(ops ; .arch x64 ; int3);
     let bytes = ops.finalize().map_err(|error| anyhow::anyhow!("assemble the clocks: {error}"))?;
@@ -71,18 +71,18 @@ pub(super) fn assemble(places: Places) -> anyhow::Result<Code> {
 
 /// Takes the clock in ebx and the page in rbp. Returns 0 or the kernel's error in eax, the true time in r12
 /// and the skewed time in r13.
-fn look(ops: &mut Assembler, clock_gettime: u64) {
+fn read_clock(ops: &mut Assembler, clock_gettime: u64) {
     dynasm!(ops
         ; .arch x64
-        ; ->look:
+        ; ->read_clock:
         ; sub rsp, 24
-        ; again:
+        ; retry:
         ; movzx r15d, BYTE [rbp + GENERATION]
         ; test r15b, 1
-        ; jz >whole
+        ; jz >stable
         ; pause
-        ; jmp <again
-        ; whole:
+        ; jmp <retry
+        ; stable:
         ; mov edi, ebx
         ; mov rsi, rsp
         ; mov rax, QWORD clock_gettime.cast_signed()
@@ -90,13 +90,13 @@ fn look(ops: &mut Assembler, clock_gettime: u64) {
         // The generation must be re-read after the time.
         ; lfence
         ; test eax, eax
-        ; jnz >over
+        ; jnz >done
         ; imul r12, [rsp], SECOND
         ; add r12, [rsp + 8]
         ; mov r13, r12
         // Clocks outside the table measure CPU time and are not skewed.
         ; cmp ebx, CLOCKS
-        ; jae >over
+        ; jae >done
         ; mov r8d, ebx
         ; shl r8, 6
         ; lea r8, [rbp + r8 + SLOTS]
@@ -108,17 +108,17 @@ fn look(ops: &mut Assembler, clock_gettime: u64) {
         ; add r13, rax
         ; add r13, [r8 + AHEAD]
         ; test [r8 + BEAT], rcx
-        ; jz >calm
+        ; jz >no_strobe
         ; add r13, [r8 + SWING]
-        ; calm:
+        ; no_strobe:
         ; mov rax, [r8 + LEAST]
         ; add rax, r12
         ; cmp r13, rax
         ; cmovl r13, rax
         ; cmp r15b, [rbp + GENERATION]
-        ; jne <again
+        ; jne <retry
         ; xor eax, eax
-        ; over:
+        ; done:
         ; add rsp, 24
         ; ret
         // r13 as seconds in rax and nanoseconds in rdx.
@@ -132,52 +132,52 @@ fn look(ops: &mut Assembler, clock_gettime: u64) {
 }
 
 /// Answers the harness's request for a reading. The first thread to see the request takes it.
-fn answer(ops: &mut Assembler) {
+fn report_reading(ops: &mut Assembler) {
     dynasm!(ops
         ; .arch x64
-        ; ->answer:
+        ; ->report_reading:
         ; sub rsp, 8
         ; xor eax, eax
-        ; xchg [rbp + ASKED], al
+        ; xchg [rbp + REQUEST], al
         ; test al, al
-        ; jz >over
+        ; jz >done
         ; movzx ebx, al
         ; dec ebx
-        ; call ->look
+        ; call ->read_clock
         ; test eax, eax
-        ; jnz >over
+        ; jnz >done
         ; mov [rbp + RAW], r12
         ; mov [rbp + SEEN], r13
-        ; mov BYTE [rbp + TOLD], 1
-        ; over:
+        ; mov BYTE [rbp + READY], 1
+        ; done:
         ; add rsp, 8
         ; ret
     );
 }
 
-fn of_clock_gettime(ops: &mut Assembler, page: u64) {
+fn emit_clock_gettime(ops: &mut Assembler, page: u64) {
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
         ; mov ebx, edi
         ; mov r14, rsi
-        ; call ->look
+        ; call ->read_clock
         ; test eax, eax
-        ; jnz >over
+        ; jnz >done
         ; call ->split
         ; mov [r14], rax
         ; mov [r14 + 8], rdx
-        ; cmp BYTE [rbp + ASKED], 0
-        ; je >told
-        ; call ->answer
-        ; told:
+        ; cmp BYTE [rbp + REQUEST], 0
+        ; je >done_reporting
+        ; call ->report_reading
+        ; done_reporting:
         ; xor eax, eax
-        ; over:
+        ; done:
     );
     leave(ops);
 }
 
-fn of_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
+fn emit_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
@@ -187,9 +187,9 @@ fn of_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
         ; mov rax, QWORD gettimeofday.cast_signed()
         ; call rax
         ; test r14, r14
-        ; jz >over
+        ; jz >done
         ; xor ebx, ebx
-        ; call ->look
+        ; call ->read_clock
         ; call ->split
         ; mov [r14], rax
         ; mov eax, edx
@@ -197,27 +197,27 @@ fn of_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
         ; mov ecx, 1000
         ; div ecx
         ; mov [r14 + 8], rax
-        ; cmp BYTE [rbp + ASKED], 0
-        ; je >over
-        ; call ->answer
-        ; over:
+        ; cmp BYTE [rbp + REQUEST], 0
+        ; je >done
+        ; call ->report_reading
+        ; done:
         ; xor eax, eax
     );
     leave(ops);
 }
 
-fn of_time(ops: &mut Assembler, page: u64) {
+fn emit_time(ops: &mut Assembler, page: u64) {
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
         ; mov r14, rdi
         ; xor ebx, ebx
-        ; call ->look
+        ; call ->read_clock
         ; call ->split
         ; test r14, r14
-        ; jz >over
+        ; jz >done
         ; mov [r14], rax
-        ; over:
+        ; done:
     );
     leave(ops);
 }
@@ -256,12 +256,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_of_it_fits_into_a_page() {
-        let places =
-            Places { code: 0x7f00_0000_2000, page: 0x7f00_0000_3000, clock_gettime: 1, gettimeofday: 2 };
-        let code = assemble(places).unwrap();
+    fn the_code_fits_in_one_page() {
+        let addresses =
+            Addresses { code: 0x7f00_0000_2000, page: 0x7f00_0000_3000, clock_gettime: 1, gettimeofday: 2 };
+        let code = assemble(addresses).unwrap();
         assert!(code.bytes.len() <= 4096, "{} bytes", code.bytes.len());
-        assert_eq!(code.bytes.last(), Some(&0xcc), "the trap stands last");
-        assert_eq!(code.trap, places.code + code.bytes.len() as u64 - 1);
+        assert_eq!(code.bytes.last(), Some(&0xcc), "the trap is the last instruction");
+        assert_eq!(code.trap, addresses.code + code.bytes.len() as u64 - 1);
     }
 }

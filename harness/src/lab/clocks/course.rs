@@ -1,11 +1,11 @@
 //! A skewed clock as a function of the true one. `code` computes exactly the same inside the process.
 
-/// A slope of 1: one nanosecond a nanosecond.
+/// A slope of 1 in 32.32 fixed point.
 pub(super) const ONE: i64 = 1 << 32;
 
 /// The parameters of one clock, in nanoseconds except for the slope. The default is the true clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Course {
+pub struct ClockFunction {
     /// The true time at which these parameters took effect.
     pub from: i64,
     /// The offset at that time.
@@ -20,12 +20,12 @@ pub struct Course {
     pub least: i64,
 }
 
-impl Course {
+impl ClockFunction {
     /// Creates a clock with a constant offset.
     #[must_use]
-    pub fn apart(from: i64, ahead: i64) -> Course {
+    pub fn with_offset(from: i64, ahead: i64) -> ClockFunction {
         // Lower than any real offset, and far from overflowing.
-        Course { from, ahead, least: i64::MIN / 2, ..Course::default() }
+        ClockFunction { from, ahead, least: i64::MIN / 2, ..ClockFunction::default() }
     }
 
     /// Returns the time that the process sees when the true time is `raw`.
@@ -42,13 +42,25 @@ impl Course {
     /// Returns parameters that correct a monotonic clock: it jumps forward if it is behind, and runs at half
     /// speed while it is ahead.
     #[must_use]
-    pub fn back(&self, now: i64) -> Course {
+    pub fn corrected(&self, now: i64) -> ClockFunction {
         let ahead = self.seen(now) - now;
         if ahead <= 0 {
-            Course::default()
+            ClockFunction::default()
         } else {
-            Course { from: now, ahead, slope: -ONE / 2, ..Course::default() }
+            ClockFunction { from: now, ahead, slope: -ONE / 2, ..ClockFunction::default() }
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn apart(from: i64, ahead: i64) -> ClockFunction {
+        ClockFunction::with_offset(from, ahead)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn back(&self, now: i64) -> ClockFunction {
+        self.corrected(now)
     }
 }
 
@@ -57,28 +69,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_is_ahead_fast_still_or_swings() {
-        let check =
-            |course: Course, raw, expected| assert_eq!(course.seen(raw), expected, "{course:?} at {raw}");
+    fn offset_drift_and_strobe_are_applied() {
+        let check = |function: ClockFunction, raw, expected| {
+            assert_eq!(function.seen(raw), expected, "{function:?} at {raw}");
+        };
         let from = 1_000;
-        let apart = Course::apart(from, 0);
-        check(Course::default(), 5_000, 5_000);
-        check(Course::apart(from, -700), 5_000, 4_300);
-        check(Course { slope: ONE / 2, ..apart }, 5_000, 7_000);
-        check(Course { slope: -ONE, ..apart }, 5_000, 1_000);
-        check(Course { beat: 1_024, swing: 9, ..apart }, 2_023, 2_023);
-        check(Course { beat: 1_024, swing: 9, ..apart }, 2_024, 2_033);
-        check(Course { beat: 1_024, swing: 9, ..apart }, 3_048, 3_048);
+        let with_offset = ClockFunction::with_offset(from, 0);
+        check(ClockFunction::default(), 5_000, 5_000);
+        check(ClockFunction::with_offset(from, -700), 5_000, 4_300);
+        check(ClockFunction { slope: ONE / 2, ..with_offset }, 5_000, 7_000);
+        check(ClockFunction { slope: -ONE, ..with_offset }, 5_000, 1_000);
+        check(ClockFunction { beat: 1_024, swing: 9, ..with_offset }, 2_023, 2_023);
+        check(ClockFunction { beat: 1_024, swing: 9, ..with_offset }, 2_024, 2_033);
+        check(ClockFunction { beat: 1_024, swing: 9, ..with_offset }, 3_048, 3_048);
     }
 
     #[test]
-    fn back_to_the_truth_no_moment_comes_twice() {
-        let fast = Course { slope: ONE / 4, ..Course::apart(0, 500) };
-        let back = fast.back(4_000);
+    fn a_corrected_clock_never_goes_backwards() {
+        let fast = ClockFunction { slope: ONE / 4, ..ClockFunction::with_offset(0, 500) };
+        let corrected = fast.corrected(4_000);
         assert_eq!(
-            [4_000, 5_000, 6_999, 7_000, 9_000].map(|raw| back.seen(raw)),
+            [4_000, 5_000, 6_999, 7_000, 9_000].map(|raw| corrected.seen(raw)),
             [5_500, 6_000, 6_999, 7_000, 9_000]
         );
-        assert_eq!(Course::apart(0, -500).back(4_000), Course::default());
+        assert_eq!(ClockFunction::with_offset(0, -500).corrected(4_000), ClockFunction::default());
     }
 }

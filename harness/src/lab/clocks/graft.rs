@@ -16,9 +16,9 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 use object::{Object, ObjectSymbol};
 
-use super::code::{Places, assemble};
+use super::code::{Addresses, assemble};
 use super::page::PAGE_BYTES;
-use super::{Page, Wrong};
+use super::{ClockFault, Page};
 
 /// `jmp [rip]`, followed by the target address.
 const JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
@@ -30,29 +30,33 @@ const NEAR_JUMP: u8 = 0xe9;
 ///
 /// # Errors
 /// If the clocks cannot be installed or have no effect. The child is then stopped and must be killed.
-pub fn graft(child: Pid, page: &Page) -> anyhow::Result<()> {
+pub fn install(child: Pid, page: &Page) -> anyhow::Result<()> {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
     let first = waitid(Id::Pid(child), flags).context("wait for the program")?;
     if !matches!(first, WaitStatus::Stopped(..) | WaitStatus::PtraceEvent(..)) {
         return Ok(());
     }
-    stopped(child)?;
+    wait_for_trap(child)?;
     let program = Program::new(child)?;
-    let clocks = program.give(page)?;
+    let clocks = program.map_clocks(page)?;
     // Only the replacement clock can be an hour ahead.
-    let wrong = Wrong::Jump { ms: 3_600_000 };
-    page.set(Some(wrong))?;
-    page.question(ClockId::CLOCK_REALTIME)?;
-    program.look_once(&clocks)?;
-    let told = page.answer(ClockId::CLOCK_REALTIME)?.context("it bypassed the replacement clock")?;
-    ensure!(told.ahead_ms() == 3_600_000, "it read a time {} ms ahead instead of an hour", told.ahead_ms());
+    let fault = ClockFault::Jump { ms: 3_600_000 };
+    page.set(Some(fault))?;
+    page.request(ClockId::CLOCK_REALTIME)?;
+    program.read_clock_once(&clocks)?;
+    let reading = page.answer(ClockId::CLOCK_REALTIME)?.context("it bypassed the replacement clock")?;
+    ensure!(
+        reading.ahead_ms() == 3_600_000,
+        "it read a time {} ms ahead instead of an hour",
+        reading.ahead_ms()
+    );
     page.set(None)?;
-    ptrace::setregs(child, program.entry).context("set its registers back")?;
-    ptrace::detach(child, None).context("let it go")
+    ptrace::setregs(child, program.entry).context("restore its registers")?;
+    ptrace::detach(child, None).context("detach from it")
 }
 
-/// Waits until it stops at a trap.
-fn stopped(pid: Pid) -> anyhow::Result<()> {
+/// Waits until the process stops at a trap.
+fn wait_for_trap(pid: Pid) -> anyhow::Result<()> {
     match waitpid(pid, None).context("wait until it stops")? {
         WaitStatus::Stopped(_, Signal::SIGTRAP) => Ok(()),
         other => bail!("it should have stopped at a trap: {other:?}"),
@@ -66,7 +70,7 @@ struct Program {
     /// Its registers at its entry.
     entry: user_regs_struct,
     /// The location of the `AT_SYSINFO_EHDR` value on the stack.
-    told_at: u64,
+    auxv_entry_at: u64,
     /// The address of the vDSO.
     vdso: u64,
     /// The vDSO's bytes, to the end of its last page.
@@ -88,8 +92,8 @@ impl Program {
         let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"));
         let memory = memory.context("open its memory")?;
         let entry = ptrace::getregs(pid).context("read its registers")?;
-        let (told_at, vdso) = find_vdso(&memory, entry.rsp)?;
-        let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).context("read its map of memory")?;
+        let (auxv_entry_at, vdso) = find_vdso(&memory, entry.rsp)?;
+        let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).context("read its memory map")?;
         let line = maps.lines().find(|line| line.ends_with("[vdso]")).context("it has no vDSO")?;
         let range = line.split(' ').next().and_then(|range| range.split_once('-')).context("a range")?;
         let [from, to] = [range.0, range.1].map(|text| u64::from_str_radix(text, 16));
@@ -99,11 +103,11 @@ impl Program {
         // 0f 05 is `syscall`, which the vDSO uses as its fallback.
         let syscall = image.windows(2).position(|bytes| bytes == [0x0f, 0x05]);
         let syscall = vdso + syscall.context("its vDSO makes no system call")? as u64;
-        Ok(Program { pid, memory, entry, told_at, vdso, image, syscall })
+        Ok(Program { pid, memory, entry, auxv_entry_at, vdso, image, syscall })
     }
 
     /// Maps the patched vDSO copy, the code and the page.
-    fn give(&self, page: &Page) -> anyhow::Result<Clocks> {
+    fn map_clocks(&self, page: &Page) -> anyhow::Result<Clocks> {
         let size = self.image.len() as u64;
         let anonymous = [libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1];
         let base = self.map(0, size + 2 * PAGE_BYTES, libc::PROT_READ | libc::PROT_WRITE, anonymous)?;
@@ -126,7 +130,7 @@ impl Program {
             let found = functions.iter().find(|(name, ..)| *name == wanted);
             found.map(|(_, at, _)| self.vdso + at).with_context(|| format!("its vDSO has no {wanted}"))
         };
-        let code = assemble(Places {
+        let code = assemble(Addresses {
             code: code_at,
             page: page_at,
             clock_gettime: own("__vdso_clock_gettime")?,
@@ -147,13 +151,14 @@ impl Program {
         self.write(base, &image)?;
         let executable = word(libc::PROT_READ | libc::PROT_EXEC);
         self.call(libc::SYS_mprotect, [base, size + PAGE_BYTES, executable, 0, 0, 0])?;
-        self.write(self.told_at, &base.to_le_bytes())?;
+        self.write(self.auxv_entry_at, &base.to_le_bytes())?;
         let clock_gettime = functions.iter().find(|(name, ..)| *name == "__vdso_clock_gettime");
         let (_, at, _) = clock_gettime.context("found before")?;
         Ok(Clocks { clock_gettime: base + at, trap: code.trap })
     }
 
-    /// Returns the program's descriptor of `page`: an inherited one, or else one opened via memory at `scratch`.
+    /// Returns the program's descriptor of `page`: an inherited one, or else one opened via memory at
+    /// `scratch`.
     fn open(&self, page: &Page, scratch: u64) -> anyhow::Result<i32> {
         let identity = |path| std::fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
         let wanted = identity(page.path())?;
@@ -168,7 +173,7 @@ impl Program {
     }
 
     /// Makes the program call `clock_gettime`.
-    fn look_once(&self, clocks: &Clocks) -> anyhow::Result<()> {
+    fn read_clock_once(&self, clocks: &Clocks) -> anyhow::Result<()> {
         // Aligned before the return address is pushed.
         let stack = (self.entry.rsp - 4096) & !15;
         self.write(stack - 8, &clocks.trap.to_le_bytes())?;
@@ -182,11 +187,15 @@ impl Program {
             ..self.entry
         };
         ptrace::setregs(self.pid, registers).context("set its registers")?;
-        ptrace::cont(self.pid, None).context("have it look at its clock")?;
-        stopped(self.pid)?;
+        ptrace::cont(self.pid, None).context("make it read its clock")?;
+        wait_for_trap(self.pid)?;
         let after = ptrace::getregs(self.pid).context("read its registers")?;
-        ensure!(after.rip == clocks.trap + 1, "it did not come back from its clock, but to {:#x}", after.rip);
-        ensure!(after.rax == 0, "its clock refused: {:#x}", after.rax);
+        ensure!(
+            after.rip == clocks.trap + 1,
+            "its clock call returned to the wrong address {:#x}",
+            after.rip
+        );
+        ensure!(after.rax == 0, "its clock call failed: {:#x}", after.rax);
         Ok(())
     }
 
@@ -204,8 +213,8 @@ impl Program {
         let registers =
             user_regs_struct { rip, rax, orig_rax: u64::MAX, rdi, rsi, rdx, r10, r8, r9, ..self.entry };
         ptrace::setregs(self.pid, registers).context("set its registers")?;
-        ptrace::step(self.pid, None).context("have it make a system call")?;
-        stopped(self.pid)?;
+        ptrace::step(self.pid, None).context("run a system call in it")?;
+        wait_for_trap(self.pid)?;
         let after = ptrace::getregs(self.pid).context("read its registers")?;
         ensure!(after.rip == self.syscall + 2, "it made no system call, but went to {:#x}", after.rip);
         match after.rax.cast_signed() {
@@ -219,8 +228,8 @@ impl Program {
     }
 }
 
-/// Makes the function of `size` bytes at offset `at` jump to the address `target`. On some kernels a function is
-/// only a five-byte jump, so it gets a near jump to a trampoline that is appended to `image`.
+/// Makes the function of `size` bytes at offset `at` jump to the address `target`. On some kernels a function
+/// is only a five-byte jump, so it gets a near jump to a trampoline that is appended to `image`.
 fn redirect(image: &mut Vec<u8>, at: u64, size: u64, target: u64) -> anyhow::Result<()> {
     ensure!(size >= 5, "{size} bytes are too short for a jump");
     let at = usize::try_from(at)?;

@@ -1,15 +1,15 @@
 //! Per-process clock faults that need neither root nor a permanent tracer.
 //!
 //! Programs read the time through the vDSO, a library that the kernel maps into every process and whose
-//! address it passes in `AT_SYSINFO_EHDR`. [`spawn`] and [`graft`](fn@graft) point that entry at a patched
-//! copy:
+//! address it passes in `AT_SYSINFO_EHDR`. [`spawn`] and [`install`](fn@install) point that entry at a
+//! patched copy:
 //!
 //! ```text
 //!   AT_SYSINFO_EHDR ──▶ vDSO copy ──▶ replacement code ──▶ real vDSO
 //!                                           └──▶ page shared with the harness
 //! ```
 //!
-//! The harness writes each clock's parameters ([`Course`]) to the [`Page`] while the process runs.
+//! The harness writes each clock's parameters ([`ClockFunction`]) to the [`Page`] while the process runs.
 //!
 //! Direct system calls and kernel timers are unaffected, so sleeps and `epoll` timeouts keep their length. A
 //! wait for an absolute monotonic deadline changes by the clock's offset; monotonic faults are therefore
@@ -25,18 +25,22 @@ mod code;
 #[cfg(target_arch = "x86_64")]
 mod graft;
 
-pub use course::Course;
+pub use course::ClockFunction;
 #[cfg(target_arch = "x86_64")]
-pub use graft::graft;
-pub use page::{Page, Told};
+pub use graft::install;
+pub use page::{ClockReading, Page};
 pub use start::{refused, spawn};
-pub use wrong::Wrong;
+pub use wrong::ClockFault;
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{ClockFault as Wrong, ClockFunction as Course, ClockReading as Told, install as graft};
 
 /// Clock faults are not supported on this architecture.
 ///
 /// # Errors
 /// Always.
 #[cfg(not(target_arch = "x86_64"))]
-pub fn graft(_pid: nix::unistd::Pid, _page: &Page) -> anyhow::Result<()> {
-    anyhow::bail!("clocks of single processes can be set on x86-64 only")
+pub fn install(_pid: nix::unistd::Pid, _page: &Page) -> anyhow::Result<()> {
+    anyhow::bail!("clock faults need x86-64")
 }

@@ -21,14 +21,14 @@ use anyhow::{Context, ensure};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::time::{ClockId, clock_gettime};
 
-use super::{Course, Wrong};
+use super::{ClockFault, ClockFunction};
 
 pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// Offsets in the page.
 pub(super) const GENERATION: i32 = 0;
-pub(super) const ASKED: i32 = 1;
-pub(super) const TOLD: i32 = 2;
+pub(super) const REQUEST: i32 = 1;
+pub(super) const READY: i32 = 2;
 pub(super) const RAW: i32 = 8;
 pub(super) const SEEN: i32 = 16;
 pub(super) const SLOTS: i32 = 64;
@@ -43,7 +43,7 @@ pub(super) const LEAST: i32 = 40;
 pub(super) const CLOCKS: i32 = 12;
 
 /// The wall clocks.
-const REAL: [ClockId; 4] = [
+const WALL: [ClockId; 4] = [
     ClockId::CLOCK_REALTIME,
     ClockId::CLOCK_REALTIME_COARSE,
     ClockId::CLOCK_REALTIME_ALARM,
@@ -59,9 +59,9 @@ const MONOTONIC: [ClockId; 5] = [
 ];
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// The minimum interval over which drift is measured, in nanoseconds.
-const MEASURE: i64 = 50_000_000;
+const DRIFT_INTERVAL_NS: i64 = 50_000_000;
 
 /// The clock page of one process.
 #[derive(Debug)]
@@ -74,12 +74,12 @@ pub struct Page {
 struct State {
     generation: u8,
     is_wrong: bool,
-    courses: [Course; CLOCKS as usize],
+    functions: [ClockFunction; CLOCKS as usize],
 }
 
 /// A clock reading taken inside a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Told {
+pub struct ClockReading {
     /// The true time, in nanoseconds.
     pub raw: i64,
     /// The time that the process saw.
@@ -92,9 +92,9 @@ impl Page {
     /// # Errors
     /// If the memory cannot be allocated.
     pub fn new() -> anyhow::Result<Page> {
-        let file = memfd_create("ordeal-clocks", MFdFlags::MFD_CLOEXEC).context("memory for clocks")?;
+        let file = memfd_create("ordeal-clocks", MFdFlags::MFD_CLOEXEC).context("create the clock page")?;
         let file = File::from(file);
-        file.set_len(PAGE_BYTES).context("memory for clocks")?;
+        file.set_len(PAGE_BYTES).context("size the clock page")?;
         Ok(Page { file, state: Mutex::default() })
     }
 
@@ -108,20 +108,21 @@ impl Page {
     ///
     /// # Errors
     /// If the page cannot be written.
-    pub fn set(&self, wrong: Option<Wrong>) -> anyhow::Result<()> {
+    pub fn set(&self, fault: Option<ClockFault>) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.is_wrong = wrong.is_some();
+        state.is_wrong = fault.is_some();
         state.generation = state.generation.wrapping_add(1);
         self.write(GENERATION, &[state.generation])?;
         // Readers wait from here on, so the true time is read after their last reading.
-        for clock in REAL {
-            let course = |now| wrong.map_or_else(Course::default, |wrong| wrong.real(now));
-            self.begin(clock, &mut state, |_, now| course(now))?;
+        for clock in WALL {
+            let function = |now| fault.map_or_else(ClockFunction::default, |fault| fault.real(now));
+            self.update(clock, &mut state, |_, now| function(now))?;
         }
         for clock in MONOTONIC {
-            let course =
-                |last: &Course, now| wrong.map_or_else(|| last.back(now), |wrong| wrong.monotonic(last, now));
-            self.begin(clock, &mut state, course)?;
+            let function = |last: &ClockFunction, now| {
+                fault.map_or_else(|| last.corrected(now), |fault| fault.monotonic(last, now))
+            };
+            self.update(clock, &mut state, function)?;
         }
         state.generation = state.generation.wrapping_add(1);
         self.write(GENERATION, &[state.generation])
@@ -133,25 +134,25 @@ impl Page {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).is_wrong
     }
 
-    fn begin(
+    fn update(
         &self,
         clock: ClockId,
         state: &mut State,
-        course: impl FnOnce(&Course, i64) -> Course,
+        function: impl FnOnce(&ClockFunction, i64) -> ClockFunction,
     ) -> anyhow::Result<()> {
         // Alarm clocks are unavailable on machines without an RTC.
         let Ok(now) = clock_gettime(clock) else { return Ok(()) };
         let slot = slot(clock);
-        let course = course(&state.courses[slot], now.tv_sec() * 1_000_000_000 + now.tv_nsec());
-        state.courses[slot] = course;
+        let function = function(&state.functions[slot], now.tv_sec() * 1_000_000_000 + now.tv_nsec());
+        state.functions[slot] = function;
         let mut bytes = [0; 48];
         for (offset, value) in [
-            (FROM, course.from),
-            (AHEAD, course.ahead),
-            (SLOPE, course.slope),
-            (BEAT, course.beat),
-            (SWING, course.swing),
-            (LEAST, course.least),
+            (FROM, function.from),
+            (AHEAD, function.ahead),
+            (SLOPE, function.slope),
+            (BEAT, function.beat),
+            (SWING, function.swing),
+            (LEAST, function.least),
         ] {
             let offset = usize::try_from(offset).expect("offsets are positive");
             bytes[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
@@ -163,71 +164,78 @@ impl Page {
     ///
     /// # Errors
     /// If the process does not read the time through the vDSO within `patience`.
-    pub fn ask(&self, clock: ClockId, patience: Duration) -> anyhow::Result<Told> {
-        self.question(clock)?;
+    pub fn ask(&self, clock: ClockId, patience: Duration) -> anyhow::Result<ClockReading> {
+        self.request(clock)?;
         let deadline = Instant::now() + patience;
         while Instant::now() < deadline {
-            if let Some(told) = self.answer(clock)? {
-                return Ok(told);
+            if let Some(reading) = self.answer(clock)? {
+                return Ok(reading);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        self.write(ASKED, &[0])?;
+        self.write(REQUEST, &[0])?;
         anyhow::bail!("it did not read its clock within {patience:?}")
     }
 
     /// Requests a reading of `clock`.
-    pub(super) fn question(&self, clock: ClockId) -> anyhow::Result<()> {
-        self.write(TOLD, &[0])?;
-        self.write(ASKED, &[u8::try_from(clock.as_raw() + 1).context("a clock of the table")?])
+    pub(super) fn request(&self, clock: ClockId) -> anyhow::Result<()> {
+        self.write(READY, &[0])?;
+        self.write(REQUEST, &[u8::try_from(clock.as_raw() + 1).context("unsupported clock id")?])
     }
 
     /// Returns the requested reading, if it is available.
-    pub(super) fn answer(&self, clock: ClockId) -> anyhow::Result<Option<Told>> {
-        if self.read::<1>(TOLD)? == [0] {
+    pub(super) fn answer(&self, clock: ClockId) -> anyhow::Result<Option<ClockReading>> {
+        if self.read::<1>(READY)? == [0] {
             return Ok(None);
         }
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let told =
-            Told { raw: i64::from_le_bytes(self.read(RAW)?), seen: i64::from_le_bytes(self.read(SEEN)?) };
-        let expected = state.courses[slot(clock)].seen(told.raw);
-        ensure!(told.seen == expected, "it read {} instead of {expected} at {}", told.seen, told.raw);
-        Ok(Some(told))
+        let reading = ClockReading {
+            raw: i64::from_le_bytes(self.read(RAW)?),
+            seen: i64::from_le_bytes(self.read(SEEN)?),
+        };
+        let expected = state.functions[slot(clock)].seen(reading.raw);
+        ensure!(
+            reading.seen == expected,
+            "it read {} instead of {expected} at {}",
+            reading.seen,
+            reading.raw
+        );
+        Ok(Some(reading))
     }
 
     /// Takes readings until they confirm the fault, or its absence, and describes them.
     ///
     /// # Errors
     /// If the readings show anything else.
-    pub fn prove(&self, wrong: Option<Wrong>, patience: Duration) -> anyhow::Result<String> {
+    pub fn prove(&self, fault: Option<ClockFault>, patience: Duration) -> anyhow::Result<String> {
         let real = || self.ask(ClockId::CLOCK_REALTIME, patience);
-        match wrong {
-            Some(Wrong::Jump { ms }) => {
+        match fault {
+            Some(ClockFault::Jump { ms }) => {
                 let ahead = real()?.ahead_ms();
                 ensure!(ahead == ms, "its real time is {ahead} ms ahead instead of {ms} ms");
                 Ok(format!("its real time is {ahead:+} ms off"))
             }
-            Some(Wrong::Strobe { ms }) => {
+            Some(ClockFault::Strobe { ms }) => {
                 let deadline = Instant::now() + patience;
-                let (mut here, mut there) = (false, false);
-                while !(here && there) {
+                let (mut saw_true, mut saw_offset) = (false, false);
+                while !(saw_true && saw_offset) {
                     let ahead = real()?.ahead_ms();
                     ensure!(
                         ahead == 0 || ahead == ms,
                         "its real time is {ahead} ms ahead instead of 0 or {ms} ms"
                     );
                     ensure!(Instant::now() < deadline, "its real time stays {ahead} ms ahead");
-                    here |= ahead == 0;
-                    there |= ahead != 0;
+                    saw_true |= ahead == 0;
+                    saw_offset |= ahead != 0;
                 }
                 Ok(format!("its real time was right, and {ms:+} ms off"))
             }
-            Some(Wrong::Leap { ms }) => {
+            Some(ClockFault::Leap { ms }) => {
                 let ahead = self.ask(ClockId::CLOCK_MONOTONIC, patience)?.ahead_ms();
                 ensure!(ahead >= i64::from(ms), "its monotonic clock is {ahead} ms ahead instead of {ms} ms");
                 Ok(format!("its monotonic clock is {ahead:+} ms off"))
             }
-            Some(Wrong::Pace { percent }) => self.measure(percent, patience),
+            Some(ClockFault::Pace { percent }) => self.measure(percent, patience),
             None => {
                 let ahead = real()?.ahead_ms();
                 ensure!(ahead == 0, "its real time is still {ahead} ms ahead");
@@ -237,7 +245,7 @@ impl Page {
                 Ok(match ahead {
                     0 => "its real time and its monotonic clock are right".to_owned(),
                     _ => format!(
-                        "its real time is right; its monotonic clock, {ahead:+} ms off, goes slowly until it is"
+                        "its real time is right; its monotonic clock, {ahead:+} ms off, runs slowly until it is right"
                     ),
                 })
             }
@@ -251,36 +259,36 @@ impl Page {
         loop {
             let next = self.ask(ClockId::CLOCK_MONOTONIC, patience)?;
             let (passed, seen) = (next.raw - first.raw, next.seen - first.seen);
-            if passed >= MEASURE {
+            if passed >= DRIFT_INTERVAL_NS {
                 let expected = passed * i64::from(percent) / 100;
                 // Both are rounded down.
                 let right = (seen - expected).abs() <= 2;
                 ensure!(
                     right,
-                    "while {passed} ns passed its monotonic clock went {seen} ns instead of {expected}"
+                    "its monotonic clock advanced {seen} ns in {passed} ns, instead of {expected} ns"
                 );
                 let (passed, seen) = (passed / 1_000, seen / 1_000);
-                return Ok(format!("its monotonic clock went {seen} µs while {passed} µs passed"));
+                return Ok(format!("its monotonic clock advanced {seen} µs in {passed} µs"));
             }
-            ensure!(Instant::now() < deadline, "it does not ask for the time any more");
-            std::thread::sleep(LOOK);
+            ensure!(Instant::now() < deadline, "it has stopped reading its clock");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     fn write(&self, offset: i32, bytes: &[u8]) -> anyhow::Result<()> {
-        let offset = u64::try_from(offset).context("an offset of the page")?;
+        let offset = u64::try_from(offset).context("negative page offset")?;
         self.file.write_all_at(bytes, offset).context("write the clocks of a process")
     }
 
     fn read<const COUNT: usize>(&self, offset: i32) -> anyhow::Result<[u8; COUNT]> {
         let mut bytes = [0; COUNT];
-        let offset = u64::try_from(offset).context("an offset of the page")?;
+        let offset = u64::try_from(offset).context("negative page offset")?;
         self.file.read_exact_at(&mut bytes, offset).context("read the clocks of a process")?;
         Ok(bytes)
     }
 }
 
-impl Told {
+impl ClockReading {
     /// Returns the offset from the true time, in whole milliseconds.
     #[must_use]
     pub fn ahead_ms(&self) -> i64 {
@@ -289,7 +297,7 @@ impl Told {
 }
 
 fn slot(clock: ClockId) -> usize {
-    usize::try_from(clock.as_raw()).expect("clocks of the table have small numbers")
+    usize::try_from(clock.as_raw()).expect("supported clock ids are not negative")
 }
 
 #[cfg(test)]
@@ -299,37 +307,37 @@ mod tests {
     use super::*;
 
     /// Answers like a process that ignores the page's parameters.
-    fn untouched(page: &Page, over: &AtomicBool) {
-        while !over.load(Ordering::Relaxed) {
-            let [asked] = page.read::<1>(ASKED).unwrap();
-            if asked > 0 {
-                page.write(ASKED, &[0]).unwrap();
-                let now = clock_gettime(ClockId::from_raw(i32::from(asked) - 1)).unwrap();
+    fn unpatched_process(page: &Page, stop: &AtomicBool) {
+        while !stop.load(Ordering::Relaxed) {
+            let [requested] = page.read::<1>(REQUEST).unwrap();
+            if requested > 0 {
+                page.write(REQUEST, &[0]).unwrap();
+                let now = clock_gettime(ClockId::from_raw(i32::from(requested) - 1)).unwrap();
                 let now = (now.tv_sec() * 1_000_000_000 + now.tv_nsec()).to_le_bytes();
                 page.write(RAW, &now).unwrap();
                 page.write(SEEN, &now).unwrap();
-                page.write(TOLD, &[1]).unwrap();
+                page.write(READY, &[1]).unwrap();
             }
             std::thread::yield_now();
         }
     }
 
     #[test]
-    fn clocks_that_go_right_all_the_same_are_found_out() {
-        let (page, over) = (Page::new().unwrap(), AtomicBool::new(false));
+    fn a_fault_without_effect_fails_verification() {
+        let (page, stop) = (Page::new().unwrap(), AtomicBool::new(false));
         std::thread::scope(|scope| {
-            scope.spawn(|| untouched(&page, &over));
+            scope.spawn(|| unpatched_process(&page, &stop));
             let patience = Duration::from_secs(10);
             let right = page.set(None).and_then(|()| page.prove(None, patience));
-            let wrongs =
+            let faults =
                 ["jump=+5ms", "jump=-3600000ms", "strobe=250ms", "leap=900ms", "pace=0%", "pace=150%"];
-            let proofs = wrongs.map(|text| {
-                let wrong = text.parse().expect(text);
-                page.set(Some(wrong)).and_then(|()| page.prove(Some(wrong), patience))
+            let proofs = faults.map(|text| {
+                let fault = text.parse().expect(text);
+                page.set(Some(fault)).and_then(|()| page.prove(Some(fault), patience))
             });
-            over.store(true, Ordering::Relaxed);
+            stop.store(true, Ordering::Relaxed);
             assert_eq!(right.unwrap(), "its real time and its monotonic clock are right");
-            for (text, proof) in wrongs.iter().zip(proofs) {
+            for (text, proof) in faults.iter().zip(proofs) {
                 let error = proof.expect_err(text).to_string();
                 assert!(error.contains("it read"), "{text}: {error}");
             }

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, ensure};
 use nix::unistd::Pid;
 
-use super::{Page, graft};
+use super::{Page, install};
 use crate::lab::sandbox::exec::this_program;
 
 /// Spawns a traced `lab-exec` command and installs `clocks` in its program. The program may die with the
@@ -16,7 +16,7 @@ use crate::lab::sandbox::exec::this_program;
 pub fn spawn(command: &mut Command, clocks: &Page) -> anyhow::Result<Child> {
     let mut child = command.spawn()?;
     let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
-    if let Err(error) = graft(pid, clocks) {
+    if let Err(error) = install(pid, clocks) {
         let _ = child.kill().and_then(|()| child.wait());
         return Err(error.context("install the replacement clocks"));
     }

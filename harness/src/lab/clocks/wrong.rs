@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::course::{Course, ONE};
+use super::course::{ClockFunction, ONE};
 
 /// The half-period of a strobe, in nanoseconds: 67 ms.
-const BEAT: i64 = 1 << 26;
+const STROBE_HALF_PERIOD_NS: i64 = 1 << 26;
 
 /// The largest jump: ten years, which keeps the time after 1970.
 const MS_MAX: i64 = 10 * 365 * 86_400_000;
@@ -18,7 +18,7 @@ const PERCENT_MAX: u32 = 100_000;
 /// A clock fault. No sequence of faults makes a monotonic clock go backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "clocks")]
-pub enum Wrong {
+pub enum ClockFault {
     /// The wall clock jumps forward or back.
     Jump {
         /// The offset.
@@ -41,24 +41,32 @@ pub enum Wrong {
     },
 }
 
-impl Wrong {
+impl ClockFault {
     /// Returns the parameters of a wall clock from `now` on.
-    pub(super) fn real(self, now: i64) -> Course {
+    pub(super) fn real(self, now: i64) -> ClockFunction {
         match self {
-            Wrong::Jump { ms } => Course::apart(now, ns(ms)),
-            Wrong::Strobe { ms } => Course { beat: BEAT, swing: ns(ms), ..Course::apart(now, 0) },
-            Wrong::Leap { .. } => Course::default(),
-            Wrong::Pace { percent } => Course { slope: slope(percent), ..Course::apart(now, 0) },
+            ClockFault::Jump { ms } => ClockFunction::with_offset(now, ns(ms)),
+            ClockFault::Strobe { ms } => ClockFunction {
+                beat: STROBE_HALF_PERIOD_NS,
+                swing: ns(ms),
+                ..ClockFunction::with_offset(now, 0)
+            },
+            ClockFault::Leap { .. } => ClockFunction::default(),
+            ClockFault::Pace { percent } => {
+                ClockFunction { slope: slope(percent), ..ClockFunction::with_offset(now, 0) }
+            }
         }
     }
 
     /// Returns the parameters of a monotonic clock that continues from `last`.
-    pub(super) fn monotonic(self, last: &Course, now: i64) -> Course {
+    pub(super) fn monotonic(self, last: &ClockFunction, now: i64) -> ClockFunction {
         let ahead = last.seen(now) - now;
         match self {
-            Wrong::Jump { .. } | Wrong::Strobe { .. } => last.back(now),
-            Wrong::Leap { ms } => Course::apart(now, ahead + ns(i64::from(ms))),
-            Wrong::Pace { percent } => Course { slope: slope(percent), ..Course::apart(now, ahead) },
+            ClockFault::Jump { .. } | ClockFault::Strobe { .. } => last.corrected(now),
+            ClockFault::Leap { ms } => ClockFunction::with_offset(now, ahead + ns(i64::from(ms))),
+            ClockFault::Pace { percent } => {
+                ClockFunction { slope: slope(percent), ..ClockFunction::with_offset(now, ahead) }
+            }
         }
     }
 }
@@ -71,36 +79,35 @@ fn slope(percent: u32) -> i64 {
     (i64::from(percent) - 100) * ONE / 100
 }
 
-impl Wrong {
+impl ClockFault {
     /// The expected syntax, for error messages.
-    pub const EXPECTED: &str =
-        "what is wrong with clocks, like jump=-3600000ms, strobe=250ms, leap=900ms or pace=150%";
+    pub const EXPECTED: &str = "a clock fault, like jump=-3600000ms, strobe=250ms, leap=900ms or pace=150%";
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for ClockFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Wrong::Jump { ms } => write!(f, "jump={ms:+}ms"),
-            Wrong::Strobe { ms } => write!(f, "strobe={ms}ms"),
-            Wrong::Leap { ms } => write!(f, "leap={ms}ms"),
-            Wrong::Pace { percent } => write!(f, "pace={percent}%"),
+            ClockFault::Jump { ms } => write!(f, "jump={ms:+}ms"),
+            ClockFault::Strobe { ms } => write!(f, "strobe={ms}ms"),
+            ClockFault::Leap { ms } => write!(f, "leap={ms}ms"),
+            ClockFault::Pace { percent } => write!(f, "pace={percent}%"),
         }
     }
 }
 
-impl FromStr for Wrong {
+impl FromStr for ClockFault {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let ms =
             |number: &str| number.strip_suffix("ms")?.parse::<i64>().ok().filter(|ms| ms.abs() <= MS_MAX);
         let read = |(name, value): (&str, &str)| match name {
-            "jump" => Some(Wrong::Jump { ms: ms(value)? }),
-            "strobe" => Some(Wrong::Strobe { ms: ms(value)? }),
-            "leap" => Some(Wrong::Leap { ms: u32::try_from(ms(value)?).ok()? }),
+            "jump" => Some(ClockFault::Jump { ms: ms(value)? }),
+            "strobe" => Some(ClockFault::Strobe { ms: ms(value)? }),
+            "leap" => Some(ClockFault::Leap { ms: u32::try_from(ms(value)?).ok()? }),
             "pace" => {
                 let percent = value.strip_suffix('%')?.parse().ok()?;
-                (percent <= PERCENT_MAX).then_some(Wrong::Pace { percent })
+                (percent <= PERCENT_MAX).then_some(ClockFault::Pace { percent })
             }
             _ => None,
         };
@@ -113,9 +120,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_read() {
+    fn text_form_round_trips() {
         for text in ["jump=-3600000ms", "jump=+5ms", "strobe=250ms", "leap=900ms", "pace=0%", "pace=150%"] {
-            assert_eq!(text.parse::<Wrong>().map(|wrong| wrong.to_string()).as_deref(), Ok(text));
+            assert_eq!(text.parse::<ClockFault>().map(|fault| fault.to_string()).as_deref(), Ok(text));
         }
         for text in [
             "",
@@ -127,7 +134,7 @@ mod tests {
             "pace=99999999%",
             "race=1ms",
         ] {
-            assert_eq!(text.parse::<Wrong>(), Err(Wrong::EXPECTED), "{text}");
+            assert_eq!(text.parse::<ClockFault>(), Err(ClockFault::EXPECTED), "{text}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Lost, Stays, Torn};
+use super::{Lost, Survives, Torn};
 
 /// The size of a page in the page cache.
 pub(super) const BLOCK: usize = 4096;
@@ -47,7 +47,7 @@ impl Content {
         while at < end {
             let (index, within) = (at / BLOCK, at % BLOCK);
             let until = BLOCK.min(within + end - at);
-            bytes.extend_from_slice(&seen(&self.blocks[index])[within..until]);
+            bytes.extend_from_slice(&bytes_of(&self.blocks[index])[within..until]);
             at += until - within;
         }
         bytes
@@ -112,20 +112,20 @@ impl Content {
     }
 
     /// Like `lose_power`, but the size on disk never covers appended data that was lost.
-    pub(super) fn lose_power_ordered(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
-        if self.size_min < self.size_synced && !stays() {
+    pub(super) fn lose_power_ordered(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
+        if self.size_min < self.size_synced && !survives() {
             // The truncation was lost, and with it everything that was written later.
             return self.lose_power(torn, &mut || false);
         }
         let (start, size) = (self.size_min, self.size);
         let mut end = start;
-        while end < size && stays() {
+        while end < size && survives() {
             end = size.min((end + 1).next_multiple_of(torn.bytes()));
         }
         let appended = self.read(start, end - start);
         self.resize(start);
         self.size_synced = start;
-        let mut lost = self.lose_power(torn, stays);
+        let mut lost = self.lose_power(torn, survives);
         self.write(start, &appended);
         self.sync();
         lost += Lost { bytes: size - end, bytes_kept: end - start, ..Lost::default() };
@@ -141,9 +141,9 @@ impl Content {
     }
 
     /// Keeps or reverts each unsynced piece independently. The result is durable.
-    pub(super) fn lose_power(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
+    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
         let mut lost = Lost::default();
-        let size = if self.size == self.size_synced || stays() { self.size } else { self.size_synced };
+        let size = if self.size == self.size_synced || survives() { self.size } else { self.size_synced };
         for (index, old) in std::mem::take(&mut self.before) {
             if index >= self.blocks.len() {
                 self.blocks.resize(index + 1, None);
@@ -151,15 +151,15 @@ impl Content {
             let now = &mut self.blocks[index];
             for from in (0..BLOCK).step_by(torn.bytes()) {
                 let piece = from..from + torn.bytes();
-                if seen(now)[piece.clone()] == seen(&old)[piece.clone()] {
+                if bytes_of(now)[piece.clone()] == bytes_of(&old)[piece.clone()] {
                     continue;
                 }
-                if stays() {
+                if survives() {
                     lost.bytes_kept += torn.bytes();
                 } else {
                     lost.bytes += torn.bytes();
                     let now = now.get_or_insert_with(|| boxed(&ZEROS));
-                    now[piece.clone()].copy_from_slice(&seen(&old)[piece]);
+                    now[piece.clone()].copy_from_slice(&bytes_of(&old)[piece]);
                 }
             }
         }
@@ -170,13 +170,13 @@ impl Content {
 
     /// Returns the allocated blocks with their offsets.
     pub(super) fn blocks(&self) -> impl Iterator<Item = (usize, &[u8])> {
-        let there =
+        let allocated =
             self.blocks.iter().enumerate().filter_map(|(index, block)| Some((index, block.as_ref()?)));
-        there.map(|(index, block)| (index * BLOCK, &block[..BLOCK.min(self.size - index * BLOCK)]))
+        allocated.map(|(index, block)| (index * BLOCK, &block[..BLOCK.min(self.size - index * BLOCK)]))
     }
 }
 
-fn seen(block: &Block) -> &[u8; BLOCK] {
+fn bytes_of(block: &Block) -> &[u8; BLOCK] {
     block.as_deref().unwrap_or(&ZEROS)
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   node ── write, mmap, msync, rename ──▶ kernel, page cache ──▶ /dev/fuse ──▶ serve ──▶ tree ─▶ content
 //!                                                                                ▲
-//!   cluster ── lose power, refuse syncs, be full, be slow ──▶ Disk ──────────────┘
+//!   cluster ── power loss, failed or slow syncs, full disk ─▶ Disk ──────────────┘
 //! ```
 //!
 //! [`Disk`] mounts one. `serve` answers the kernel, `state` holds the active faults, and `tree` and `content`
@@ -29,6 +29,10 @@ use serde::{Deserialize, Serialize};
 
 pub use mount::{Disk, refused};
 
+// The name of the first release.
+#[doc(hidden)]
+pub use self::DiskFault as Trouble;
+
 /// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Disks {
@@ -43,16 +47,16 @@ pub enum Disks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum DiskModel {
-    /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive independently.
-    /// A failed sync discards its data.
+    /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive
+    /// independently. A failed sync discards its data.
     Strict,
-    /// Like ext4 with `data=ordered`: any sync commits all names, an unsynced append survives as a prefix, and
-    /// renaming over a file flushes the new one. A failed sync leaves its data unsynced.
+    /// Like ext4 with `data=ordered`: any sync commits all names, an unsynced append survives as a prefix,
+    /// and renaming over a file flushes the new one. A failed sync leaves its data unsynced.
     Ext4,
 }
 
 /// Decides whether one piece of unsynced state survives a power loss.
-type Stays<'a> = dyn FnMut() -> bool + 'a;
+type Survives<'a> = dyn FnMut() -> bool + 'a;
 
 /// The effect of a power loss on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +95,7 @@ pub struct Lost {
 /// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Trouble {
+pub enum DiskFault {
     /// Syncs fail with an I/O error.
     Errors {
         /// The first sync to fail; 1 is the next one.
@@ -142,12 +146,12 @@ impl fmt::Display for Loss {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for DiskFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Trouble::Errors { from } => write!(f, "sync {from} from then on fails"),
-            Trouble::Full => f.write_str("full"),
-            Trouble::Slow { ms } => write!(f, "{ms} ms slower"),
+            DiskFault::Errors { from } => write!(f, "sync {from} from then on fails"),
+            DiskFault::Full => f.write_str("full"),
+            DiskFault::Slow { ms } => write!(f, "{ms} ms slower"),
         }
     }
 }

@@ -9,10 +9,10 @@ use std::time::SystemTime;
 use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 
-use super::serve::Served;
+use super::serve::FuseDisk;
 use super::state::State;
 use super::tree::Tree;
-use super::{DiskModel, Loss, Lost, Trouble};
+use super::{DiskFault, DiskModel, Loss, Lost};
 use crate::lab::sandbox::enter::entering;
 use crate::lab::sandbox::exec;
 use crate::lab::{Choice, LabKind, is_inside};
@@ -65,7 +65,7 @@ impl Disk {
 
     pub(crate) fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
         if !is_inside() {
-            bail!("a disk is only mounted in namespaces of the harness's own, never among the host's");
+            bail!("a simulated disk can only be mounted inside the harness's sandbox");
         }
         let tree = Tree::read(dir, model).with_context(|| format!("read {}", dir.display()))?;
         let disk = Disk {
@@ -83,8 +83,8 @@ impl Disk {
             vec![MountOption::FSName("ordeal".to_owned()), MountOption::NoAtime, MountOption::NoDev];
         config.n_threads = Some(THREADS);
         config.clone_fd = true;
-        let served = Served { state: Arc::clone(&self.state), since: SystemTime::now() };
-        let session = Session::new(served, &self.dir, &config).and_then(Session::spawn);
+        let filesystem = FuseDisk { state: Arc::clone(&self.state), since: SystemTime::now() };
+        let session = Session::new(filesystem, &self.dir, &config).and_then(Session::spawn);
         let session = session.with_context(|| format!("mount a disk over {}", self.dir.display()))?;
         *self.session() = Some(session);
         Ok(())
@@ -137,14 +137,24 @@ impl Disk {
         self.state().tree.sync_all();
     }
 
-    /// Injects a fault, which lasts until [`mend`](Self::mend).
-    pub fn spoil(&self, trouble: Trouble) {
-        self.state().spoil(trouble);
+    /// Injects a fault, which lasts until [`clear_faults`](Self::clear_faults).
+    pub fn inject(&self, fault: DiskFault) {
+        self.state().inject(fault);
     }
 
     /// Clears all faults and releases held syncs.
+    pub fn clear_faults(&self) {
+        self.state().clear_faults();
+    }
+
+    #[doc(hidden)]
+    pub fn spoil(&self, fault: DiskFault) {
+        self.inject(fault);
+    }
+
+    #[doc(hidden)]
     pub fn mend(&self) {
-        self.state().mend();
+        self.clear_faults();
     }
 
     /// Blocks syncs from the `count`th next one on, or releases them with `None`.

@@ -52,7 +52,7 @@ impl fmt::Display for Answer {
 /// # Errors
 /// If the child process fails.
 pub fn probe(dir: &Path) -> anyhow::Result<Answer> {
-    serde_json::from_slice(&run("probe", dir)?).context("a probe of the disk gave no answer")
+    serde_json::from_slice(&run("probe", dir)?).context("the disk probe printed no result")
 }
 
 /// Runs the self-test on a scratch disk in `dir`.
@@ -72,18 +72,18 @@ pub fn prove(dir: &Path) -> anyhow::Result<()> {
     proven.context("the simulated disk failed its self-test")
 }
 
-fn run(what: &str, dir: &Path) -> anyhow::Result<Vec<u8>> {
-    exec::answer(["disk".into(), what.into(), dir.into()])
+fn run(step: &str, dir: &Path) -> anyhow::Result<Vec<u8>> {
+    exec::output(["disk".into(), step.into(), dir.into()])
 }
 
 /// The entry point of the child process.
-pub(in crate::lab) fn main(what: &str, dir: &Path) -> anyhow::Result<()> {
-    match what {
-        "write" => write(dir).context("the reference program cannot write"),
+pub(in crate::lab) fn main(step: &str, dir: &Path) -> anyhow::Result<()> {
+    match step {
+        "write" => write(dir).context("the self-test cannot write"),
         "read" => read(dir),
         "mount" => Disk::open(dir)?.unmount(),
-        "probe" => Ok(serde_json::to_writer(std::io::stdout(), &ask(dir)?)?),
-        what => bail!("the reference program does not know `{what}`"),
+        "probe" => Ok(serde_json::to_writer(std::io::stdout(), &timed_sync(dir)?)?),
+        step => bail!("unknown self-test step `{step}`"),
     }
 }
 
@@ -99,11 +99,11 @@ fn write(dir: &Path) -> anyhow::Result<()> {
     let unnamed = File::create(dir.join("unnamed"))?;
     unnamed.sync_all()?;
     fs::rename(dir.join("old name"), dir.join("new name"))?;
-    ensure!(fs::read(dir.join("synced"))?.len() == 8192, "what it wrote is not seen");
+    ensure!(fs::read(dir.join("synced"))?.len() == 8192, "its writes are not visible");
     Ok(())
 }
 
-fn ask(dir: &Path) -> anyhow::Result<Answer> {
+fn timed_sync(dir: &Path) -> anyhow::Result<Answer> {
     let path = dir.join("ordeal-probe");
     let since = Instant::now();
     let synced = File::create(&path).and_then(|mut file| {
@@ -122,12 +122,12 @@ fn ask(dir: &Path) -> anyhow::Result<Answer> {
 fn read(dir: &Path) -> anyhow::Result<()> {
     let found = fs::read(dir.join("synced")).context("a file that was synced is gone")?;
     ensure!(found.len() >= SYNCED.len(), "only {} bytes are left of a file that was synced", found.len());
-    ensure!(!found.contains(&UNSYNCED[0]), "bytes that were not synced have survived a loss of power");
+    ensure!(!found.contains(&UNSYNCED[0]), "bytes that were not synced have survived a power loss");
     ensure!(found == SYNCED, "bytes that were synced have changed");
     for (name, was_synced) in [("unnamed", false), ("new name", false), ("old name", true)] {
         let is_there = OpenOptions::new().read(true).open(dir.join(name)).is_ok();
-        let what = if was_synced { "was synced is gone" } else { "was not synced has survived" };
-        ensure!(is_there == was_synced, "after a loss of power a name that {what}: `{name}`");
+        let step = if was_synced { "was synced is gone" } else { "was not synced has survived" };
+        ensure!(is_there == was_synced, "after a power loss, a name that {step}: `{name}`");
     }
     Ok(())
 }

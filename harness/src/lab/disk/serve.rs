@@ -21,21 +21,21 @@ use super::state::{BYTES, State};
 use super::tree::Node;
 
 /// The polling interval of a held or slow sync.
-const HELD_LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The cache lifetime of names and attributes.
-const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const CACHE_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The limit on concurrent write-back requests. The default is 16.
 const BACKGROUND_MAX: u16 = 64;
 const NAME_BYTES_MAX: u32 = 255;
 
 /// A mounted disk.
-pub(super) struct Served {
+pub(super) struct FuseDisk {
     pub(super) state: Arc<Mutex<State>>,
     /// The timestamp of every file. Times are not tracked.
     pub(super) since: SystemTime,
 }
 
-impl Served {
+impl FuseDisk {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,7 +66,7 @@ impl Served {
 
     fn entry(&self, found: Result<(u64, &Node), Errno>, reply: ReplyEntry) {
         match found {
-            Ok((ino, node)) => reply.entry(&FOR_EVER, &self.attributes(ino, node), Generation(0)),
+            Ok((ino, node)) => reply.entry(&CACHE_TTL, &self.attributes(ino, node), Generation(0)),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -78,7 +78,7 @@ impl Served {
             if is_being_killed(caller) {
                 return Err(Errno::EINTR);
             }
-            std::thread::sleep(HELD_LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -119,11 +119,11 @@ fn done(result: Result<(), Errno>, reply: ReplyEmpty) {
     }
 }
 
-fn place(offset: u64) -> usize {
-    usize::try_from(offset).expect("a file of ours fits into memory")
+fn to_usize(offset: u64) -> usize {
+    usize::try_from(offset).expect("file offsets fit in usize")
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseDisk {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // This fails only for zero.
         let _ = config.set_max_background(BACKGROUND_MAX);
@@ -136,7 +136,7 @@ impl Filesystem for Served {
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.state().tree.node(ino.0) {
-            Ok(node) => reply.attr(&FOR_EVER, &self.attributes(ino.0, node)),
+            Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -161,10 +161,10 @@ impl Filesystem for Served {
         reply: ReplyAttr,
     ) {
         let mut state = self.state();
-        let resized = size.map_or(Ok(()), |size| state.resize(ino.0, place(size)));
+        let resized = size.map_or(Ok(()), |size| state.resize(ino.0, to_usize(size)));
         let changed = resized.and_then(|()| mode.map_or(Ok(()), |mode| state.tree.chmod(ino.0, mode)));
         match changed.and_then(|()| state.tree.node(ino.0)) {
-            Ok(node) => reply.attr(&FOR_EVER, &self.attributes(ino.0, node)),
+            Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -180,8 +180,8 @@ impl Filesystem for Served {
         reply: ReplyEntry,
     ) {
         let mut state = self.state();
-        let room = state.grow(true);
-        self.entry(room.and_then(|()| state.tree.make_directory(parent.0, name, mode)), reply);
+        let allowed = state.grow(true);
+        self.entry(allowed.and_then(|()| state.tree.make_directory(parent.0, name, mode)), reply);
     }
 
     fn mknod(
@@ -234,7 +234,7 @@ impl Filesystem for Served {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        done(self.state().allocate(ino.0, place(offset), place(length), mode), reply);
+        done(self.state().allocate(ino.0, to_usize(offset), to_usize(length), mode), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -278,7 +278,7 @@ impl Filesystem for Served {
         match self.state().tree.create(parent.0, name, mode) {
             Ok((ino, node)) => {
                 let attributes = self.attributes(ino, node);
-                reply.created(&FOR_EVER, &attributes, Generation(0), FileHandle(0), HOW_OPEN);
+                reply.created(&CACHE_TTL, &attributes, Generation(0), FileHandle(0), OPEN_FLAGS);
             }
             Err(error) => reply.error(code(error)),
         }
@@ -286,7 +286,7 @@ impl Filesystem for Served {
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         match self.state().tree.opened(ino.0) {
-            Ok(()) => reply.opened(FileHandle(0), HOW_OPEN),
+            Ok(()) => reply.opened(FileHandle(0), OPEN_FLAGS),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -316,7 +316,7 @@ impl Filesystem for Served {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let read = self.state().tree.file(ino.0).map(|file| file.read(place(offset), size as usize));
+        let read = self.state().tree.file(ino.0).map(|file| file.read(to_usize(offset), size as usize));
         match read {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(code(error)),
@@ -335,7 +335,7 @@ impl Filesystem for Served {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let written = self.state().write(ino.0, place(offset), bytes);
+        let written = self.state().write(ino.0, to_usize(offset), bytes);
         match written {
             Ok(()) => reply.written(u32::try_from(bytes.len()).expect("a request is short")),
             Err(error) => reply.error(code(error)),
@@ -380,4 +380,4 @@ impl Filesystem for Served {
 }
 
 /// Keeps the page cache across opens, and sends no flush request on close.
-const HOW_OPEN: FopenFlags = FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH);
+const OPEN_FLAGS: FopenFlags = FopenFlags::FOPEN_KEEP_CACHE.union(FopenFlags::FOPEN_NOFLUSH);

@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::tree::Tree;
-use super::{DiskModel, Loss, Lost, Trouble};
+use super::{DiskFault, DiskModel, Loss, Lost};
 
 /// The reported capacity.
 pub(super) const BYTES: usize = 1 << 40;
@@ -48,15 +48,15 @@ impl State {
         }
     }
 
-    pub(super) fn spoil(&mut self, trouble: Trouble) {
-        match trouble {
-            Trouble::Errors { from } => self.fails_from = Some(self.syncs + from),
-            Trouble::Full => self.full = true,
-            Trouble::Slow { ms } => self.delay = Duration::from_millis(ms),
+    pub(super) fn inject(&mut self, fault: DiskFault) {
+        match fault {
+            DiskFault::Errors { from } => self.fails_from = Some(self.syncs + from),
+            DiskFault::Full => self.full = true,
+            DiskFault::Slow { ms } => self.delay = Duration::from_millis(ms),
         }
     }
 
-    pub(super) fn mend(&mut self) {
+    pub(super) fn clear_faults(&mut self) {
         (self.fails_from, self.full, self.delay) = (None, false, Duration::ZERO);
         self.hold(None);
     }
@@ -82,13 +82,13 @@ impl State {
     }
 
     pub(super) fn write(&mut self, ino: u64, offset: usize, bytes: &[u8]) -> Result<(), Errno> {
-        self.make_room(ino, offset.saturating_add(bytes.len()))?;
+        self.check_growth(ino, offset.saturating_add(bytes.len()))?;
         self.tree.file(ino)?.write(offset, bytes);
         Ok(())
     }
 
     pub(super) fn resize(&mut self, ino: u64, size: usize) -> Result<(), Errno> {
-        self.make_room(ino, size)?;
+        self.check_growth(ino, size)?;
         self.tree.file(ino)?.resize(size);
         Ok(())
     }
@@ -108,7 +108,7 @@ impl State {
         }
         let end = offset.saturating_add(length);
         if !mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) {
-            self.make_room(ino, end)?;
+            self.check_growth(ino, end)?;
         }
         let file = self.tree.file(ino)?;
         if mode.intersects(zeroing) {
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Checks that a file may extend to `end`.
-    fn make_room(&mut self, ino: u64, end: usize) -> Result<(), Errno> {
+    fn check_growth(&mut self, ino: u64, end: usize) -> Result<(), Errno> {
         if end > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }

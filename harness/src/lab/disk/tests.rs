@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use super::content::{BLOCK, Content};
 use super::state::State;
 use super::tree::{Node, ROOT, Tree};
-use super::{DiskModel, Loss, Lost, Torn, Trouble};
+use super::{DiskFault, DiskModel, Loss, Lost, Torn};
 
 fn name(text: &str) -> &OsStr {
     OsStr::new(text)
@@ -32,30 +32,30 @@ fn all(state: &mut State, ino: u64) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_synced_stays_and_nothing_else() {
+fn only_synced_data_survives_a_power_loss() {
     let (mut state, ino) = with_file();
     state.write(ino, 100, b"bbb").unwrap();
     state.write(ino, 2 * BLOCK, b"longer").unwrap();
-    assert_eq!(all(&mut state, ino).len(), 2 * BLOCK + 6, "a write is seen at once");
+    assert_eq!(all(&mut state, ino).len(), 2 * BLOCK + 6, "a write is visible at once");
     let lost = state.lose_power(&Loss::ALL);
     assert_eq!(lost, Lost { bytes: 2 * BLOCK, ..Lost::default() });
     assert_eq!(all(&mut state, ino), [b'a'; 2 * BLOCK]);
-    assert_eq!(state.lose_power(&Loss::ALL), Lost::default(), "what was left is durable");
+    assert_eq!(state.lose_power(&Loss::ALL), Lost::default(), "the surviving data is durable");
 }
 
 #[test]
-fn a_sync_that_was_held_is_the_first_that_fails() {
+fn a_held_sync_fails_if_errors_begin_meanwhile() {
     let (mut state, ino) = with_file();
     state.hold(Some(1));
     assert!(state.is_held());
-    state.spoil(Trouble::Errors { from: 1 });
+    state.inject(DiskFault::Errors { from: 1 });
     state.hold(None);
     assert!(!state.is_held());
     assert_eq!(state.sync(ino), Err(Errno::EIO));
 }
 
 #[test]
-fn a_file_that_was_cut_is_whole_again() {
+fn an_unsynced_truncation_is_undone() {
     let (mut state, ino) = with_file();
     state.resize(ino, 10).unwrap();
     state.resize(ino, 20).unwrap();
@@ -65,7 +65,7 @@ fn a_file_that_was_cut_is_whole_again() {
 }
 
 #[test]
-fn any_sectors_stay_and_none_is_torn() {
+fn sectors_survive_independently_and_whole() {
     let (mut seen_old, mut seen_new) = (0, 0);
     for seed in 0..50 {
         let (mut state, ino) = with_file();
@@ -81,7 +81,7 @@ fn any_sectors_stay_and_none_is_torn() {
 }
 
 #[test]
-fn a_name_is_durable_by_a_sync_of_its_directory_only() {
+fn only_a_directory_sync_makes_a_name_durable() {
     let (mut state, ino) = with_file();
     state.tree.rename((ROOT, name("f")), (ROOT, name("g"))).unwrap();
     let (new, _) = state.tree.create(ROOT, name("new"), 0o644).unwrap();
@@ -92,14 +92,14 @@ fn a_name_is_durable_by_a_sync_of_its_directory_only() {
     assert_eq!(state.tree.names(ROOT).unwrap().keys().collect::<Vec<_>>(), ["f"]);
     state.tree.remove(ROOT, name("f")).unwrap();
     state.lose_power(&Loss::ALL);
-    assert_eq!(all(&mut state, ino), [b'a'; 2 * BLOCK], "a removal that was not synced is none");
+    assert_eq!(all(&mut state, ino), [b'a'; 2 * BLOCK], "an unsynced removal is undone");
     state.tree.remove(ROOT, name("f")).unwrap();
     state.sync_names(ROOT).unwrap();
-    assert!(state.tree.file(ino).is_err(), "and one that was is one");
+    assert!(state.tree.file(ino).is_err(), "a synced removal frees the file");
 }
 
 #[test]
-fn after_a_failed_sync_the_disk_never_gets_it() {
+fn a_failed_sync_discards_its_data() {
     let (mut state, ino) = with_file();
     state.write(ino, 0, &[b'b'; BLOCK]).unwrap();
     state.fails_from = Some(state.syncs + 1);
@@ -110,7 +110,7 @@ fn after_a_failed_sync_the_disk_never_gets_it() {
 }
 
 #[test]
-fn a_full_disk_takes_what_makes_no_file_longer() {
+fn a_full_disk_allows_overwrites_but_not_growth() {
     let (mut state, ino) = with_file();
     state.full = true;
     state.write(ino, 0, b"fits").unwrap();
@@ -133,7 +133,7 @@ fn a_tree_is_written_as_plain_files_and_read_again() {
     let (ino, _) = again.lookup(dir, name("sparse")).unwrap();
     let bytes = again.file(ino).unwrap().read(0, usize::MAX);
     assert_eq!((bytes.len(), &bytes[BLOCK + 5..BLOCK + 9]), (3 * BLOCK, &b"here"[..]));
-    assert_eq!(again.lose_power(Torn::Block, &mut || false), Lost::default(), "what was there is durable");
+    assert_eq!(again.lose_power(Torn::Block, &mut || false), Lost::default(), "loaded files are durable");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::libc::{S_IFLNK, S_IFMT, S_IFREG};
 
 use super::content::Content;
-use super::{DiskModel, Lost, Stays, Torn};
+use super::{DiskModel, Lost, Survives, Torn};
 
 /// The inode number that FUSE assigns to the root.
 pub(super) const ROOT: u64 = 1;
@@ -230,7 +230,7 @@ impl Tree {
         if let Some(Node::File { open, links, .. }) = self.nodes.get_mut(&ino) {
             *open = open.saturating_sub(1);
             if *open == 0 && *links == 0 {
-                self.forget();
+                self.free_unreferenced();
             }
         }
     }
@@ -245,7 +245,7 @@ impl Tree {
         if let Some(links) = self.names_mut(parent)?.remove(name).and_then(|ino| self.links(ino)) {
             *links -= 1;
         }
-        self.forget();
+        self.free_unreferenced();
         Ok(())
     }
 
@@ -305,7 +305,7 @@ impl Tree {
                 synced.clone_from(names);
             }
         }
-        self.forget();
+        self.free_unreferenced();
     }
 
     /// Returns the total size of all files.
@@ -318,10 +318,10 @@ impl Tree {
     }
 
     /// Simulates a power loss. Afterwards everything is durable and no file is open.
-    pub(super) fn lose_power(&mut self, torn: Torn, stays: &mut Stays<'_>) -> Lost {
+    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
         let (mut lost, mut left, mut waiting) = (Lost::default(), BTreeMap::new(), vec![ROOT]);
         // A journal commits all pending names, or none.
-        let committed = (self.model == DiskModel::Ext4).then(&mut *stays);
+        let committed = (self.model == DiskModel::Ext4).then(&mut *survives);
         while let Some(ino) = waiting.pop() {
             let Some(mut node) = self.nodes.remove(&ino) else {
                 // A hard link, or a rename of which only the new name survived.
@@ -333,13 +333,13 @@ impl Tree {
             match &mut node {
                 Node::File { content, open, links, .. } => {
                     lost += match self.model {
-                        DiskModel::Strict => content.lose_power(torn, stays),
-                        DiskModel::Ext4 => content.lose_power_ordered(torn, stays),
+                        DiskModel::Strict => content.lose_power(torn, survives),
+                        DiskModel::Ext4 => content.lose_power_ordered(torn, survives),
                     };
                     (*open, *links) = (0, 1);
                 }
                 Node::Directory { names, synced, .. } => {
-                    lose_names(names, synced, &mut lost, &mut || committed.unwrap_or_else(&mut *stays));
+                    lose_names(names, synced, &mut lost, &mut || committed.unwrap_or_else(&mut *survives));
                     waiting.extend(names.values());
                 }
             }
@@ -350,7 +350,7 @@ impl Tree {
     }
 
     /// Frees inodes that are not open and have no current or durable name.
-    fn forget(&mut self) {
+    fn free_unreferenced(&mut self) {
         let mut named = BTreeSet::from([ROOT]);
         for node in self.nodes.values() {
             if let Node::Directory { names, synced, .. } = node {
@@ -363,10 +363,10 @@ impl Tree {
 }
 
 /// Keeps or reverts each entry that changed since the last sync.
-fn lose_names(names: &mut Names, synced: &mut Names, lost: &mut Lost, stays: &mut Stays<'_>) {
+fn lose_names(names: &mut Names, synced: &mut Names, lost: &mut Lost, survives: &mut Survives<'_>) {
     let all: BTreeSet<OsString> = names.keys().chain(synced.keys()).cloned().collect();
     for name in all.into_iter().filter(|name| names.get(name) != synced.get(name)).collect::<Vec<_>>() {
-        if stays() {
+        if survives() {
             lost.names_kept += 1;
             continue;
         }

@@ -9,23 +9,28 @@ use serde::{Deserialize, Serialize};
 use crate::lab::{Link, all_links};
 use crate::node_id::NodeId;
 
-/// How a cluster is cut apart.
+// The name of the first release.
+#[doc(hidden)]
+pub use self::ParseShapeError as NoShape;
+
+/// The shape of a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
-    /// The first half against the others; of an odd number the first half is the smaller one.
+    /// Splits the first half from the rest. With an odd number of nodes, the first half is the smaller.
     Halves,
-    /// The largest minority whose absence lets the others lose one node more; at least the first node.
+    /// Splits off the largest minority that leaves the rest able to lose one more node; at least the first
+    /// node.
     Minority,
-    /// The first node against all others.
+    /// Splits the first node from all others.
     Isolate,
-    /// The first node speaks and nobody hears it; it hears everybody.
+    /// Drops everything that the first node sends. It still receives.
     Mute,
-    /// The first node hears nobody; everybody hears it.
+    /// Drops everything sent to the first node. It can still send.
     Deaf,
-    /// The others in two halves that reach each other only through the first node.
+    /// Splits the other nodes into two halves, both of which still reach the first node.
     Bridge,
-    /// Every node sees a majority, no two nodes the same one: each sees only its nearest on a ring.
+    /// Each node reaches only its nearest neighbours on a ring, so every node sees a different majority.
     Ring,
 }
 
@@ -41,7 +46,7 @@ impl Shape {
         Shape::Ring,
     ];
 
-    /// Whether the shape cuts anything in a cluster of this many nodes.
+    /// Returns whether the shape cuts any link in a cluster of this size.
     #[must_use]
     pub fn fits(self, nodes: usize) -> bool {
         match self {
@@ -51,7 +56,7 @@ impl Shape {
         }
     }
 
-    /// The links that it cuts. Empty where it does not [fit](Shape::fits).
+    /// Returns the links to cut, which are none if the shape does not [fit](Shape::fits).
     #[must_use]
     pub fn links(self, order: &[NodeId]) -> BTreeSet<Link> {
         let count = order.len();
@@ -60,7 +65,7 @@ impl Shape {
         }
         match self {
             Shape::Halves => between(&order[..count / 2], &order[count / 2..]),
-            // 5 → 1, 6 → 1, 7 → 2: of the count - few others, less one, count / 2 + 1 must remain.
+            // 5 → 1, 6 → 1, 7 → 2: the other side must keep a majority after losing one more node.
             Shape::Minority => {
                 let few = count.saturating_sub(count / 2 + 2).max(1);
                 between(&order[..few], &order[few..])
@@ -85,7 +90,7 @@ fn between(left: &[NodeId], right: &[NodeId]) -> BTreeSet<Link> {
     one_way(left, right).into_iter().chain(one_way(right, left)).collect()
 }
 
-/// With itself and `reach` neighbours on either side a node sees a majority.
+/// Each node sees itself and `reach` neighbours on either side, which is a majority.
 fn ring(order: &[NodeId]) -> BTreeSet<Link> {
     let count = order.len();
     let majority = count / 2 + 1;
@@ -112,17 +117,17 @@ impl fmt::Display for Shape {
     }
 }
 
-/// A text that names no shape.
+/// An invalid partition shape.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no shape of a partition, expected halves, minority, isolate, mute, deaf, bridge or ring")]
-pub struct NoShape(String);
+#[error("`{0}` is not a partition shape; expected halves, minority, isolate, mute, deaf, bridge or ring")]
+pub struct ParseShapeError(String);
 
 impl FromStr for Shape {
-    type Err = NoShape;
+    type Err = ParseShapeError;
 
-    fn from_str(text: &str) -> Result<Self, NoShape> {
+    fn from_str(text: &str) -> Result<Self, ParseShapeError> {
         let found = Shape::ALL.into_iter().find(|shape| shape.to_string() == text);
-        found.ok_or_else(|| NoShape(text.to_owned()))
+        found.ok_or_else(|| ParseShapeError(text.to_owned()))
     }
 }
 
@@ -134,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// Whom each node hears, itself included.
+    /// Returns, for each node, the nodes that it receives from, including itself.
     fn hears(order: &[NodeId], cut: &BTreeSet<Link>) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         let heard = |to: NodeId| {
             order.iter().copied().filter(|&from| from == to || !cut.contains(&Link { from, to })).collect()
@@ -165,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn names_round_trip() {
         for shape in Shape::ALL {
             assert_eq!(shape.to_string().parse(), Ok(shape));
         }
@@ -192,7 +197,7 @@ mod tests {
         }
 
         #[test]
-        fn of_two_sides_at_most_one_holds_a_majority(order in order()) {
+        fn at_most_one_side_holds_a_majority(order in order()) {
             let majority = order.len() / 2 + 1;
             for shape in [Shape::Halves, Shape::Minority, Shape::Isolate] {
                 let sides: BTreeSet<_> = hears(&order, &shape.links(&order)).into_values().collect();
@@ -212,7 +217,7 @@ mod tests {
         }
 
         #[test]
-        fn on_the_ring_each_sees_a_majority_and_no_two_the_same(order in order()) {
+        fn on_the_ring_each_node_sees_a_different_majority(order in order()) {
             let heard = hears(&order, &Shape::Ring.links(&order));
             let majority = order.len() / 2 + 1;
             prop_assert!(heard.values().all(|of| of.len() >= majority));

@@ -1,7 +1,7 @@
 //! Chooses the network backend and re-executes the harness in its own namespaces, without root or `unsafe`.
 //!
 //! ```text
-//!   ordeal run …                     decides the lab, forwards signals, passes on the exit code
+//!   ordeal run …                      picks the backend, forwards signals, passes on the exit code
 //!     └─ ordeal lab-exec enter       unshares user, network, mount, pid; maps itself to root; mounts private
 //!          └─ ordeal lab-exec init   pid 1: fresh /proc, reaps orphans, forwards signals
 //!               └─ ordeal run …      the same command line, inside
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
-use super::exec::{self, Escort, Reap, SELF};
+use super::exec::{self, Reap, SELF, SignalForwarder};
 use super::probe::Trial;
 use crate::lab::LabKind;
 
@@ -68,16 +68,17 @@ pub fn choose(want: NetChoice) -> anyhow::Result<Choice> {
         return serde_json::from_str(&choice).context("the sandbox received an invalid choice of backend");
     }
     if want == NetChoice::Proxy {
-        return Ok(proxy("asked for by name".to_owned()));
+        return Ok(proxy("requested with --net".to_owned()));
     }
-    match tried() {
+    match probed() {
         Ok(choice) => Ok(choice),
         Err(why) if want == NetChoice::Auto => {
             Ok(proxy(format!("the kernel backend does not work here: {why}")))
         }
         Err(why) => {
             bail!(
-                "the kernel backend does not work here: {why}\nhint: `ordeal doctor` says what is missing, `--net proxy` needs nothing"
+                "the kernel backend does not work here: {why}\n\
+                 hint: `ordeal doctor` says what is missing, `--net proxy` needs nothing"
             )
         }
     }
@@ -89,15 +90,15 @@ fn proxy(why: String) -> Choice {
 }
 
 /// Probes the kernel backend once per process.
-fn tried() -> Result<Choice, String> {
-    static TRIED: OnceLock<Result<Choice, String>> = OnceLock::new();
+fn probed() -> Result<Choice, String> {
+    static PROBED: OnceLock<Result<Choice, String>> = OnceLock::new();
     let attempt = || {
         let since = Instant::now();
         let (trial, refused) = try_kernel().map_err(|why| format!("{why:#}"))?;
         let why = kernel_works(&trial, refused.as_ref(), since.elapsed());
         Ok(Choice { kind: LabKind::Kernel, why, pids: refused.is_none(), untreated: trial.untreated })
     };
-    TRIED.get_or_init(attempt).clone()
+    PROBED.get_or_init(attempt).clone()
 }
 
 fn kernel_works(trial: &Trial, refused: Option<&anyhow::Error>, took: Duration) -> String {
@@ -142,9 +143,9 @@ pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
     let mut command = entering(choice, &arguments)?;
     // In its own group, the inner harness receives Ctrl-C only once, from us.
     command.process_group(0);
-    let escort = Escort::new()?;
+    let forwarder = SignalForwarder::new()?;
     let child = command.spawn().with_context(|| format!("start {SELF} lab-exec enter"))?;
-    escort.wait(&child, Reap::Child)
+    forwarder.wait(&child, Reap::Child)
 }
 
 /// Returns a command that runs this program with `arguments` inside the sandbox.

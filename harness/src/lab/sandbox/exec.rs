@@ -77,7 +77,8 @@ pub(crate) struct Launch<'a> {
     pub(crate) namespace: Option<&'a Path>,
     /// Whether the program must see a user id other than 0.
     pub(crate) non_root: bool,
-    /// The program's clock page. The program stops before its first instruction so that the page can be mapped.
+    /// The program's clock page. The program stops before its first instruction so that the page can be
+    /// mapped.
     pub(crate) clocks: Option<PathBuf>,
 }
 
@@ -123,15 +124,15 @@ pub(crate) fn this_program() -> Command {
 }
 
 /// Runs `lab-exec` in a child process and returns its stdout.
-pub(in crate::lab) fn answer(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
+pub(in crate::lab) fn output(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
     stdout_of(this_program().arg("lab-exec").args(words))
 }
 
 /// Runs a `lab-exec` command and returns its stdout, or its error message.
 pub(in crate::lab) fn stdout_of(command: &mut Command) -> anyhow::Result<Vec<u8>> {
     let output = command.stdin(Stdio::null()).output().context("start lab-exec")?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}", told.trim().trim_start_matches("ordeal lab-exec: "));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}", stderr.trim().trim_start_matches("ordeal lab-exec: "));
     Ok(output.stdout)
 }
 
@@ -156,7 +157,7 @@ enum Mode {
     Disk,
     Damage,
     #[default]
-    Become,
+    Exec,
 }
 
 impl Options {
@@ -168,10 +169,10 @@ impl Options {
             Some("trial") => Mode::Trial,
             Some("disk") => Mode::Disk,
             Some("damage") => Mode::Damage,
-            _ => Mode::Become,
+            _ => Mode::Exec,
         };
         let mut options = Options { mode, ..Options::default() };
-        if options.mode != Mode::Become {
+        if options.mode != Mode::Exec {
             arguments.pop_front();
         }
         while let Some(flag) = arguments.pop_front() {
@@ -208,17 +209,17 @@ impl Options {
             Mode::Trial => Trial::print(),
             Mode::Disk => self.disk(),
             Mode::Damage => corruption::main(&self.rest).map(|()| 0),
-            Mode::Become => self.become_it(),
+            Mode::Exec => self.exec(),
         }
     }
 
     /// Unshares while single-threaded; the pid namespace begins with the next child.
     fn enter(self) -> anyhow::Result<u8> {
         let parent = self.parent.context("--parent is missing")?;
-        die_with(parent, parent_here)?;
+        die_with(parent, own_parent)?;
         new_namespaces(!self.no_pids)?;
         // Gaining capabilities cleared the parent-death signal.
-        die_with(parent, parent_here)?;
+        die_with(parent, own_parent)?;
         let mut command = this_program();
         command.arg("lab-exec");
         if self.no_pids {
@@ -228,19 +229,19 @@ impl Options {
             command.args(["init", "--parent"]).arg(std::process::id().to_string()).arg("--");
         }
         command.args(self.rest);
-        let escort = Escort::new()?;
+        let forwarder = SignalForwarder::new()?;
         // Pid 1 drops signals that have no handler yet, unless they are blocked.
-        let blocked = if self.no_pids { SigSet::empty() } else { PASSED_ON.into_iter().collect() };
+        let blocked = if self.no_pids { SigSet::empty() } else { FORWARDED.into_iter().collect() };
         blocked.thread_block().context("block signals")?;
         let child = command.spawn().with_context(|| format!("start {SELF} lab-exec init"))?;
         blocked.thread_unblock().context("unblock signals")?;
-        escort.wait(&child, Reap::Child)
+        forwarder.wait(&child, Reap::Child)
     }
 
     fn init(self) -> anyhow::Result<u8> {
         let parent = self.parent.context("--parent is missing")?;
-        let escort = Escort::new()?;
-        SigSet::from_iter(PASSED_ON).thread_unblock().context("unblock signals")?;
+        let forwarder = SignalForwarder::new()?;
+        SigSet::from_iter(FORWARDED).thread_unblock().context("unblock signals")?;
         // Only the outer /proc, which is still mounted, shows the parent of pid 1.
         die_with(parent, outer_parent)?;
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
@@ -248,16 +249,16 @@ impl Options {
             .context("mount a fresh /proc for the pid namespace")?;
         let mut command = this_program();
         command.args(self.rest);
-        escort.wait(&command.spawn().with_context(|| format!("start {SELF}"))?, Reap::All)
+        forwarder.wait(&command.spawn().with_context(|| format!("start {SELF}"))?, Reap::All)
     }
 
     fn disk(self) -> anyhow::Result<u8> {
-        let [what, dir] = self.rest.as_slice() else { bail!("expected a word and a directory") };
+        let [what, dir] = self.rest.as_slice() else { bail!("expected a step and a directory") };
         reference::main(what.to_str().unwrap_or_default(), dir.as_ref())?;
         Ok(0)
     }
 
-    fn become_it(self) -> anyhow::Result<u8> {
+    fn exec(self) -> anyhow::Result<u8> {
         if let Some(path) = &self.netns {
             let namespace =
                 File::open(path).with_context(|| format!("open network namespace {}", path.display()))?;
@@ -276,7 +277,7 @@ impl Options {
             map_ids(NOBODY, user, group)?;
         }
         if let Some(parent) = self.parent {
-            die_with(parent, parent_here)?;
+            die_with(parent, own_parent)?;
         }
         let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
         if self.traced || clocks.is_some() {
@@ -291,11 +292,11 @@ impl Options {
 fn die_with(parent: i32, seen: impl FnOnce() -> anyhow::Result<i32>) -> anyhow::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL).context("set the parent death signal")?;
     let seen = seen()?;
-    anyhow::ensure!(seen == parent, "the harness (pid {parent}) has ended, now the parent is {seen}");
+    anyhow::ensure!(seen == parent, "the harness (pid {parent}) has exited; the parent is now {seen}");
     Ok(())
 }
 
-fn parent_here() -> anyhow::Result<i32> {
+fn own_parent() -> anyhow::Result<i32> {
     Ok(getppid().as_raw())
 }
 
@@ -337,28 +338,28 @@ fn refused(error: Errno, pids: bool) -> anyhow::Error {
 }
 
 /// The signals that are forwarded to the child.
-const PASSED_ON: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
+const FORWARDED: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
 /// Waits for a child and forwards signals to it. It uses one thread, because a process that has unshared its
 /// pid namespace cannot create more.
-pub(crate) struct Escort(Signals);
+pub(crate) struct SignalForwarder(Signals);
 
-impl Escort {
+impl SignalForwarder {
     /// Installs the handlers. Call it before spawning the child, so that no signal is lost.
-    pub(crate) fn new() -> anyhow::Result<Escort> {
+    pub(crate) fn new() -> anyhow::Result<SignalForwarder> {
         let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
         // A SIGHUP handler would undo `nohup`.
-        let is_heard = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
+        let is_handled = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
         // SIGCHLD ends the wait if the child exits just after it was polled.
-        let caught = PASSED_ON.into_iter().filter(is_heard).map(|signal| signal as i32).chain([SIGCHLD]);
-        Ok(Escort(Signals::new(caught).context("install signal handlers")?))
+        let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
+        Ok(SignalForwarder(Signals::new(caught).context("install signal handlers")?))
     }
 
     /// The exit code is the child's, or 128 + the signal that ended it.
     pub(crate) fn wait(mut self, child: &Child, reap: Reap) -> anyhow::Result<u8> {
         let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
         loop {
-            if let Some(code) = reap_ended(pid, reap)? {
+            if let Some(code) = reap_exited(pid, reap)? {
                 return Ok(code);
             }
             for number in self.0.wait().filter(|&number| number != SIGCHLD) {
@@ -379,13 +380,13 @@ pub(crate) fn is_ignored(signal: Signal, status: &str) -> bool {
 }
 
 /// Reaps exited processes. Returns the exit code of `child` if it is among them.
-fn reap_ended(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
-    let whom = match reap {
+fn reap_exited(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
+    let target = match reap {
         Reap::Child => child,
         Reap::All => Pid::from_raw(-1),
     };
     loop {
-        match waitpid(whom, Some(WaitPidFlag::WNOHANG)) {
+        match waitpid(target, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::StillAlive) => return Ok(None),
             Ok(status) if status.pid() == Some(child) => return Ok(Some(code_of(status))),
             Ok(_) | Err(Errno::EINTR) => {}
@@ -424,17 +425,18 @@ mod tests {
     }
 
     fn parsed(text: &str) -> anyhow::Result<Options> {
-        // Through clap, as the program does: it must leave every word alone, `--` and flags of the command too.
+        // Goes through clap, as the binary does. Clap must pass on every argument, including `--` and the
+        // command's own flags.
         let words =
             Program::try_parse_from(std::iter::once("lab-exec").chain(text.split_whitespace()))?.args.words;
         Options::parse(words)
     }
 
     #[test]
-    fn words_come_through_clap_unchanged() {
+    fn arguments_pass_through_clap_unchanged() {
         let options =
             parsed("--netns /proc/7/fd/3 --die-with-parent 7 -- node start --help -- --netns x").unwrap();
-        assert_eq!(options.mode, Mode::Become);
+        assert_eq!(options.mode, Mode::Exec);
         assert_eq!(options.netns.as_deref(), Some("/proc/7/fd/3".as_ref()));
         assert_eq!(options.parent, Some(7));
         assert_eq!(options.rest, ["node", "start", "--help", "--", "--netns", "x"].map(OsString::from));
@@ -444,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nohup_has_ignored_is_known() {
+    fn a_signal_ignored_by_nohup_is_detected() {
         let status = "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
         assert!(is_ignored(Signal::SIGHUP, status));
         assert!(!is_ignored(Signal::SIGINT, status));
@@ -452,9 +454,9 @@ mod tests {
     }
 
     #[test]
-    fn bad_words_are_named() {
+    fn invalid_arguments_are_named() {
         let check = |text: &str, expected: &str| {
-            let error = parsed(text).expect_err("bad words").to_string();
+            let error = parsed(text).expect_err("invalid arguments").to_string();
             assert!(error.contains(expected), "{text}: {error}");
         };
         check("", "nothing to run");

@@ -9,8 +9,9 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
 use super::enter::{self, Choice};
+use crate::lab::net::impairment::Impairment;
 use crate::lab::net::kernel::{KernelLab, tool};
-use crate::lab::{Lab, LabKind, Link, PATIENCE, Treatment};
+use crate::lab::{Lab, LabKind, Link, PATIENCE};
 use crate::node_id::NodeId;
 
 /// The timeout of the probe: 20 times its usual duration.
@@ -77,8 +78,8 @@ impl Trial {
             Ok(trial) => Ok(trial),
             Err(_) if output.status.success() => bail!("the trial printed no result"),
             Err(_) => {
-                let words = String::from_utf8_lossy(&output.stderr);
-                let last = words.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned);
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                let last = stderr.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned);
                 let last = last.unwrap_or_else(|| format!("the trial ended with {}", output.status));
                 bail!("{}", last.trim_start_matches("ordeal lab-exec: "))
             }
@@ -98,10 +99,7 @@ impl Trial {
 
     /// Runs the probe in this process, which must be inside the sandbox, and prints the result as JSON.
     pub(crate) fn print() -> anyhow::Result<u8> {
-        anyhow::ensure!(
-            enter::is_inside(),
-            "a trial runs in namespaces of its own only: use `lab-exec enter`"
-        );
+        anyhow::ensure!(enter::is_inside(), "the probe must run inside the sandbox: use `lab-exec enter`");
         let mut out = std::io::stdout();
         serde_json::to_writer(&mut out, &Trial::here())?;
         writeln!(out)?;
@@ -134,7 +132,7 @@ impl Trial {
     fn try_network_faults(&mut self) -> anyhow::Result<()> {
         let lab = cut_and_heal()?;
         lab.firewall().clone_into(&mut self.firewall);
-        self.untreated = treat(&lab).err().map(|error| format!("{error:#}"));
+        self.untreated = try_impairment(&lab).err().map(|error| format!("{error:#}"));
         Ok(())
     }
 }
@@ -153,9 +151,9 @@ fn cut_and_heal() -> anyhow::Result<KernelLab> {
 }
 
 /// Checks that packets can be delayed through NFQUEUE.
-fn treat(lab: &KernelLab) -> anyhow::Result<()> {
+fn try_impairment(lab: &KernelLab) -> anyhow::Result<()> {
     let links = [Link { from: NodeId(1), to: NodeId(2) }].into();
-    let treatment = Treatment { delay_us: 5_000, ..Treatment::default() };
-    lab.treat(&links, &treatment, 0)?;
-    lab.prove_treated(&links, &treatment).map(drop)
+    let impairment = Impairment { delay_us: 5_000, ..Impairment::default() };
+    lab.treat(&links, &impairment, 0)?;
+    lab.prove_treated(&links, &impairment).map(drop)
 }

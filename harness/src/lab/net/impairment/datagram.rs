@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-/// A packet that was sent by the lab itself, as the second of two, lives for so many hops: no system begins with this number.
+/// The TTL that marks a duplicate sent by the shaper. No operating system uses it as an initial TTL.
 pub(crate) const COPY_TTL: u8 = 177;
 
 const TTL_AT: usize = 8;
@@ -10,25 +10,26 @@ const PROTOCOL_AT: usize = 9;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// Where what matters lies in a packet.
+/// Offsets in a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Layout {
-    /// The first byte of TCP or UDP.
+    /// The start of the TCP or UDP header.
     transport: usize,
-    /// The checksum of TCP or UDP.
+    /// The TCP or UDP checksum.
     checksum: usize,
-    /// The first byte of what the application sent.
+    /// The start of the payload.
     payload: usize,
-    /// The byte behind it.
+    /// The end of the payload, exclusive.
     end: usize,
     is_tcp: bool,
 }
 
-/// Who sent it; `None`: it is no IPv4 packet.
+/// Returns the source address, or `None` if the packet is not IPv4.
 pub(crate) fn source(packet: &[u8]) -> Option<Ipv4Addr> {
     address(packet, 12)
 }
-/// Who is to get it.
+
+/// Returns the destination address, or `None` if the packet is not IPv4.
 pub(crate) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     address(packet, 16)
 }
@@ -38,12 +39,12 @@ fn address(packet: &[u8], at: usize) -> Option<Ipv4Addr> {
     (packet[0] >> 4 == 4).then(|| Ipv4Addr::from(bytes))
 }
 
-/// What the application sent with it; empty for mere acknowledgements.
+/// Returns the TCP or UDP payload, which is empty for a bare acknowledgement.
 pub(crate) fn payload(packet: &[u8]) -> &[u8] {
     layout(packet).and_then(|layout| packet.get(layout.payload..layout.end)).unwrap_or_default()
 }
 
-/// Whether it is a TCP segment with no data and no flag but ACK.
+/// Returns whether the packet is a TCP segment with no data and no flag but ACK.
 pub(crate) fn is_bare_ack(packet: &[u8]) -> bool {
     const FLAGS_AT: usize = 13;
     const ACK: u8 = 0x10;
@@ -52,25 +53,25 @@ pub(crate) fn is_bare_ack(packet: &[u8]) -> bool {
     })
 }
 
-/// The port that it is for, if it is UDP.
+/// Returns the destination port of a UDP packet.
 pub(crate) fn udp_port(packet: &[u8]) -> Option<u16> {
     let transport = usize::from(packet.first()? & 0x0f) * 4;
     let port = packet.get(transport + 2..transport + 4)?.try_into().ok()?;
     (packet.get(PROTOCOL_AT) == Some(&UDP)).then(|| u16::from_be_bytes(port))
 }
 
-/// How long it is on the line: of what was caught perhaps only the beginning.
+/// Returns the length on the wire, which may exceed the captured part.
 pub(crate) fn length(packet: &[u8]) -> usize {
-    let told = packet.get(2..4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u16::from_be_bytes);
-    usize::from(told).max(packet.len())
+    let declared = packet.get(2..4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u16::from_be_bytes);
+    usize::from(declared).max(packet.len())
 }
 
-/// Whether the lab sent it.
+/// Returns whether the packet is a duplicate sent by the shaper.
 pub(crate) fn is_copy(packet: &[u8]) -> bool {
     packet.get(TTL_AT) == Some(&COPY_TTL)
 }
 
-/// Its double; the kernel makes the checksum of the header right when it sends it.
+/// Returns a marked duplicate. The kernel recomputes the IP header checksum when it sends it.
 pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
     let mut copy = packet.to_vec();
     if let Some(ttl) = copy.get_mut(TTL_AT) {
@@ -79,8 +80,8 @@ pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
     copy
 }
 
-/// Changes one bit of what the application sent, and the checksum with it, so that nobody below the application can notice.
-/// Whether there was one to change.
+/// Flips one payload bit and adjusts the checksum, so that only the application can detect it. Returns
+/// `false` if there is no payload.
 pub(crate) fn flip(packet: &mut [u8], number: u32) -> bool {
     let Some(layout) = layout(packet) else { return false };
     let bits = (layout.end - layout.payload) * 8;
@@ -89,7 +90,7 @@ pub(crate) fn flip(packet: &mut [u8], number: u32) -> bool {
     }
     let bit = usize::try_from(number).expect("32 bits fit") % bits;
     let at = layout.payload + bit / 8;
-    // The sum is over words of two bytes, counted from the start of TCP or UDP.
+    // The checksum sums 16-bit words, aligned to the start of the transport header.
     let word = at - (at - layout.transport) % 2;
     let read =
         |packet: &[u8], at: usize| u32::from(packet[at]) << 8 | u32::from(*packet.get(at + 1).unwrap_or(&0));
@@ -119,7 +120,7 @@ fn layout(packet: &[u8]) -> Option<Layout> {
         UDP => (transport + 8, transport + 6, false),
         _ => return None,
     };
-    // A header that claims to be shorter than its own checksum is none.
+    // Rejects a header length that does not cover the checksum field.
     (checksum + 2 <= payload && payload <= end).then_some(Layout {
         transport,
         checksum,
@@ -133,7 +134,8 @@ fn layout(packet: &[u8]) -> Option<Layout> {
 mod tests {
     use super::*;
 
-    /// The sum over TCP or UDP with its pseudo header: all ones where the checksum is right.
+    /// Returns the one's complement sum of the segment and its pseudo-header: all ones if the checksum is
+    /// valid.
     fn sum(packet: &[u8]) -> u16 {
         let body = &packet[20..];
         let mut sum = u32::from(packet[PROTOCOL_AT]) + u32::try_from(body.len()).unwrap();
@@ -146,7 +148,7 @@ mod tests {
         u16::try_from(sum).unwrap()
     }
 
-    /// A packet with a right checksum.
+    /// Builds a packet with a valid checksum.
     fn packet(protocol: u8, payload: &[u8]) -> Vec<u8> {
         let header = if protocol == TCP { 20 } else { 8 };
         let total = u8::try_from(20 + header + payload.len()).unwrap();
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_bit_is_one_bit_and_the_checksum_does_not_tell() {
+    fn flip_changes_one_bit_and_keeps_the_checksum_valid() {
         for protocol in [TCP, UDP] {
             for length in [1, 2, 7, 40] {
                 let sent: Vec<u8> = (0..length).map(|byte: u8| byte.wrapping_mul(37)).collect();
@@ -183,20 +185,20 @@ mod tests {
     }
 
     #[test]
-    fn whatever_comes_is_read_without_a_panic() {
+    fn malformed_packets_do_not_panic() {
         let whole = packet(TCP, b"hello");
         assert_eq!((source(&whole), payload(&whole)), (Some(Ipv4Addr::new(10, 77, 0, 1)), &b"hello"[..]));
         assert!(!is_copy(&whole) && is_copy(&copy(&whole)));
         for cut in 0..whole.len() {
             for byte in [0, 0x0f, 0xff] {
-                let mut torn = whole[..cut].to_vec();
-                torn.iter_mut().take(1).for_each(|first| *first = byte);
+                let mut truncated = whole[..cut].to_vec();
+                truncated.iter_mut().take(1).for_each(|first| *first = byte);
                 let _ = (
-                    source(&torn),
-                    destination(&torn),
-                    payload(&torn).len(),
-                    udp_port(&torn),
-                    flip(&mut torn, 5),
+                    source(&truncated),
+                    destination(&truncated),
+                    payload(&truncated).len(),
+                    udp_port(&truncated),
+                    flip(&mut truncated, 5),
                 );
             }
         }

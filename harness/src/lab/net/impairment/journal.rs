@@ -15,168 +15,169 @@ use ordeal_client::wire::Kind;
 use ordeal_client::wire::frame::{FRAME_BYTES_MAX, HEADER_BYTES};
 
 use super::datagram;
-use super::roll::{self, Roll};
+use super::roll::{self, RotatingFile};
 use crate::lab::Link;
 
-/// A million packets, of which the last half is there at least.
+/// About a million packets. At least the latest half is always kept.
 const BYTES_MAX: usize = 64 << 20;
-/// Before the messages of a frame: its length and checksum.
+/// The length and checksum that precede a frame's messages.
 const FRAME_HEAD_BYTES: usize = 8;
 
-/// What became of a packet.
+/// The outcome of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Befell {
-    /// It went on.
+pub enum PacketOutcome {
+    /// Delivered.
     Passed,
-    /// It was lost by chance.
+    /// Dropped at random.
     Lost,
-    /// The line was full.
+    /// Dropped because the rate limiter's queue was full.
     Full,
-    /// The link was cut.
+    /// Dropped by a partition.
     Cut,
-    /// It is held until the treatment ends.
+    /// Held until the impairment ends.
     Held,
-    /// Later ones may have passed it.
+    /// Delayed so that later packets may overtake it.
     Late,
-    /// It came twice.
+    /// Duplicated.
     Copied,
-    /// It came with a bit changed.
+    /// Delivered with one bit flipped.
     Changed,
 }
 
-/// A packet on its way.
+/// One line of the packet log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
-    /// When it was on its way, in nanoseconds of the run.
+pub struct PacketRecord {
+    /// When the packet was seen, in nanoseconds since the start of the run.
     pub at_ns: u64,
-    /// From whom to whom.
+    /// The link.
     pub link: Link,
-    /// Its number on the link since the treatment began.
+    /// The packet's sequence number on the link since the impairment began.
     pub number: u64,
-    /// What became of it.
-    pub befell: Befell,
-    /// How much longer it took.
+    /// The outcome.
+    pub befell: PacketOutcome,
+    /// The added delay.
     pub wait_us: u64,
-    /// Its length.
+    /// The packet's length.
     pub bytes: usize,
-    /// What it carries: a message's kind, `ack`, or `data`.
+    /// The kind of its first message, `ack` or `data`.
     pub carries: String,
 }
 
-/// The file, and which links are in what state.
+/// The packet log, with the link states that determine which packets it records.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    file: Roll,
+    file: RotatingFile,
     origin: Instant,
     cut: BTreeSet<Link>,
-    treated: BTreeSet<Link>,
-    /// Packets of links that are left alone.
+    impaired: BTreeSet<Link>,
+    /// The number of packets seen on each cut or unimpaired link.
     seen: BTreeMap<Link, u64>,
-    /// How often each link carried what.
+    /// The number of packets per link and message kind.
     carried: BTreeMap<Link, BTreeMap<String, u64>>,
 }
 
 impl Journal {
-    /// Creates it; times count from `origin`.
+    /// Creates the log. Times count from `origin`.
     pub(crate) fn create(path: PathBuf, origin: Instant) -> anyhow::Result<Journal> {
-        let file = Roll::create(path, Vec::new(), BYTES_MAX)?;
-        let (cut, treated, seen, carried) = Default::default();
-        Ok(Journal { file, origin, cut, treated, seen, carried })
+        let file = RotatingFile::create(path, Vec::new(), BYTES_MAX)?;
+        let (cut, impaired, seen, carried) = Default::default();
+        Ok(Journal { file, origin, cut, impaired, seen, carried })
     }
 
-    /// Nanoseconds of the run.
+    /// Converts an instant to nanoseconds since the start of the run.
     pub(crate) fn time(&self, at: Instant) -> u64 {
         u64::try_from(at.saturating_duration_since(self.origin).as_nanos()).expect("584 years fit")
     }
 
-    /// From now on these links are cut, and these are treated.
-    pub(crate) fn in_force(&mut self, cut: &BTreeSet<Link>, treated: &BTreeSet<Link>) {
+    /// Sets the links that are cut and those that are impaired.
+    pub(crate) fn set_faults(&mut self, cut: &BTreeSet<Link>, impaired: &BTreeSet<Link>) {
         self.cut.clone_from(cut);
-        self.treated.clone_from(treated);
+        self.impaired.clone_from(impaired);
     }
 
-    /// Adds a packet that was put on the line, unless whoever treats its link notes it.
+    /// Logs a captured packet, unless its link is impaired and the shaper will log it.
     pub(crate) fn seen(&mut self, at: Instant, link: Link, packet: &[u8]) {
         let is_cut = self.cut.contains(&link);
-        if !is_cut && self.treated.contains(&link) {
+        if !is_cut && self.impaired.contains(&link) {
             return;
         }
         let at_ns = self.time(at);
         let number = self.seen.entry(link).or_default();
         *number += 1;
-        let sighting = Sighting {
+        let record = PacketRecord {
             at_ns,
             link,
             number: *number,
-            befell: if is_cut { Befell::Cut } else { Befell::Passed },
+            befell: if is_cut { PacketOutcome::Cut } else { PacketOutcome::Passed },
             wait_us: 0,
             bytes: datagram::length(packet),
             carries: carries(datagram::payload(packet)),
         };
-        self.note(&sighting);
+        self.record(&record);
     }
 
-    /// Adds a packet.
-    pub(crate) fn note(&mut self, sighting: &Sighting) {
-        let carried = self.carried.entry(sighting.link).or_default();
-        match carried.get_mut(&sighting.carries) {
+    /// Logs a packet.
+    pub(crate) fn record(&mut self, record: &PacketRecord) {
+        let carried = self.carried.entry(record.link).or_default();
+        match carried.get_mut(&record.carries) {
             Some(count) => *count += 1,
-            None => drop(carried.insert(sighting.carries.clone(), 1)),
+            None => drop(carried.insert(record.carries.clone(), 1)),
         }
-        self.file.write(format!("{sighting}\n").as_bytes());
+        self.file.write(format!("{record}\n").as_bytes());
     }
 
-    /// How many packets that begin with such a message were put on a link.
+    /// Returns the number of packets on `link` that began with a message of this kind.
     pub(crate) fn passed(&self, link: Link, message: &str) -> u64 {
         self.carried.get(&link).and_then(|carried| carried.get(message)).copied().unwrap_or(0)
     }
 
-    /// What was noted can be read from now on.
     pub(crate) fn flush(&mut self) {
         self.file.flush();
     }
 }
 
-/// What was on its way around a moment.
+/// The packets around a point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Window {
-    /// The moment, in nanoseconds of the run.
+    /// The point in time, in nanoseconds since the start of the run.
     pub around_ns: u64,
-    /// The packets, by their time.
-    pub packets: Vec<Sighting>,
+    /// The packets, in time order.
+    pub packets: Vec<PacketRecord>,
 }
 
 impl Window {
-    /// Reads the packets nearest to a moment, at most so many, and none further away than `reach_ns`; `None`: there is none.
+    /// Reads up to `packets_max` packets that are nearest to `around_ns` and within `reach_ns` of it. Returns
+    /// `None` if there are none.
     #[must_use]
     pub fn read(journal: &Path, around_ns: u64, reach_ns: u64, packets_max: usize) -> Option<Window> {
-        let distance = |sighting: &Sighting| sighting.at_ns.abs_diff(around_ns);
+        let distance = |record: &PacketRecord| record.at_ns.abs_diff(around_ns);
         let mut packets = Vec::new();
         for path in [roll::old(journal), journal.to_owned()] {
             let Ok(file) = File::open(path) else { continue };
             let lines = BufReader::new(file).lines().map_while(Result::ok);
-            // A torn last line is none.
+            // Skips a torn last line.
             let near = lines.filter_map(|line| line.parse().ok()).filter(|one| distance(one) <= reach_ns);
             packets.extend(near);
         }
         packets.sort_by_key(distance);
         packets.truncate(packets_max);
-        packets.sort_by_key(|sighting| sighting.at_ns);
+        packets.sort_by_key(|record| record.at_ns);
         (!packets.is_empty()).then_some(Window { around_ns, packets })
     }
 }
 
-/// What a packet carries, as far as its first bytes say: most segments begin with a frame, as each turn of a node is one write.
+/// Classifies a payload by its first bytes. Most segments begin with a frame, because a node writes once per
+/// iteration of its event loop.
 pub(crate) fn carries(payload: &[u8]) -> String {
-    match kind_of(payload) {
+    match first_kind(payload) {
         Some(kind) => format!("{kind:?}"),
         None if payload.is_empty() => "ack".to_owned(),
         None => "data".to_owned(),
     }
 }
 
-/// The kind of the first message, if this is the beginning of a frame of ours.
-pub(crate) fn kind_of(payload: &[u8]) -> Option<Kind> {
+/// Returns the kind of the first message if `payload` begins with one of the store's frames.
+pub(crate) fn first_kind(payload: &[u8]) -> Option<Kind> {
     let number = |at: usize| {
         let bytes: [u8; 4] = payload.get(at..at + 4)?.try_into().ok()?;
         usize::try_from(u32::from_le_bytes(bytes)).ok()
@@ -187,54 +188,54 @@ pub(crate) fn kind_of(payload: &[u8]) -> Option<Kind> {
     Kind::ALL.into_iter().find(|&known| fits && known as u8 == kind)
 }
 
-impl fmt::Display for Befell {
+impl fmt::Display for PacketOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Befell::Passed => "passed",
-            Befell::Lost => "lost",
-            Befell::Full => "full",
-            Befell::Cut => "cut",
-            Befell::Held => "held",
-            Befell::Late => "late",
-            Befell::Copied => "copied",
-            Befell::Changed => "changed",
+            PacketOutcome::Passed => "passed",
+            PacketOutcome::Lost => "lost",
+            PacketOutcome::Full => "full",
+            PacketOutcome::Cut => "cut",
+            PacketOutcome::Held => "held",
+            PacketOutcome::Late => "late",
+            PacketOutcome::Copied => "copied",
+            PacketOutcome::Changed => "changed",
         })
     }
 }
 
-impl FromStr for Befell {
+impl FromStr for PacketOutcome {
     type Err = ();
 
-    fn from_str(text: &str) -> Result<Befell, ()> {
+    fn from_str(text: &str) -> Result<PacketOutcome, ()> {
         let all = [
-            Befell::Passed,
-            Befell::Lost,
-            Befell::Full,
-            Befell::Cut,
-            Befell::Held,
-            Befell::Late,
-            Befell::Copied,
-            Befell::Changed,
+            PacketOutcome::Passed,
+            PacketOutcome::Lost,
+            PacketOutcome::Full,
+            PacketOutcome::Cut,
+            PacketOutcome::Held,
+            PacketOutcome::Late,
+            PacketOutcome::Copied,
+            PacketOutcome::Changed,
         ];
         all.into_iter().find(|befell| befell.to_string() == text).ok_or(())
     }
 }
 
-impl fmt::Display for Sighting {
+impl fmt::Display for PacketRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Sighting { at_ns, link: Link { from, to }, number, befell, wait_us, bytes, carries } = self;
+        let PacketRecord { at_ns, link: Link { from, to }, number, befell, wait_us, bytes, carries } = self;
         write!(f, "{at_ns} {from}>{to} {number} {befell} {wait_us} {bytes} {carries}")
     }
 }
 
-impl FromStr for Sighting {
+impl FromStr for PacketRecord {
     type Err = ();
 
-    fn from_str(line: &str) -> Result<Sighting, ()> {
+    fn from_str(line: &str) -> Result<PacketRecord, ()> {
         let words: Vec<&str> = line.split(' ').collect();
         let [at_ns, link, number, befell, wait_us, bytes, carries] = words[..] else { return Err(()) };
         let (from, to) = link.split_once('>').ok_or(())?;
-        Ok(Sighting {
+        Ok(PacketRecord {
             at_ns: at_ns.parse().map_err(|_| ())?,
             link: Link { from: from.parse().map_err(|_| ())?, to: to.parse().map_err(|_| ())? },
             number: number.parse().map_err(|_| ())?,
@@ -253,23 +254,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_as_it_was_written() {
+    fn a_line_round_trips() {
         let line = "12345678901 n1>n2 17 late 20113 1448 AppendEntries";
-        let sighting: Sighting = line.parse().unwrap();
-        assert_eq!(sighting.to_string(), line);
-        assert_eq!((sighting.befell, sighting.link.to_string().as_str()), (Befell::Late, "n1→n2"));
+        let record: PacketRecord = line.parse().unwrap();
+        assert_eq!(record.to_string(), line);
+        assert_eq!((record.befell, record.link.to_string().as_str()), (PacketOutcome::Late, "n1→n2"));
         for torn in ["", "1 n1>n2 17 late 5 6", "1 n1 17 late 5 6 x", "1 n1>n2 17 eaten 5 6 x"] {
-            assert_eq!(torn.parse::<Sighting>(), Err(()), "{torn}");
+            assert_eq!(torn.parse::<PacketRecord>(), Err(()), "{torn}");
         }
     }
 
     #[test]
-    fn a_window_has_the_nearest() {
+    fn a_window_holds_the_nearest_packets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("packets.log");
         let mut journal = Journal::create(path.clone(), Instant::now()).unwrap();
         for at_ns in [10, 50, 40, 90, 60, 1_000] {
-            journal.note(&format!("{at_ns} n1>n2 1 passed 0 60 ack").parse().unwrap());
+            journal.record(&format!("{at_ns} n1>n2 1 passed 0 60 ack").parse().unwrap());
         }
         journal.flush();
         let times = |around, reach, max| {
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_told_by_their_first_message() {
+    fn a_frame_is_classified_by_its_first_message() {
         let mut frame = FrameBuilder::new();
         assert!(frame.push_encoded(Kind::AppendEntries, ordeal_client::wire::GroupId(3), b"entries"));
         let frame = frame.finish();

@@ -11,68 +11,75 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use journal::{Befell, Sighting, Window};
-pub use text::TreatmentError;
+pub use journal::{PacketOutcome, PacketRecord, Window};
+pub use text::ParseImpairmentError;
 
-/// The file with what became of packets, in the directory of a run.
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{
+    ConnectionFault as Broken, Impairment as Treatment, PacketOutcome as Befell, PacketRecord as Sighting,
+    ParseImpairmentError as TreatmentError,
+};
+
+/// The name of the packet log in a run directory.
 pub const JOURNAL: &str = "packets.log";
 
-/// How a link treats what it carries. The default treats nothing.
+/// The impairment of a link. The default leaves the link unimpaired.
 ///
-/// * Delay and jitter keep the order; only `reorder` lets packets overtake each other.
-/// * Shares are per mille of the packets, each drawn on its own but for losses in bursts.
+/// Delay and jitter preserve order; only `reorder` lets packets overtake each other. Probabilities are per
+/// mille and independent for each packet, except for burst losses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Treatment {
-    /// Every packet takes so much longer.
+pub struct Impairment {
+    /// The delay added to every packet.
     pub delay_us: u32,
-    /// And up to this much more, drawn evenly.
+    /// The upper bound of a further, uniformly distributed delay.
     pub jitter_us: u32,
-    /// So many are lost.
+    /// The probability of loss.
     pub loss_per_mille: u16,
-    /// Losses come in bursts of so many packets on average (Gilbert's model); 0 and 1: each on its own.
+    /// The mean length of a loss burst in packets (Gilbert model). With 0 or 1, losses are independent.
     pub burst: u16,
-    /// So many arrive twice.
+    /// The probability of duplication.
     pub duplicate_per_mille: u16,
-    /// So many are held back until later ones have passed.
+    /// The probability that a packet is delayed until later ones have passed.
     pub reorder_per_mille: u16,
-    /// So many arrive with one bit of what they carry changed, and with checksums that say that all is well.
+    /// The probability that one payload bit is flipped. The checksum stays valid.
     pub corrupt_per_mille: u16,
-    /// Thousand bits a second; 0: as fast as it goes.
+    /// The rate limit in kbit/s, or 0 for none.
     pub rate_kbit: u32,
-    /// Nothing arrives until this treatment ends, and then all of it.
+    /// Whether all packets are held until the impairment ends, and then delivered.
     pub hold: bool,
-    /// What befalls connections as soon as anything is sent over them. Of streams only.
-    pub broken: Option<Broken>,
+    /// Breaks each connection as soon as it carries data. Only the proxy backend supports this.
+    pub broken: Option<ConnectionFault>,
 }
 
 /// How a connection breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Broken {
-    /// It is reset at both ends.
+pub enum ConnectionFault {
+    /// Both ends see a reset.
     Reset,
-    /// It ends for the receiver, and the sender is told nothing.
+    /// The receiver sees a reset, and the sender's side stays open.
     HalfOpen,
 }
 
-impl Treatment {
-    /// Whether it leaves packets alone.
+impl Impairment {
+    /// Returns whether the link is unimpaired.
     #[must_use]
     pub fn is_none(&self) -> bool {
-        *self == Treatment::default()
+        *self == Impairment::default()
     }
 
-    /// What befalls a part of the packets, and how many of a thousand draws have it so.
+    /// Returns the per-mille rates of loss, duplication, reordering and corruption events.
     pub(crate) fn shares(&self) -> [u16; 4] {
-        // Losses that come in bursts are few draws: of 500 packets some fifteen, and as many more or less by chance.
+        // A burst counts as one event. 500 packets hold only about 15 bursts, so their number varies widely.
         let lost = self.loss_per_mille.div_ceil(self.burst.max(1));
         [lost, self.duplicate_per_mille, self.reorder_per_mille, self.corrupt_per_mille]
     }
 
-    /// The longest that a packet may take longer, where nothing waits in line before it.
+    /// Returns the longest delay that a packet can get.
     pub(crate) fn wait_max(&self) -> Duration {
-        let late = if self.reorder_per_mille > 0 { road::LATE_MAX } else { Duration::ZERO };
-        let line = if self.rate_kbit > 0 { road::LINE_MAX } else { Duration::ZERO };
+        let late = if self.reorder_per_mille > 0 { road::REORDER_DELAY_MAX } else { Duration::ZERO };
+        let line = if self.rate_kbit > 0 { road::QUEUE_TIME_MAX } else { Duration::ZERO };
         Duration::from_micros(u64::from(self.delay_us) + u64::from(self.jitter_us)) + late + line
     }
 }

@@ -3,145 +3,150 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Broken, Treatment};
+use super::{ConnectionFault, Impairment};
 use crate::lab::Link;
 
-/// A share counts as seen when so many of it were: by chance alone none of them come.
-const SEEN_MIN: u32 = 3;
-/// Where not all are to be lost, so many may be.
+/// The number of events needed to confirm a random impairment. An unimpaired link shows none.
+const EVENTS_MIN: u32 = 3;
+/// The highest observed loss that is accepted when total loss was not requested.
 const LOST_PER_MILLE_MAX: u32 = 900;
-/// Probes of which not one may be missing, double, changed or overtaken on a link that is left alone.
+/// The number of probes that must arrive once, intact and in order to confirm an unimpaired link.
 const CLEAN_MIN: u32 = 30;
-/// On a link that is left alone the fastest probe is there after 20 µs; this is for a machine under load.
+/// The limit for the fastest probe on an unimpaired link. 20 µs is typical; this allows for a busy machine.
 const UNDELAYED_MAX: Duration = Duration::from_millis(5);
-/// Arrivals from which a rate is reckoned.
-const RATED_MIN: u32 = 20;
+/// The number of arrivals needed to estimate a rate.
+const RATE_SAMPLES_MIN: u32 = 20;
 
-/// Probes over one directed link, so far.
+/// The probe statistics of one directed link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Reading {
-    /// Those that were sent so long ago that they have arrived if they ever do.
-    pub(crate) ripe: u32,
-    /// Of these, so many did not.
+pub(crate) struct ProbeStats {
+    /// Probes that were sent long enough ago to have either arrived or been lost.
+    pub(crate) settled: u32,
+    /// Settled probes that did not arrive.
     pub(crate) lost: u32,
-    /// All that arrived, each counted once.
+    /// Distinct probes that arrived.
     pub(crate) arrived: u32,
-    /// Those that came once more.
+    /// Duplicate arrivals.
     pub(crate) copies: u32,
-    /// Those that came behind later ones.
+    /// Probes that arrived after a later one.
     pub(crate) overtaken: u32,
-    /// Those that came with other bytes.
+    /// Probes that arrived corrupted.
     pub(crate) changed: u32,
-    /// The shortest time on the way, if any arrived.
+    /// The lowest latency, if any probe arrived.
     pub(crate) fastest: Option<Duration>,
-    /// The longest.
+    /// The highest latency.
     pub(crate) slowest: Duration,
-    /// Bytes that arrived after the first probe, and the time that they took.
+    /// The bytes that arrived after the first probe, and the time that they took.
     pub(crate) flow: (u64, Duration),
-    /// Bytes of one probe.
+    /// The size of one probe.
     pub(crate) size: u64,
-    /// Connections that broke as they should.
+    /// Connections that broke as requested.
     pub(crate) broken: u32,
 }
 
-impl Reading {
-    /// Whether the link treats its packets so; else what is missing. More probes may show it still.
-    pub(crate) fn shows(&self, treatment: &Treatment) -> Result<(), String> {
-        self.shows_ways(treatment)?;
-        self.shows_shares(treatment)
+impl ProbeStats {
+    /// Checks that the statistics match `impairment`, or describes the mismatch. More probes may resolve it.
+    pub(crate) fn verify(&self, impairment: &Impairment) -> Result<(), String> {
+        self.verify_deterministic(impairment)?;
+        self.verify_random(impairment)
     }
 
-    /// The same but for what befalls only a part of the packets.
-    fn shows_ways(&self, treatment: &Treatment) -> Result<(), String> {
-        if treatment.is_none() {
-            return self.is_clean();
+    /// Checks the effects that apply to every packet.
+    fn verify_deterministic(&self, impairment: &Impairment) -> Result<(), String> {
+        if impairment.is_none() {
+            return self.verify_unimpaired();
         }
-        if treatment.broken.is_some() {
+        if impairment.broken.is_some() {
             return if self.broken > 0 { Ok(()) } else { Err("a connection does not break".to_owned()) };
         }
-        if treatment.hold || treatment.loss_per_mille == 1_000 {
-            let silent = self.arrived == 0 && self.ripe >= CLEAN_MIN;
+        if impairment.hold || impairment.loss_per_mille == 1_000 {
+            let silent = self.arrived == 0 && self.settled >= CLEAN_MIN;
             return if silent { Ok(()) } else { Err(format!("{} probes arrive", self.arrived)) };
         }
-        let delay = Duration::from_micros(treatment.delay_us.into());
+        let delay = Duration::from_micros(impairment.delay_us.into());
         let Some(fastest) = self.fastest else { return Err("no probe arrives".to_owned()) };
         if fastest < delay {
-            return Err(format!("a probe arrives after {fastest:?} already"));
+            return Err(format!("a probe arrives after only {fastest:?}"));
         }
-        // No packet overtakes another: where many are under way, all wait for the slowest of them, and the fastest is late as well.
-        let jitter = Duration::from_micros(treatment.jitter_us.into());
+        // Jitter preserves order, so with many packets in flight each waits for the slowest, and even the
+        // fastest is late.
+        let jitter = Duration::from_micros(impairment.jitter_us.into());
         if self.slowest < delay + jitter / 2 || self.slowest - fastest < jitter / 8 {
             return Err(format!("all probes take {fastest:?} to {:?}", self.slowest));
         }
-        // More than was asked for, as a full line loses, too, and so does a machine under load; but not nearly all.
-        let lost_max = self.ripe * LOST_PER_MILLE_MAX / 1_000;
-        if treatment.loss_per_mille > 0 && treatment.rate_kbit == 0 && self.lost > lost_max.max(SEEN_MIN) {
-            return Err(format!("{} of {} probes are lost", self.lost, self.ripe));
+        // A full queue or a busy machine may lose more than was requested, but not nearly everything.
+        let lost_max = self.settled * LOST_PER_MILLE_MAX / 1_000;
+        if impairment.loss_per_mille > 0 && impairment.rate_kbit == 0 && self.lost > lost_max.max(EVENTS_MIN)
+        {
+            return Err(format!("{} of {} probes are lost", self.lost, self.settled));
         }
-        self.is_slow(treatment.rate_kbit, delay)
+        self.verify_rate(impairment.rate_kbit, delay)
     }
 
-    /// That of each share at least half was seen.
-    fn shows_shares(&self, treatment: &Treatment) -> Result<(), String> {
+    /// Checks that each random effect occurred at no less than half its requested rate.
+    fn verify_random(&self, impairment: &Impairment) -> Result<(), String> {
         if self.arrived == 0 {
-            // None at all is no part.
+            // A silent link has no rates to check.
             return Ok(());
         }
         let seen = [
             ("lost", self.lost),
-            ("doubled", self.copies),
-            ("overtaken", self.overtaken),
-            ("changed", self.changed),
+            ("duplicated", self.copies),
+            ("reordered", self.overtaken),
+            ("corrupted", self.changed),
         ];
-        for ((what, seen), share) in seen.into_iter().zip(treatment.shares()) {
-            let low = self.ripe * u32::from(share) / 2_000;
-            if share > 0 && seen < low.max(SEEN_MIN) {
-                return Err(format!("{seen} of {} probes are {what}", self.ripe));
+        for ((what, seen), share) in seen.into_iter().zip(impairment.shares()) {
+            let low = self.settled * u32::from(share) / 2_000;
+            if share > 0 && seen < low.max(EVENTS_MIN) {
+                return Err(format!("{seen} of {} probes are {what}", self.settled));
             }
         }
         Ok(())
     }
 
-    fn is_slow(&self, rate_kbit: u32, delay: Duration) -> Result<(), String> {
+    fn verify_rate(&self, rate_kbit: u32, delay: Duration) -> Result<(), String> {
         let (bytes, time) = self.flow;
         if rate_kbit == 0 {
             return Ok(());
         }
-        // Also the fastest had to get through the line. A prober that was late itself could show the rest without any treatment.
-        let alone = delay + Duration::from_micros(self.size * 8_000 / u64::from(rate_kbit));
+        // Even the fastest probe needs its transmission time. Without this check, a slow prober could mimic a
+        // rate limit.
+        let latency_min = delay + Duration::from_micros(self.size * 8_000 / u64::from(rate_kbit));
         let fastest = self.fastest.unwrap_or_default();
-        if fastest < alone {
-            return Err(format!("a probe of {} bytes arrives after {fastest:?} already", self.size));
+        if fastest < latency_min {
+            return Err(format!("a probe of {} bytes arrives after only {fastest:?}", self.size));
         }
-        // A quarter for what was in line before the first one was looked at.
-        let most = time.as_micros() * u128::from(rate_kbit) / 8_000 * 5 / 4;
-        if self.arrived >= RATED_MIN && u128::from(bytes) <= most {
+        // Allows a quarter more, for packets that were queued before the first one was read.
+        let bytes_max = time.as_micros() * u128::from(rate_kbit) / 8_000 * 5 / 4;
+        if self.arrived >= RATE_SAMPLES_MIN && u128::from(bytes) <= bytes_max {
             return Ok(());
         }
         Err(format!("{bytes} bytes arrive within {time:?}"))
     }
 
-    /// Whether it can not be that of a link that is left alone, whatever more probes do.
-    pub(crate) fn is_spoilt(&self) -> bool {
+    /// Returns whether any probe was lost, duplicated, reordered or corrupted, which rules out an unimpaired
+    /// link.
+    pub(crate) fn has_anomalies(&self) -> bool {
         self.lost + self.copies + self.overtaken + self.changed > 0
     }
 
-    fn is_clean(&self) -> Result<(), String> {
-        let Reading { ripe, lost, copies, overtaken, changed, .. } = *self;
+    fn verify_unimpaired(&self) -> Result<(), String> {
+        let ProbeStats { settled, lost, copies, overtaken, changed, .. } = *self;
         let fastest = self.fastest.unwrap_or(Duration::MAX);
-        if ripe >= CLEAN_MIN && !self.is_spoilt() && fastest <= UNDELAYED_MAX {
+        if settled >= CLEAN_MIN && !self.has_anomalies() && fastest <= UNDELAYED_MAX {
             return Ok(());
         }
         Err(format!(
-            "of {ripe} probes {lost} are lost, {copies} doubled, {overtaken} overtaken, {changed} changed; the fastest took {fastest:?}"
+            "of {settled} probes {lost} are lost, {copies} duplicated, {overtaken} reordered, {changed} corrupted; \
+             the fastest took {fastest:?}"
         ))
     }
 
-    /// What probes over several links met.
-    pub(crate) fn and(self, other: Reading) -> Reading {
+    /// Combines the statistics of two links.
+    pub(crate) fn merge(self, other: ProbeStats) -> ProbeStats {
         let fastest = [self.fastest, other.fastest].into_iter().flatten().min();
-        Reading {
-            ripe: self.ripe + other.ripe,
+        ProbeStats {
+            settled: self.settled + other.settled,
             lost: self.lost + other.lost,
             arrived: self.arrived + other.arrived,
             copies: self.copies + other.copies,
@@ -155,60 +160,63 @@ impl Reading {
         }
     }
 
-    /// What proves it, in words.
-    pub(crate) fn proof(&self, treatment: &Treatment) -> String {
-        let ripe = self.ripe;
-        if treatment.is_none() {
-            return format!("all of {ripe} probes arrive once, whole and in order");
+    /// Describes the evidence for `impairment`.
+    pub(crate) fn proof(&self, impairment: &Impairment) -> String {
+        let settled = self.settled;
+        if impairment.is_none() {
+            return format!("all of {settled} probes arrive once, whole and in order");
         }
-        if let Some(broken) = treatment.broken {
+        if let Some(broken) = impairment.broken {
             let how = match broken {
-                Broken::Reset => "reset",
-                Broken::HalfOpen => "over at one end and open at the other",
+                ConnectionFault::Reset => "reset",
+                ConnectionFault::HalfOpen => "half-open",
             };
             return format!("{} of {} connections are {how}", self.broken, self.broken);
         }
         if self.arrived == 0 {
-            return format!("none of {ripe} probes arrives");
+            return format!("none of {settled} probes arrives");
         }
-        let mut words = Vec::new();
-        if treatment.delay_us + treatment.jitter_us > 0 {
+        let mut parts = Vec::new();
+        if impairment.delay_us + impairment.jitter_us > 0 {
             let ms = |time: Duration| time.as_secs_f64() * 1_000.0;
             let fastest = ms(self.fastest.unwrap_or_default());
-            words.push(format!("probes take {fastest:.1} to {:.1} ms", ms(self.slowest)));
+            parts.push(format!("probes take {fastest:.1} to {:.1} ms", ms(self.slowest)));
         }
         for (what, seen, share) in [
-            ("lost", self.lost, treatment.loss_per_mille),
-            ("doubled", self.copies, treatment.duplicate_per_mille),
-            ("overtaken", self.overtaken, treatment.reorder_per_mille),
-            ("changed", self.changed, treatment.corrupt_per_mille),
+            ("lost", self.lost, impairment.loss_per_mille),
+            ("duplicated", self.copies, impairment.duplicate_per_mille),
+            ("reordered", self.overtaken, impairment.reorder_per_mille),
+            ("corrupted", self.changed, impairment.corrupt_per_mille),
         ] {
             if share > 0 {
-                words.push(format!("{seen} of {ripe} are {what}"));
+                parts.push(format!("{seen} of {settled} are {what}"));
             }
         }
-        if treatment.rate_kbit > 0 {
+        if impairment.rate_kbit > 0 {
             let (bytes, time) = self.flow;
-            words.push(format!("{:.0} kbit/s arrive", bytes as f64 / 125.0 / time.as_secs_f64().max(1e-6)));
+            parts.push(format!("{:.0} kbit/s arrive", bytes as f64 / 125.0 / time.as_secs_f64().max(1e-6)));
         }
-        words.join(", ")
+        parts.join(", ")
     }
 }
 
-/// Whether all links treat their packets so; else what is missing. What befalls one packet of a hundred is seen on all of them together: a
-/// single one has too few packets in the time that there is.
-pub(crate) fn all_show(readings: &BTreeMap<Link, Reading>, treatment: &Treatment) -> Result<(), String> {
-    for (link, reading) in readings {
-        reading.shows_ways(treatment).map_err(|missing| format!("{link}: {missing}"))?;
+/// Checks that all links match `impairment`, or describes the mismatch. Random effects are checked on the sum
+/// of all links, because one link has too few probes to show a rate of 1%.
+pub(crate) fn verify_all(
+    link_stats: &BTreeMap<Link, ProbeStats>,
+    impairment: &Impairment,
+) -> Result<(), String> {
+    for (link, stats) in link_stats {
+        stats.verify_deterministic(impairment).map_err(|mismatch| format!("{link}: {mismatch}"))?;
     }
-    let links = || readings.keys().map(Link::to_string).collect::<Vec<_>>().join(" ");
-    let sum: Reading = readings.values().copied().sum();
-    sum.shows_shares(treatment).map_err(|missing| format!("{}: {missing}", links()))
+    let links = || link_stats.keys().map(Link::to_string).collect::<Vec<_>>().join(" ");
+    let sum: ProbeStats = link_stats.values().copied().sum();
+    sum.verify_random(impairment).map_err(|mismatch| format!("{}: {mismatch}", links()))
 }
 
-impl std::iter::Sum for Reading {
-    fn sum<I: Iterator<Item = Reading>>(readings: I) -> Reading {
-        readings.fold(Reading::default(), Reading::and)
+impl std::iter::Sum for ProbeStats {
+    fn sum<I: Iterator<Item = ProbeStats>>(link_stats: I) -> ProbeStats {
+        link_stats.fold(ProbeStats::default(), ProbeStats::merge)
     }
 }
 
@@ -216,8 +224,8 @@ impl std::iter::Sum for Reading {
 mod tests {
     use super::*;
 
-    const CLEAN: Reading = Reading {
-        ripe: 100,
+    const CLEAN: ProbeStats = ProbeStats {
+        settled: 100,
         lost: 0,
         arrived: 100,
         copies: 0,
@@ -230,8 +238,8 @@ mod tests {
         broken: 0,
     };
 
-    fn check(text: &str, reading: Reading, expected: Result<(), &str>) {
-        let found = reading.shows(&text.parse().unwrap());
+    fn check(text: &str, stats: ProbeStats, expected: Result<(), &str>) {
+        let found = stats.verify(&text.parse().unwrap());
         match (found, expected) {
             (Ok(()), Ok(())) => {}
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{text}: {found}"),
@@ -240,16 +248,16 @@ mod tests {
     }
 
     #[test]
-    fn a_treatment_without_effect_is_none() {
+    fn an_impairment_without_effect_fails_verification() {
         check("", CLEAN, Ok(()));
         for (text, why) in [
-            ("delay=10ms", "after 30µs already"),
+            ("delay=10ms", "after only 30µs"),
             ("jitter=10ms", "all probes take"),
             ("loss=10%", "0 of 100 probes are lost"),
-            ("duplicate=10%", "0 of 100 probes are doubled"),
-            ("reorder=10%", "0 of 100 probes are overtaken"),
-            ("corrupt=10%", "0 of 100 probes are changed"),
-            ("rate=1mbit", "a probe of 1000 bytes arrives after 30µs already"),
+            ("duplicate=10%", "0 of 100 probes are duplicated"),
+            ("reorder=10%", "0 of 100 probes are reordered"),
+            ("corrupt=10%", "0 of 100 probes are corrupted"),
+            ("rate=1mbit", "a probe of 1000 bytes arrives after only 30µs"),
             ("hold", "100 probes arrive"),
             ("loss=100%", "100 probes arrive"),
         ] {
@@ -261,49 +269,60 @@ mod tests {
     #[test]
     fn rare_losses_are_seen_on_all_links_together() {
         let nodes = Vec::from_iter((1..=5).map(ordeal_client::wire::NodeId));
-        let reading = |lost| Reading { ripe: 250, lost, arrived: 250 - lost, ..CLEAN };
-        let all =
-            |lost| crate::lab::all_links(&nodes).into_iter().map(|link| (link, reading(lost))).collect();
-        let treatment = "loss=1%".parse().unwrap();
-        assert_eq!(all_show(&all(2), &treatment), Ok(()));
-        assert!(all_show(&all(0), &treatment).unwrap_err().ends_with("n5→n4: 0 of 5000 probes are lost"));
+        let stats = |lost| ProbeStats { settled: 250, lost, arrived: 250 - lost, ..CLEAN };
+        let all = |lost| crate::lab::all_links(&nodes).into_iter().map(|link| (link, stats(lost))).collect();
+        let impairment = "loss=1%".parse().unwrap();
+        assert_eq!(verify_all(&all(2), &impairment), Ok(()));
+        assert!(verify_all(&all(0), &impairment).unwrap_err().ends_with("n5→n4: 0 of 5000 probes are lost"));
         let mut one_is_dead = all(2);
-        one_is_dead.insert(*one_is_dead.keys().next().unwrap(), reading(250));
-        assert_eq!(all_show(&one_is_dead, &treatment), Err("n1→n2: 250 of 250 probes are lost".to_owned()));
+        one_is_dead.insert(*one_is_dead.keys().next().unwrap(), stats(250));
+        assert_eq!(
+            verify_all(&one_is_dead, &impairment),
+            Err("n1→n2: 250 of 250 probes are lost".to_owned())
+        );
     }
 
     #[test]
-    fn what_was_asked_for_shows_and_more_than_that_does_not() {
-        let slow =
-            Reading { fastest: Some(Duration::from_millis(10)), slowest: Duration::from_millis(16), ..CLEAN };
+    fn the_requested_impairment_passes_and_others_fail() {
+        let slow = ProbeStats {
+            fastest: Some(Duration::from_millis(10)),
+            slowest: Duration::from_millis(16),
+            ..CLEAN
+        };
         check("delay=10ms jitter=10ms", slow, Ok(()));
         check("", slow, Err("the fastest took 10ms"));
-        let queued =
-            Reading { fastest: Some(Duration::from_millis(62)), slowest: Duration::from_millis(78), ..CLEAN };
+        let queued = ProbeStats {
+            fastest: Some(Duration::from_millis(62)),
+            slowest: Duration::from_millis(78),
+            ..CLEAN
+        };
         check("delay=43ms jitter=34ms", queued, Ok(()));
         check("delay=62ms jitter=40ms", queued, Err("all probes take"));
-        let lossy = |lost| Reading { lost, arrived: 100 - lost, ..CLEAN };
+        let lossy = |lost| ProbeStats { lost, arrived: 100 - lost, ..CLEAN };
         check("loss=10%", lossy(9), Ok(()));
         check("loss=30% burst=10", lossy(6), Ok(()));
         check("loss=30% burst=10", lossy(2), Err("2 of 100 probes are lost"));
         check("loss=10%", lossy(95), Err("95 of 100 probes are lost"));
         check("", lossy(1), Err("1 are lost"));
-        check("duplicate=10%", Reading { copies: 9, ..CLEAN }, Ok(()));
-        check("", Reading { copies: 1, ..CLEAN }, Err("1 doubled"));
-        check("", Reading { ripe: 3, ..CLEAN }, Err("of 3 probes"));
-        let through =
-            Reading { fastest: Some(Duration::from_millis(1)), slowest: Duration::from_millis(9), ..CLEAN };
-        check("rate=8mbit", Reading { flow: (50_000, Duration::from_millis(50)), ..through }, Ok(()));
+        check("duplicate=10%", ProbeStats { copies: 9, ..CLEAN }, Ok(()));
+        check("", ProbeStats { copies: 1, ..CLEAN }, Err("1 duplicated"));
+        check("", ProbeStats { settled: 3, ..CLEAN }, Err("of 3 probes"));
+        let through = ProbeStats {
+            fastest: Some(Duration::from_millis(1)),
+            slowest: Duration::from_millis(9),
+            ..CLEAN
+        };
+        check("rate=8mbit", ProbeStats { flow: (50_000, Duration::from_millis(50)), ..through }, Ok(()));
         check("rate=8mbit", through, Err("100000 bytes arrive within 50ms"));
         check(
             "rate=8mbit",
-            Reading { flow: (50_000, Duration::from_millis(50)), ..CLEAN },
-            Err("after 30µs already"),
+            ProbeStats { flow: (50_000, Duration::from_millis(50)), ..CLEAN },
+            Err("after only 30µs"),
         );
-        check("hold", Reading { arrived: 0, lost: 100, fastest: None, ..CLEAN }, Ok(()));
+        check("hold", ProbeStats { arrived: 0, lost: 100, fastest: None, ..CLEAN }, Ok(()));
         check(
             "delay=10ms",
-            Reading { arrived: 0, lost: 100, fastest: None, ..CLEAN },
+            ProbeStats { arrived: 0, lost: 100, fastest: None, ..CLEAN },
             Err("no probe arrives"),
         );
     }

@@ -8,79 +8,80 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::Treatment;
+use super::Impairment;
 
-/// A packet that is held back waits at least so long, …
-const LATE_MIN: Duration = Duration::from_millis(2);
-/// … and at most so long: some packets of a busy link pass it, and no retransmission is due yet (200 ms).
-pub(crate) const LATE_MAX: Duration = Duration::from_millis(20);
-/// Of the packets that wait in line for a slow link: more are lost, as by a router with a buffer of this time.
-pub(crate) const LINE_MAX: Duration = Duration::from_millis(200);
+/// The shortest extra delay of a reordered packet.
+const REORDER_DELAY_MIN: Duration = Duration::from_millis(2);
+/// The longest extra delay of a reordered packet: enough to be overtaken on a busy link, and well below TCP's
+/// retransmission timeout of 200 ms.
+pub(crate) const REORDER_DELAY_MAX: Duration = Duration::from_millis(20);
+/// The longest wait in a rate limiter's queue. Further packets are dropped, as by a router with a full
+/// buffer.
+pub(crate) const QUEUE_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// A link under treatment.
+/// The state of an impaired link.
 #[derive(Debug)]
-pub(crate) struct Road {
-    treatment: Treatment,
+pub(crate) struct LinkModel {
+    impairment: Impairment,
     rng: Pcg64Mcg,
-    /// Whether the last packet was lost in a burst that goes on.
+    /// Whether a loss burst is in progress.
     in_burst: bool,
-    /// When the line is empty.
+    /// When the rate limiter's queue will be empty.
     free: Instant,
-    /// When the last packet arrives that kept its place.
+    /// The delivery time of the latest packet that was not reordered.
     last: Instant,
 }
 
-/// What becomes of a packet.
+/// The decision for one packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It never arrives.
+    /// Dropped at random.
     Lost,
-    /// The line is full: it never arrives.
+    /// Dropped because the rate limiter's queue is full.
     Full,
-    /// It waits until the treatment ends.
+    /// Held until the impairment ends.
     Held,
-    /// It arrives.
+    /// Delivered.
     Arrives(Arrival),
 }
 
-/// How a packet arrives.
+/// How a packet is delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Arrival {
-    /// When.
+    /// The delivery time.
     pub(crate) due: Instant,
-    /// Whether later ones may pass it.
+    /// Whether later packets may overtake it.
     pub(crate) is_late: bool,
-    /// Whether it comes twice.
+    /// Whether it is duplicated.
     pub(crate) is_copied: bool,
-    /// The number of the bit that is changed, counted around what it carries.
+    /// The index of the bit to flip, modulo the payload's length in bits.
     pub(crate) flipped: Option<u32>,
 }
 
-impl Road {
-    /// A link that nothing has passed yet.
-    pub(crate) fn new(treatment: Treatment, seed: u64, now: Instant) -> Road {
-        Road { treatment, rng: Pcg64Mcg::seed_from_u64(seed), in_burst: false, free: now, last: now }
+impl LinkModel {
+    pub(crate) fn new(impairment: Impairment, seed: u64, now: Instant) -> LinkModel {
+        LinkModel { impairment, rng: Pcg64Mcg::seed_from_u64(seed), in_burst: false, free: now, last: now }
     }
 
-    /// Decides about the next packet.
+    /// Decides the fate of the next packet.
     pub(crate) fn admit(&mut self, now: Instant, bytes: usize) -> Fate {
-        let treatment = self.treatment;
+        let impairment = self.impairment;
         let is_lost = self.lose();
         let mut happens = |per_mille: u16| self.rng.random_range(0..1_000) < per_mille;
-        let is_copied = happens(treatment.duplicate_per_mille);
-        let is_late = happens(treatment.reorder_per_mille);
-        let is_changed = happens(treatment.corrupt_per_mille);
-        let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=treatment.jitter_us)));
-        let late = self.rng.random_range(LATE_MIN..=LATE_MAX);
+        let is_copied = happens(impairment.duplicate_per_mille);
+        let is_late = happens(impairment.reorder_per_mille);
+        let is_changed = happens(impairment.corrupt_per_mille);
+        let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=impairment.jitter_us)));
+        let late = self.rng.random_range(REORDER_DELAY_MIN..=REORDER_DELAY_MAX);
         let bit = self.rng.random();
-        if treatment.hold {
+        if impairment.hold {
             return Fate::Held;
         }
         if is_lost {
             return Fate::Lost;
         }
         let free = self.free_after(now, bytes);
-        if free > now + LINE_MAX {
+        if free > now + QUEUE_TIME_MAX {
             return Fate::Full;
         }
         self.free = free;
@@ -92,41 +93,42 @@ impl Road {
         Fate::Arrives(Arrival { due, is_late, is_copied, flipped: is_changed.then_some(bit) })
     }
 
-    /// When the line is empty again with so much more on it; at once, where it is as fast as it goes.
+    /// Returns when the queue will be empty after `bytes` more are added. Without a rate limit, that is
+    /// `now`.
     fn free_after(&self, now: Instant, bytes: usize) -> Instant {
         let bits = u64::try_from(bytes * 8).expect("a packet is short");
-        match u64::from(self.treatment.rate_kbit) {
+        match u64::from(self.impairment.rate_kbit) {
             0 => now,
             rate => self.free.max(now) + Duration::from_micros(bits * 1_000 / rate),
         }
     }
 
     fn delay(&self) -> Duration {
-        Duration::from_micros(self.treatment.delay_us.into())
+        Duration::from_micros(self.impairment.delay_us.into())
     }
 
-    /// When the line is empty.
+    /// Returns when the rate limiter's queue will be empty.
     pub(crate) fn free(&self) -> Instant {
         self.free
     }
 
-    /// When a piece of a stream arrives, which can be late and nothing else.
+    /// Returns the delivery time of a chunk of a stream, which can only be delayed.
     pub(crate) fn carry(&mut self, now: Instant, bytes: usize) -> Instant {
-        let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=self.treatment.jitter_us)));
+        let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=self.impairment.jitter_us)));
         self.free = self.free_after(now, bytes);
         self.last = self.last.max(self.free + self.delay() + jitter);
         self.last
     }
 
-    /// Gilbert's model: a burst goes on with one chance, begins with another, and within it everything is lost. Both are such that
-    /// the share of lost packets and the length of bursts are those asked for.
+    /// Decides whether a packet is lost. Bursts follow the Gilbert model: every packet in a burst is lost,
+    /// and the two transition probabilities yield the requested loss rate and mean burst length.
     fn lose(&mut self) -> bool {
-        let share = f64::from(self.treatment.loss_per_mille) / 1_000.0;
+        let share = f64::from(self.impairment.loss_per_mille) / 1_000.0;
         let draw: f64 = self.rng.random();
-        if self.treatment.burst < 2 {
+        if self.impairment.burst < 2 {
             return draw < share;
         }
-        let ends = 1.0 / f64::from(self.treatment.burst);
+        let ends = 1.0 / f64::from(self.impairment.burst);
         let begins = ends * share / (1.0 - share);
         self.in_burst = if self.in_burst { draw >= ends } else { draw < begins };
         self.in_burst
@@ -139,12 +141,12 @@ mod tests {
 
     const COUNT: u32 = 20_000;
 
-    /// Fates of packets of 1,000 bytes that come every 100 µs, with the time of each.
+    /// Returns the send time and fate of 1,000-byte packets that are sent every 100 µs.
     fn fates(text: &str, seed: u64) -> Vec<(Instant, Fate)> {
         let start = Instant::now();
-        let mut road = Road::new(text.parse().unwrap(), seed, start);
+        let mut model = LinkModel::new(text.parse().unwrap(), seed, start);
         let times = (0..COUNT).map(|number| start + Duration::from_micros(100) * number);
-        times.map(|now| (now, road.admit(now, 1_000))).collect()
+        times.map(|now| (now, model.admit(now, 1_000))).collect()
     }
 
     fn arrivals(fates: &[(Instant, Fate)]) -> Vec<(Duration, Arrival)> {
@@ -161,22 +163,23 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_decides() {
+    fn the_seed_determines_all_fates() {
         let text = "delay=5ms jitter=3ms loss=10% duplicate=10% reorder=10% corrupt=10%";
-        let told = |seed| {
+        let outcomes = |seed| {
             let of = |(now, fate): &(Instant, Fate)| match fate {
                 Fate::Arrives(arrival) => Some((arrival.due - *now, arrival.is_copied, arrival.flipped)),
                 Fate::Lost | Fate::Full | Fate::Held => None,
             };
             fates(text, seed).iter().map(of).collect::<Vec<_>>()
         };
-        assert_eq!(told(7), told(7));
-        assert_ne!(told(7), told(8));
+        assert_eq!(outcomes(7), outcomes(7));
+        assert_ne!(outcomes(7), outcomes(8));
     }
 
     #[test]
-    fn shares_are_as_asked() {
-        let near = |found: f64, asked: f64| assert!((found - asked).abs() < 0.02, "{found}, not {asked}");
+    fn rates_match_the_request() {
+        let near =
+            |found: f64, expected: f64| assert!((found - expected).abs() < 0.02, "{found}, not {expected}");
         near(share("loss=10%", |fate| *fate == Fate::Lost), 0.1);
         near(share("loss=100%", |fate| *fate == Fate::Lost), 1.0);
         near(share("loss=20% burst=8", |fate| *fate == Fate::Lost), 0.2);
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_are_as_long_as_asked() {
+    fn burst_length_matches_the_request() {
         let lost: Vec<bool> =
             fates("loss=20% burst=8", 7).iter().map(|(_, fate)| *fate == Fate::Lost).collect();
         let bursts = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
@@ -207,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_line_fills_and_then_loses() {
-        // 80 Mbit/s come; 8 Mbit/s are 1,000 packets a second.
+    fn a_rate_limited_link_queues_and_then_drops() {
+        // The offered load is 80 Mbit/s; 8 Mbit/s is 1,000 packets per second.
         let fates = fates("rate=8mbit", 7);
         let arrived = arrivals(&fates);
-        let expected = 2_000 + 200; // two seconds, and what waits in line
+        let expected = 2_000 + 200; // two seconds, plus the queue
         assert!((expected - 5..=expected + 5).contains(&arrived.len()), "{} arrived", arrived.len());
-        assert!(arrived.iter().all(|(wait, _)| *wait <= LINE_MAX));
+        assert!(arrived.iter().all(|(wait, _)| *wait <= QUEUE_TIME_MAX));
         assert!(fates.iter().any(|(_, fate)| *fate == Fate::Full));
     }
 }

@@ -3,60 +3,67 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Broken, Treatment};
+use super::{ConnectionFault, Impairment};
 
-/// Words that are no treatment.
+/// An invalid impairment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{word}` is no treatment of packets: {why}\n\
-     hint: some of delay=20ms jitter=5ms loss=10% burst=8 duplicate=5% reorder=10% corrupt=1% rate=2mbit hold; of streams also reset half-open"
+    "invalid network impairment `{word}`: {why}\n\
+     hint: combine delay=20ms jitter=5ms loss=10% burst=8 duplicate=5% reorder=10% corrupt=1% rate=2mbit hold; \
+     the proxy backend also has reset and half-open"
 )]
-pub struct TreatmentError {
+pub struct ParseImpairmentError {
     word: String,
     why: &'static str,
 }
 
-/// Longer than any fault: what is to wait for ever is held.
+/// The longest delay, which outlasts any fault. `hold` delays without limit.
 const DELAY_US_MAX: u32 = 10_000_000;
-/// Below it a handshake takes longer than a fault; above it the proof of it would take a core.
+/// The supported rates. Below them a handshake outlasts a fault; above them verification needs a whole core.
 const RATE_KBIT: std::ops::RangeInclusive<u32> = 64..=100_000;
 
-impl FromStr for Treatment {
-    type Err = TreatmentError;
+impl FromStr for Impairment {
+    type Err = ParseImpairmentError;
 
-    fn from_str(text: &str) -> Result<Self, TreatmentError> {
-        let mut treatment = Treatment::default();
+    fn from_str(text: &str) -> Result<Self, ParseImpairmentError> {
+        let mut impairment = Impairment::default();
         for word in text.split([' ', ',']).filter(|word| !word.is_empty()) {
-            let wrong = |why| TreatmentError { word: word.to_owned(), why };
+            let invalid = |why| ParseImpairmentError { word: word.to_owned(), why };
             let (name, value) = word.split_once('=').unwrap_or((word, ""));
-            let share = || per_mille(value).ok_or_else(|| wrong("a share is 0.1% to 100%"));
-            let time = || micros(value).ok_or_else(|| wrong("a time is like 500us or 20ms, at most 10s"));
+            let share = || per_mille(value).ok_or_else(|| invalid("expected a percentage from 0.1% to 100%"));
+            let time = || {
+                micros(value).ok_or_else(|| invalid("expected a duration like 500us or 20ms, at most 10s"))
+            };
             match name {
-                "delay" => treatment.delay_us = time()?,
-                "jitter" => treatment.jitter_us = time()?,
-                "loss" => treatment.loss_per_mille = share()?,
-                "duplicate" => treatment.duplicate_per_mille = share()?,
-                "reorder" => treatment.reorder_per_mille = share()?,
-                "corrupt" => treatment.corrupt_per_mille = share()?,
+                "delay" => impairment.delay_us = time()?,
+                "jitter" => impairment.jitter_us = time()?,
+                "loss" => impairment.loss_per_mille = share()?,
+                "duplicate" => impairment.duplicate_per_mille = share()?,
+                "reorder" => impairment.reorder_per_mille = share()?,
+                "corrupt" => impairment.corrupt_per_mille = share()?,
                 "burst" => {
                     let length = value.parse().ok().filter(|length| (2..=1_000).contains(length));
-                    treatment.burst = length.ok_or_else(|| wrong("a burst is 2 to 1000 packets"))?;
+                    impairment.burst = length.ok_or_else(|| invalid("expected 2 to 1000 packets"))?;
                 }
                 "rate" => {
-                    let rate = kbit(value).ok_or_else(|| wrong("a rate is 64kbit to 100mbit"))?;
-                    treatment.rate_kbit = rate;
+                    let rate =
+                        kbit(value).ok_or_else(|| invalid("expected a rate from 64kbit to 100mbit"))?;
+                    impairment.rate_kbit = rate;
                 }
-                "hold" if value.is_empty() => treatment.hold = true,
-                "reset" if value.is_empty() => treatment.broken = Some(Broken::Reset),
-                "half-open" if value.is_empty() => treatment.broken = Some(Broken::HalfOpen),
-                "none" if value.is_empty() => treatment = Treatment::default(),
-                _ => return Err(wrong("no such word")),
+                "hold" if value.is_empty() => impairment.hold = true,
+                "reset" if value.is_empty() => impairment.broken = Some(ConnectionFault::Reset),
+                "half-open" if value.is_empty() => impairment.broken = Some(ConnectionFault::HalfOpen),
+                "none" if value.is_empty() => impairment = Impairment::default(),
+                _ => return Err(invalid("unknown name")),
             }
         }
-        if treatment.burst > 0 && !(1..1_000).contains(&treatment.loss_per_mille) {
-            return Err(TreatmentError { word: text.to_owned(), why: "bursts are of a loss below 100%" });
+        if impairment.burst > 0 && !(1..1_000).contains(&impairment.loss_per_mille) {
+            return Err(ParseImpairmentError {
+                word: text.to_owned(),
+                why: "`burst` needs a `loss` below 100%",
+            });
         }
-        Ok(treatment)
+        Ok(impairment)
     }
 }
 
@@ -80,7 +87,7 @@ fn kbit(text: &str) -> Option<u32> {
     RATE_KBIT.contains(&rate).then_some(rate)
 }
 
-impl fmt::Display for Treatment {
+impl fmt::Display for Impairment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = Vec::new();
         for (name, micros) in [("delay", self.delay_us), ("jitter", self.jitter_us)] {
@@ -109,24 +116,24 @@ impl fmt::Display for Treatment {
         }
         words.extend(self.hold.then(|| "hold".to_owned()));
         words.extend(self.broken.map(|broken| match broken {
-            Broken::Reset => "reset".to_owned(),
-            Broken::HalfOpen => "half-open".to_owned(),
+            ConnectionFault::Reset => "reset".to_owned(),
+            ConnectionFault::HalfOpen => "half-open".to_owned(),
         }));
         f.write_str(&words.join(","))
     }
 }
 
-impl TryFrom<String> for Treatment {
-    type Error = TreatmentError;
+impl TryFrom<String> for Impairment {
+    type Error = ParseImpairmentError;
 
-    fn try_from(text: String) -> Result<Self, TreatmentError> {
+    fn try_from(text: String) -> Result<Self, ParseImpairmentError> {
         text.parse()
     }
 }
 
-impl From<Treatment> for String {
-    fn from(treatment: Treatment) -> String {
-        treatment.to_string()
+impl From<Impairment> for String {
+    fn from(impairment: Impairment) -> String {
+        impairment.to_string()
     }
 }
 
@@ -135,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn text_form_round_trips() {
         for text in [
             "",
             "delay=20ms,jitter=1500us",
@@ -146,15 +153,15 @@ mod tests {
             "reset",
             "delay=5ms,half-open",
         ] {
-            let treatment: Treatment = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
-            assert_eq!(treatment.to_string(), text);
+            let impairment: Impairment = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
+            assert_eq!(impairment.to_string(), text);
         }
-        assert_eq!("hold delay=1s".parse::<Treatment>().unwrap().to_string(), "delay=1000ms,hold");
-        assert!("none".parse::<Treatment>().unwrap().is_none());
+        assert_eq!("hold delay=1s".parse::<Impairment>().unwrap().to_string(), "delay=1000ms,hold");
+        assert!("none".parse::<Impairment>().unwrap().is_none());
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_the_word() {
+    fn invalid_text_is_quoted_in_the_error() {
         for text in [
             "delay",
             "delay=20",
@@ -173,7 +180,7 @@ mod tests {
             "hold=1",
             "rain",
         ] {
-            let error = text.parse::<Treatment>().expect_err(text).to_string();
+            let error = text.parse::<Impairment>().expect_err(text).to_string();
             assert!(error.contains(text) && error.contains("hint:"), "{text}: {error}");
         }
     }

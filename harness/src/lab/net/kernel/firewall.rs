@@ -17,73 +17,73 @@ use anyhow::Context;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::namespace::Namespace;
-use super::tool::{self, Started};
+use super::tool::{self, PendingCommand};
 use super::{METER_PORT, PROBE_PORT, queue};
 
-/// The programs that can do it, the machine's own choice first. Which one works is found out by its effect: both kinds
-/// may accept rules of which the kernel then obeys none.
+/// The candidate programs, the system's default first. Each is tested by its effect, because either variant
+/// may accept rules that the kernel then ignores.
 pub(crate) const PROGRAMS: [&str; 3] =
     ["iptables-restore", "iptables-nft-restore", "iptables-legacy-restore"];
 
 /// A program that sets the rules of a namespace.
 #[derive(Debug, Clone)]
 pub(crate) struct Firewall {
-    /// Its name.
     pub(crate) name: &'static str,
     path: PathBuf,
 }
 
-/// Whose packets are treated in which way at a node.
+/// The source addresses whose packets a node drops or impairs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Rules {
-    /// They are dropped.
-    pub(crate) silenced: BTreeSet<Ipv4Addr>,
-    /// They go through the queue.
-    pub(crate) treated: BTreeSet<Ipv4Addr>,
+    /// Packets from these addresses are dropped.
+    pub(crate) dropped: BTreeSet<Ipv4Addr>,
+    /// Packets from these addresses go through the queue.
+    pub(crate) impaired: BTreeSet<Ipv4Addr>,
 }
 
-/// Where the rules of one namespace are set. The program for the next change is started beforehand and waits for its input: most of
-/// the time of a change would else be the start of a process. It ends with the harness, as its input does.
+/// Sets the rules of one namespace. Process start-up would dominate the latency of a change, so the program
+/// for the next change is started in advance and waits for its input. It exits when the harness does, because
+/// its stdin closes.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct RuleSetter {
     namespace: Arc<Namespace>,
-    /// A file without a name for iptables to lock: no traces on disk, and nobody else holds it.
+    /// An anonymous lock file for iptables, which leaves nothing on disk and is never contended.
     lock: File,
-    ready: Arc<Mutex<Option<(&'static str, Started)>>>,
+    ready: Arc<Mutex<Option<(&'static str, PendingCommand)>>>,
 }
 
 impl Firewall {
-    /// The program of this name.
+    /// Finds the program with this name.
     pub(crate) fn named(name: &'static str) -> anyhow::Result<Firewall> {
         Ok(Firewall { name, path: tool::find(name)? })
     }
 }
 
-impl Gate {
-    pub(crate) fn new(namespace: Arc<Namespace>) -> anyhow::Result<Gate> {
+impl RuleSetter {
+    pub(crate) fn new(namespace: Arc<Namespace>) -> anyhow::Result<RuleSetter> {
         let lock =
             memfd_create("xtables.lock", MFdFlags::MFD_CLOEXEC).context("create a lock file in memory")?;
-        Ok(Gate { namespace, lock: File::from(lock), ready: Arc::default() })
+        Ok(RuleSetter { namespace, lock: File::from(lock), ready: Arc::default() })
     }
 
     /// Sets exactly these rules.
     pub(crate) fn replace(&self, firewall: &Firewall, rules: &Rules) -> anyhow::Result<()> {
         let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let started = match ready {
-            Some((name, started)) if name == firewall.name => started,
-            Some(_) | None => self.namespace.within(|| Started::new(self.command(firewall)))?,
+        let pending = match ready {
+            Some((name, pending)) if name == firewall.name => pending,
+            Some(_) | None => self.namespace.within(|| PendingCommand::new(self.command(firewall)))?,
         };
-        started.feed(&rules.to_string())
+        pending.feed(&rules.to_string())
     }
 
-    /// Starts the program for the next change, and does not wait for it.
+    /// Starts the program for the next change in the background.
     pub(crate) fn prepare(&self, firewall: &Firewall) {
         let (ready, namespace) = (Arc::clone(&self.ready), Arc::clone(&self.namespace));
         let (command, name) = (self.command(firewall), firewall.name);
         let prepare = move || {
-            // Without it the next change is slower, and says what is wrong.
-            if let Ok(started) = namespace.within(|| Started::new(command)) {
-                *ready.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, started));
+            // If this fails, the next change starts the program itself and reports the error.
+            if let Ok(pending) = namespace.within(|| PendingCommand::new(command)) {
+                *ready.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, pending));
             }
         };
         let _ = std::thread::Builder::new().name("firewall".to_owned()).spawn(prepare);
@@ -101,17 +101,17 @@ impl fmt::Display for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n")?;
         if *self != Rules::default() {
-            // Should the thread that reads the queue be gone, packets pass.
+            // With `--queue-bypass`, packets pass if the shaper thread has exited.
             let queue = format!("NFQUEUE --queue-num {} --queue-bypass", queue::NUMBER);
-            for address in &self.treated {
+            for address in &self.impaired {
                 writeln!(f, "-A INPUT -s {address}/32 -p udp --dport {METER_PORT} -j {queue}")?;
             }
             writeln!(f, "-A INPUT -p udp --dport {METER_PORT} -j ACCEPT")?;
-            for address in &self.silenced {
+            for address in &self.dropped {
                 writeln!(f, "-A INPUT -s {address}/32 -j DROP")?;
             }
             writeln!(f, "-A INPUT -p udp --dport {PROBE_PORT} -j ACCEPT")?;
-            for address in &self.treated {
+            for address in &self.impaired {
                 writeln!(f, "-A INPUT -s {address}/32 -j {queue}")?;
             }
         }

@@ -23,83 +23,81 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use self::firewall::{Firewall, Gate, PROGRAMS, Rules};
+use self::firewall::{Firewall, PROGRAMS, RuleSetter, Rules};
 use self::meter::Meter;
 use self::namespace::Namespace;
 use self::prober::Prober;
 use self::recorder::Recorder;
 use self::shaper::{Port, Shaper};
-use super::impairment::Treatment;
+use super::impairment::Impairment;
 use super::impairment::journal::Journal;
 use crate::lab::sandbox::enter;
 use crate::lab::{Impairments, Keep, Lab, LabKind, Link, PATIENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 
-/// The port of every node: each has a network of its own, so none can clash.
+/// The port of every node. Each has its own network namespace, so there are no conflicts.
 const PORT: u16 = 7000;
-/// Where a node's namespace hears probes of cuts, which no treatment slows down.
+/// The port for partition probes, which bypass impairments.
 const PROBE_PORT: u16 = 7001;
-/// And where those that measure a treatment, which no cut stops.
+/// The port for impairment probes, which bypass partitions.
 const METER_PORT: u16 = 7002;
 /// The harness's address on the bridge.
 const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
-/// Highest number of a node: the last byte of its address, below the harness's.
+/// The highest node id. The id is the last byte of the node's address, and 254 is the harness.
 pub const NODE_MAX: u32 = 253;
 
 /// A bridge with a network namespace for each node.
 #[derive(Debug)]
 pub struct KernelLab {
-    seats: BTreeMap<NodeId, Seat>,
-    /// Absent with less than two nodes: no link to cut.
+    networks: BTreeMap<NodeId, NodeNetwork>,
+    /// `None` with fewer than two nodes, where there is no link to cut.
     firewall: Option<Firewall>,
     prober: Prober,
     meter: Meter,
     state: Mutex<State>,
 }
 
-/// What is in force.
+/// The active faults and the threads that serve them.
 #[derive(Debug, Default)]
 struct State {
     cut: BTreeSet<Link>,
-    treated: BTreeSet<Link>,
+    impaired: BTreeSet<Link>,
     /// Whether unimpaired links also pass through the shaper.
     queues_all: bool,
-    /// What each node was last told; absent when setting it failed, so that it is set again.
+    /// The current rules of each node. An entry is missing after a failed update, so that it is retried.
     rules: BTreeMap<NodeId, Rules>,
-    /// Started by the first treatment.
+    /// Started by the first impairment.
     shaper: Option<Shaper>,
     journal: Option<Arc<Mutex<Journal>>>,
     recorder: Option<Recorder>,
 }
 
 #[derive(Debug)]
-struct Seat {
+struct NodeNetwork {
     namespace: Arc<Namespace>,
     address: Ipv4Addr,
-    gate: Gate,
+    rule_setter: RuleSetter,
 }
 
 impl KernelLab {
-    /// Builds it, and finds the firewall program whose rules have an effect.
+    /// Builds the network and finds a firewall program whose rules have an effect.
     ///
     /// # Errors
-    /// When not inside namespaces of our own, a node's number is beyond [`NODE_MAX`], or a device or rule is refused.
+    /// Outside the sandbox, if a node id exceeds [`NODE_MAX`], or if the kernel refuses a device or rule.
     pub fn new(nodes: &[NodeId]) -> anyhow::Result<KernelLab> {
         if !enter::is_inside() {
-            bail!(
-                "a kernel lab is only built in namespaces of the harness's own, never in the host's network"
-            );
+            bail!("the kernel backend runs only inside the harness's sandbox, never in the host's network");
         }
-        let mut seats = BTreeMap::new();
+        let mut networks = BTreeMap::new();
         for &node in nodes {
-            seats.insert(node, Seat::new(node)?);
+            networks.insert(node, NodeNetwork::new(node)?);
         }
-        build_bridge(&seats)?;
+        build_bridge(&networks)?;
         let (mut probes, mut meters) = (BTreeMap::new(), BTreeMap::new());
-        for (&node, seat) in &seats {
-            let sockets = seat.namespace.within(|| {
-                build_device(seat)?;
-                let bind = |port| UdpSocket::bind((seat.address, port)).context("bind a probe socket");
+        for (&node, network) in &networks {
+            let sockets = network.namespace.within(|| {
+                build_device(network)?;
+                let bind = |port| UdpSocket::bind((network.address, port)).context("bind a probe socket");
                 Ok((bind(PROBE_PORT)?, bind(METER_PORT)?))
             });
             let (probe, meter) = sockets.with_context(|| format!("network of {node}"))?;
@@ -107,20 +105,20 @@ impl KernelLab {
             meters.insert(node, meter);
         }
         let (prober, meter) = (Prober::new(HARNESS, probes)?, Meter::new(meters)?);
-        let mut lab = KernelLab { seats, firewall: None, prober, meter, state: Mutex::default() };
+        let mut lab = KernelLab { networks, firewall: None, prober, meter, state: Mutex::default() };
         lab.find_firewall()?;
         Ok(lab)
     }
 
-    /// The program that sets the rules.
+    /// Returns the name of the program that sets the rules.
     #[must_use]
     pub fn firewall(&self) -> &str {
         self.firewall.as_ref().map_or("no firewall", |firewall| firewall.name)
     }
 
-    /// Takes the first program that cuts a link and heals it again, seen by probes.
+    /// Selects the first program that can cut and heal a link, as verified by probes.
     fn find_firewall(&mut self) -> anyhow::Result<()> {
-        let nodes: Vec<NodeId> = self.seats.keys().copied().collect();
+        let nodes: Vec<NodeId> = self.networks.keys().copied().collect();
         let [from, to, ..] = nodes[..] else { return Ok(()) };
         let link = Link { from, to };
         let mut reasons = Vec::new();
@@ -133,7 +131,7 @@ impl KernelLab {
                 Ok(()) => return Ok(()),
                 Err(error) => reasons.push(format!("{error:#}")),
             }
-            // Whatever it left behind must not make the next one look as if it worked.
+            // State left by this program must not make the next one appear to work.
             self.state = Mutex::default();
         }
         bail!("no iptables program has an effect: {}", reasons.join("; "))
@@ -151,7 +149,7 @@ impl KernelLab {
         anyhow::ensure!(!arrived.contains(&link), "{name} accepts a rule that has no effect");
         self.cut(&none)?;
         let arrived = self.prober.survey(&others, &none, PATIENCE)?;
-        anyhow::ensure!(arrived == others, "{name} takes a rule away, but {link} stays cut");
+        anyhow::ensure!(arrived == others, "{name} removed a rule, but {link} stays cut");
         Ok(())
     }
 
@@ -159,21 +157,25 @@ impl KernelLab {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the rules of all nodes for which they change, all at once.
+    /// Updates, in parallel, the rules of every node whose rules have changed.
     fn apply(&self, state: &mut State) -> anyhow::Result<()> {
         let Some(firewall) = &self.firewall else { return Ok(()) };
         if let Some(journal) = &state.journal {
-            journal.lock().unwrap_or_else(PoisonError::into_inner).in_force(&state.cut, &state.treated);
+            journal.lock().unwrap_or_else(PoisonError::into_inner).set_faults(&state.cut, &state.impaired);
         }
-        let all = all_links(&Vec::from_iter(self.seats.keys().copied()));
+        let all = all_links(&Vec::from_iter(self.networks.keys().copied()));
         let mut changes: Vec<(NodeId, Rules)> = Vec::new();
-        for &node in self.seats.keys() {
+        for &node in self.networks.keys() {
             let senders = |links: &BTreeSet<Link>| {
-                links.iter().filter(|link| link.to == node).map(|link| self.seat(link.from).address).collect()
+                links
+                    .iter()
+                    .filter(|link| link.to == node)
+                    .map(|link| self.network(link.from).address)
+                    .collect()
             };
             let rules = Rules {
-                silenced: senders(&state.cut),
-                treated: senders(if state.queues_all { &all } else { &state.treated }),
+                dropped: senders(&state.cut),
+                impaired: senders(if state.queues_all { &all } else { &state.impaired }),
             };
             if state.rules.get(&node) != Some(&rules) {
                 state.rules.remove(&node);
@@ -183,7 +185,7 @@ impl KernelLab {
         let results: Vec<_> = std::thread::scope(|scope| {
             let start = |(node, rules): (NodeId, Rules)| {
                 scope.spawn(move || {
-                    let done = self.seat(node).gate.replace(firewall, &rules);
+                    let done = self.network(node).rule_setter.replace(firewall, &rules);
                     done.map(|()| (node, rules)).with_context(|| format!("rules of {node}"))
                 })
             };
@@ -193,64 +195,65 @@ impl KernelLab {
         for result in results {
             let (node, rules) =
                 result.map_err(|_| anyhow::anyhow!("a thread that sets rules panicked"))??;
-            self.seat(node).gate.prepare(firewall);
+            self.network(node).rule_setter.prepare(firewall);
             state.rules.insert(node, rules);
         }
         Ok(())
     }
 
     fn open_shaper(&self, journal: Option<Arc<Mutex<Journal>>>) -> anyhow::Result<Shaper> {
-        let port = |(&node, seat): (&NodeId, &Seat)| {
-            let port = seat.namespace.within(|| Port::open(node, seat.address));
-            port.with_context(|| format!("treat packets to {node}"))
+        let port = |(&node, network): (&NodeId, &NodeNetwork)| {
+            let port = network.namespace.within(|| Port::open(node, network.address));
+            port.with_context(|| format!("open the packet queue of {node}"))
         };
-        let ports = self.seats.iter().map(port).collect::<anyhow::Result<Vec<Port>>>()?;
+        let ports = self.networks.iter().map(port).collect::<anyhow::Result<Vec<Port>>>()?;
         Shaper::new(ports, journal)
     }
 
-    fn seat(&self, node: NodeId) -> &Seat {
-        self.seats.get(&node).unwrap_or_else(|| panic!("{node} is no node of this lab"))
+    fn network(&self, node: NodeId) -> &NodeNetwork {
+        self.networks.get(&node).unwrap_or_else(|| panic!("{node} is not in this network"))
     }
 }
 
-impl Seat {
-    fn new(node: NodeId) -> anyhow::Result<Seat> {
+impl NodeNetwork {
+    fn new(node: NodeId) -> anyhow::Result<NodeNetwork> {
         let number = u8::try_from(node.0).ok().filter(|&byte| byte > 0 && u32::from(byte) <= NODE_MAX);
-        let number = number.with_context(|| format!("{node}: a lab's nodes are n1 to n{NODE_MAX}"))?;
+        let number =
+            number.with_context(|| format!("{node}: the kernel backend supports nodes n1 to n{NODE_MAX}"))?;
         let namespace = Arc::new(Namespace::new()?);
-        let gate = Gate::new(Arc::clone(&namespace))?;
-        Ok(Seat { namespace, address: Ipv4Addr::new(10, 77, 0, number), gate })
+        let rule_setter = RuleSetter::new(Arc::clone(&namespace))?;
+        Ok(NodeNetwork { namespace, address: Ipv4Addr::new(10, 77, 0, number), rule_setter })
     }
 }
 
-/// The bridge's end of a node's pair of devices.
+/// Returns the name of the bridge's end of a node's veth pair.
 fn port_of(node: NodeId) -> String {
     format!("ordeal{}", node.0)
 }
 
-/// The node with this address, if one has it.
+/// Returns the node that has this address, if any.
 fn node_at(address: Ipv4Addr) -> Option<NodeId> {
     let [a, b, c, number] = address.octets();
     let is_node = [a, b, c] == HARNESS.octets()[..3] && (1..=NODE_MAX).contains(&number.into());
     is_node.then_some(NodeId(number.into()))
 }
 
-/// The bridge and, for each node, a pair of devices with one end in its namespace.
-fn build_bridge(seats: &BTreeMap<NodeId, Seat>) -> anyhow::Result<()> {
+/// Creates the bridge and, for each node, a veth pair with one end in the node's namespace.
+fn build_bridge(networks: &BTreeMap<NodeId, NodeNetwork>) -> anyhow::Result<()> {
     let mut text = format!(
         "link set lo up\nlink add ordeal type bridge\naddr add {HARNESS}/24 dev ordeal\nlink set ordeal up\n"
     );
-    for (node, seat) in seats {
-        let (device, place) = (port_of(*node), seat.namespace.path());
+    for (node, network) in networks {
+        let (device, place) = (port_of(*node), network.namespace.path());
         writeln!(text, "link add {device} type veth peer name eth0 netns {}", place.display())?;
         writeln!(text, "link set {device} master ordeal up")?;
     }
     ip_batch(&text).context("build the bridge")
 }
 
-/// The node's end of its pair; run inside its namespace.
-fn build_device(seat: &Seat) -> anyhow::Result<()> {
-    ip_batch(&format!("link set lo up\naddr add {}/24 dev eth0\nlink set eth0 up\n", seat.address))
+/// Configures the node's end of its veth pair. Must run inside its namespace.
+fn build_device(network: &NodeNetwork) -> anyhow::Result<()> {
+    ip_batch(&format!("link set lo up\naddr add {}/24 dev eth0\nlink set eth0 up\n", network.address))
 }
 
 fn ip_batch(text: &str) -> anyhow::Result<()> {
@@ -265,11 +268,11 @@ impl Lab for KernelLab {
     }
 
     fn listen(&self, node: NodeId) -> String {
-        format!("{}:{PORT}", self.seat(node).address)
+        format!("{}:{PORT}", self.network(node).address)
     }
 
     fn members(&self) -> BTreeMap<NodeId, String> {
-        self.seats.keys().map(|&node| (node, self.listen(node))).collect()
+        self.networks.keys().map(|&node| (node, self.listen(node))).collect()
     }
 
     fn dial(&self, _node: NodeId) -> BTreeMap<NodeId, String> {
@@ -277,28 +280,28 @@ impl Lab for KernelLab {
     }
 
     fn namespace(&self, node: NodeId) -> Option<PathBuf> {
-        Some(self.seat(node).namespace.path())
+        Some(self.network(node).namespace.path())
     }
 
     fn listening(&self, _node: NodeId, _address: SocketAddr) {}
 
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
-        check_links(links, |node| self.seats.contains_key(&node))?;
+        check_links(links, |node| self.networks.contains_key(&node))?;
         let mut state = self.state();
         state.cut.clone_from(links);
         self.apply(&mut state)
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
+    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
         self.state().queues_all = false;
-        self.impair(&same_impairment(links, treatment, seed))
+        self.impair(&same_impairment(links, impairment, seed))
     }
 
     fn impair(&self, impairments: &Impairments) -> anyhow::Result<()> {
         let links: BTreeSet<Link> = impairments.keys().copied().collect();
-        check_links(&links, |node| self.seats.contains_key(&node))?;
+        check_links(&links, |node| self.networks.contains_key(&node))?;
         anyhow::ensure!(
-            impairments.values().all(|(treatment, _)| treatment.broken.is_none()),
+            impairments.values().all(|(impairment, _)| impairment.broken.is_none()),
             "the kernel network impairs packets and cannot break connections\nhint: use --net proxy"
         );
         let mut state = self.state();
@@ -307,11 +310,12 @@ impl Lab for KernelLab {
         }
         // The shaper changes before the rules, so that no packet overtakes one that is still queued.
         if let Some(shaper) = &state.shaper {
-            shaper.treat(impairments.clone())?;
+            shaper.impair(impairments.clone())?;
         }
-        // Replacing rules is slow and may drop queued packets, so after the first hold every link stays queued.
-        state.queues_all |= impairments.values().any(|(treatment, _)| treatment.hold);
-        state.treated = links;
+        // Replacing rules is slow and may drop queued packets, so after the first hold every link stays
+        // queued.
+        state.queues_all |= impairments.values().any(|(impairment, _)| impairment.hold);
+        state.impaired = links;
         self.apply(&mut state)
     }
 
@@ -327,19 +331,19 @@ impl Lab for KernelLab {
         Ok(format!("packets wait in the queue on all {} held links", links.len()))
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
-        check_links(links, |node| self.seats.contains_key(&node))?;
-        if treatment.is_none() && self.state().shaper.is_none() {
-            return Ok("no packet was ever treated".to_owned());
+    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        check_links(links, |node| self.networks.contains_key(&node))?;
+        if impairment.is_none() && self.state().shaper.is_none() {
+            return Ok("no packet has been impaired".to_owned());
         }
-        self.meter.prove(links, treatment)
+        self.meter.prove(links, impairment)
     }
 
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
         let mut state = self.state();
         let journal = Arc::new(Mutex::new(Journal::create(keep.journal(), keep.origin)?));
         if keep.pcap {
-            let ports: Vec<String> = self.seats.keys().map(|&node| port_of(node)).collect();
+            let ports: Vec<String> = self.networks.keys().map(|&node| port_of(node)).collect();
             state.recorder =
                 Some(Recorder::new(&ports, keep.dir.join("packets.pcap"), Arc::clone(&journal))?);
         }
@@ -355,12 +359,12 @@ impl Lab for KernelLab {
 
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
         let links = BTreeSet::from([link]);
-        check_links(&links, |node| self.seats.contains_key(&node))?;
+        check_links(&links, |node| self.networks.contains_key(&node))?;
         Ok(!self.prober.survey(&links, &BTreeSet::new(), timeout)?.is_empty())
     }
 
     fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
-        let nodes: Vec<NodeId> = self.seats.keys().copied().collect();
+        let nodes: Vec<NodeId> = self.networks.keys().copied().collect();
         self.prober.survey(&all_links(&nodes), silent, patience)
     }
 }

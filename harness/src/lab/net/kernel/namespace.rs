@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use anyhow::{Context, anyhow};
 use nix::sched::{CloneFlags, setns, unshare};
 
-/// A network namespace. It ends when this, and every process and socket in it, is gone.
+/// A network namespace. It exists until this handle and every process and socket in it are gone.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     file: File,
 }
 
 impl Namespace {
-    /// A new one, empty but for a loopback device that is down.
+    /// Creates a namespace with only a loopback device, which is down.
     pub(crate) fn new() -> anyhow::Result<Namespace> {
         let file = in_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET).context("unshare a network namespace")?;
@@ -23,12 +23,12 @@ impl Namespace {
         Ok(Namespace { file })
     }
 
-    /// A path by which other processes of ours can open it.
+    /// Returns a path by which child processes can open the namespace.
     pub(crate) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()))
     }
 
-    /// Does something inside. Sockets that it opens and processes that it starts stay inside.
+    /// Runs `work` inside the namespace. Sockets that it opens and processes that it starts stay there.
     pub(crate) fn within<T: Send>(
         &self,
         work: impl FnOnce() -> anyhow::Result<T> + Send,
@@ -40,7 +40,7 @@ impl Namespace {
     }
 }
 
-/// Namespaces belong to threads: a thread of its own comes back into none.
+/// Runs `work` in a new thread. Namespaces are per thread, so the caller's namespace is unaffected.
 fn in_thread<T: Send>(work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("netns".to_owned()).spawn_scoped(scope, work)?;

@@ -1,5 +1,5 @@
-//! Probes: datagrams between sockets that live in the nodes' namespaces but belong to the harness, so that a link is
-//! probed whether the nodes at its ends run, are paused or are dead.
+//! Partition probes. They are datagrams between sockets that the harness owns in the nodes' namespaces, so a
+//! link can be probed even if its nodes are paused or dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,26 +12,25 @@ use anyhow::{Context, bail};
 use crate::lab::{Link, SILENCE};
 use crate::node_id::NodeId;
 
-/// A lost probe is sent again after this: often enough for several within [`SILENCE`].
-const AGAIN: Duration = Duration::from_millis(20);
-/// How often the sockets are looked at.
-const LOOK: Duration = Duration::from_millis(1);
-/// Stands for the harness in a probe, whose links are never cut.
+/// The interval between retransmissions. Several fit within [`SILENCE`].
+const RESEND_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The harness's id in a probe. Its links are never cut.
 const HARNESS: NodeId = NodeId(0);
-/// A probe: round, from, to.
+/// The size of a probe: round, sender and receiver.
 const PROBE_BYTES: usize = 16;
 
-/// The sockets of a lab.
+/// Probes links with one UDP socket per namespace.
 #[derive(Debug)]
 pub(crate) struct Prober {
     sockets: BTreeMap<NodeId, UdpSocket>,
     addresses: BTreeMap<NodeId, SocketAddr>,
-    /// Number of the round: late probes of an earlier one count for nothing.
+    /// The current round. Late probes of earlier rounds are ignored.
     round: Mutex<u64>,
 }
 
 impl Prober {
-    /// From a socket in each node's namespace; opens the harness's own.
+    /// Takes a socket in each node's namespace and opens one for the harness.
     pub(crate) fn new(harness: Ipv4Addr, mut sockets: BTreeMap<NodeId, UdpSocket>) -> anyhow::Result<Prober> {
         let own =
             UdpSocket::bind((harness, 0)).with_context(|| format!("bind a probe socket to {harness}"))?;
@@ -44,10 +43,11 @@ impl Prober {
         Ok(Prober { sockets, addresses, round: Mutex::new(0) })
     }
 
-    /// Probes these links at once; returns those over which a probe came. Ends when all but the `silent` ones have
-    /// answered and the silent ones had [`SILENCE`] to do so, or when `patience` is over.
+    /// Probes `links` concurrently and returns those on which a probe arrived. Ends when all but the `silent`
+    /// links have answered and [`SILENCE`] has passed for those, or after `patience`.
     ///
-    /// Each receiver is also sent one by the harness, over a link that is never cut: without it silence proves nothing.
+    /// As a control, the harness also probes each receiver over a link that is never cut. Otherwise silence
+    /// would prove nothing.
     pub(crate) fn survey(
         &self,
         links: &BTreeSet<Link>,
@@ -57,29 +57,30 @@ impl Prober {
         let mut round = self.round.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         *round += 1;
         let controls: BTreeSet<Link> = links.iter().map(|link| Link { from: HARNESS, to: link.to }).collect();
-        let asked: BTreeSet<Link> = links.union(&controls).copied().collect();
-        let awaited: BTreeSet<Link> = asked.difference(silent).copied().collect();
-        let listens = if links.is_disjoint(silent) { Duration::ZERO } else { SILENCE.min(patience) };
+        let probed: BTreeSet<Link> = links.union(&controls).copied().collect();
+        let awaited: BTreeSet<Link> = probed.difference(silent).copied().collect();
+        let duration_min = if links.is_disjoint(silent) { Duration::ZERO } else { SILENCE.min(patience) };
         let mut arrived = BTreeSet::new();
         let (start, mut sends) = (Instant::now(), 0u32);
         loop {
-            if start.elapsed() >= AGAIN * sends {
-                for link in asked.difference(&arrived) {
+            if start.elapsed() >= RESEND_INTERVAL * sends {
+                for link in probed.difference(&arrived) {
                     self.send(*link, *round)?;
                 }
                 sends += 1;
             }
-            // Look only after the clock: what came in time is read, however late this thread gets its turn.
+            // Reads the clock before the sockets, so that a probe that arrived in time counts even if this
+            // thread was descheduled.
             let elapsed = start.elapsed();
             self.receive(*round, &mut arrived)?;
-            let complete = awaited.is_subset(&arrived) && elapsed >= listens;
+            let complete = awaited.is_subset(&arrived) && elapsed >= duration_min;
             if complete || elapsed >= patience {
                 break;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        if let Some(deaf) = controls.iter().find(|control| !arrived.contains(control)) {
-            bail!("the harness's own probe did not reach {} within {patience:?}", deaf.to);
+        if let Some(unreached) = controls.iter().find(|control| !arrived.contains(control)) {
+            bail!("the harness's own probe did not reach {} within {patience:?}", unreached.to);
         }
         Ok(arrived.intersection(links).copied().collect())
     }
@@ -94,7 +95,7 @@ impl Prober {
         probe[12..].copy_from_slice(&link.to.0.to_le_bytes());
         match socket.send_to(&probe, to) {
             Ok(_) => Ok(()),
-            // Full buffers under load: it is sent again.
+            // The buffers are full under load. The probe will be resent.
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory) => {
                 Ok(())
             }

@@ -15,15 +15,16 @@ use nix::sys::socket::{
 /// The number of the only queue of a namespace.
 pub(crate) const NUMBER: u16 = 0;
 
-/// Packets that may wait at a time, and so be held or delayed: half a second of a busy link. More are lost, as on a full line.
+/// The queue's capacity, for held and delayed packets: half a second of a busy link. The kernel drops the
+/// excess.
 const WAITING_MAX: u32 = 16_384;
-/// Asked for what the kernel has to say; it gives what `net.core.rmem_max` allows, by default room for some 500 packets. When this thread
-/// does not get its turn for longer than they take, more are lost than was asked for, as by a router that is too slow.
+/// The requested receive buffer. The kernel caps it at `net.core.rmem_max`, by default about 500 packets. If
+/// the shaper is descheduled while it fills, extra packets are lost, as in an overloaded router.
 const RECEIVE_BYTES: usize = 8 << 20;
-/// A packet in one piece, and what the kernel says about it.
+/// The largest packet, plus its netlink metadata.
 const MESSAGE_BYTES_MAX: usize = 0x1_0000 + 4096;
-/// Verdicts are sent together up to so many bytes.
-const ANSWERS_BYTES_MAX: usize = 16 * 1024;
+/// The size at which a batch of verdicts is sent.
+const BATCH_BYTES_MAX: usize = 16 * 1024;
 
 const SUBSYSTEM: u16 = 3 << 8;
 const PACKET: u16 = SUBSYSTEM;
@@ -45,31 +46,31 @@ const PAYLOAD: u16 = 10;
 #[derive(Debug)]
 pub(crate) struct Queue {
     socket: OwnedFd,
-    inbox: Box<[u8]>,
-    answers: Vec<u8>,
+    buffer: Box<[u8]>,
+    verdicts: Vec<u8>,
 }
 
 /// A packet that waits for a verdict.
 #[derive(Debug)]
-pub(crate) struct Stopped {
-    /// Its number in this queue.
+pub(crate) struct QueuedPacket {
+    /// The packet's id in this queue.
     pub(crate) id: u32,
-    /// From its IPv4 header on.
+    /// The packet, starting with its IPv4 header.
     pub(crate) bytes: Vec<u8>,
 }
 
 impl Queue {
-    /// Opens the queue of the namespace in which this thread is.
+    /// Opens the queue of the calling thread's namespace.
     ///
     /// # Errors
-    /// When the kernel has no such queues, or refuses.
+    /// If the kernel lacks NFQUEUE or refuses access.
     pub(crate) fn open() -> anyhow::Result<Queue> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)
             .context("open a netlink socket")?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, 0)).context("bind a netlink socket")?;
-        setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BYTES).context("room for packets")?;
-        let mut queue = Queue { socket, inbox: vec![0; MESSAGE_BYTES_MAX].into(), answers: Vec::new() };
+        setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BYTES).context("set the receive buffer size")?;
+        let mut queue = Queue { socket, buffer: vec![0; MESSAGE_BYTES_MAX].into(), verdicts: Vec::new() };
         queue.configure(CONFIG_COMMAND, &[1, 0, 0, 0]).context("bind a packet queue (NFQUEUE)")?;
         // Copy whole packets.
         queue.configure(CONFIG_COPY, &[0, 0, 0xff, 0xff, 2])?;
@@ -77,7 +78,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// One setting; no packet comes yet, as no rule names the queue.
+    /// Sets one attribute. No packet can arrive instead of the reply, because no rule uses the queue yet.
     fn configure(&mut self, attribute: u16, value: &[u8]) -> anyhow::Result<()> {
         let mut message = Vec::new();
         begin(&mut message, CONFIG, REQUEST | ACKNOWLEDGE);
@@ -85,66 +86,66 @@ impl Queue {
         end(&mut message, 0);
         send(self.socket.as_raw_fd(), &message, MsgFlags::empty()).context("configure a packet queue")?;
         // The kernel has answered when `send` returns.
-        let length = recv(self.socket.as_raw_fd(), &mut self.inbox, MsgFlags::empty())
-            .context("the answer of a packet queue")?;
-        let error = self.inbox[..length].get(16..20).and_then(|bytes| bytes.try_into().ok());
+        let length = recv(self.socket.as_raw_fd(), &mut self.buffer, MsgFlags::empty())
+            .context("read the packet queue's reply")?;
+        let error = self.buffer[..length].get(16..20).and_then(|bytes| bytes.try_into().ok());
         match error.map(i32::from_ne_bytes) {
             Some(0) => Ok(()),
             Some(error) => bail!("the kernel refuses a packet queue: {}", Errno::from_raw(-error)),
-            None => bail!("the kernel answers a packet queue with {length} bytes"),
+            None => bail!("the packet queue's reply has only {length} bytes"),
         }
     }
 
-    /// The next packet that waits; `None`: none now.
+    /// Returns the next queued packet, or `None` if there is none.
     ///
     /// # Errors
-    /// When the socket is broken.
-    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Stopped>> {
+    /// If the socket fails.
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<QueuedPacket>> {
         loop {
-            match recv(self.socket.as_raw_fd(), &mut self.inbox, MsgFlags::empty()) {
+            match recv(self.socket.as_raw_fd(), &mut self.buffer, MsgFlags::empty()) {
                 Ok(length) => {
-                    if let Some(stopped) = read(&self.inbox[..length]) {
-                        return Ok(Some(stopped));
+                    if let Some(packet) = read(&self.buffer[..length]) {
+                        return Ok(Some(packet));
                     }
                 }
                 Err(Errno::EAGAIN) => return Ok(None),
-                // Packets came faster than they were looked at, and some are lost.
+                // ENOBUFS means that packets arrived faster than they were read, and some were lost.
                 Err(Errno::EINTR | Errno::ENOBUFS) => {}
                 Err(error) => return Err(error).context("read a packet queue"),
             }
         }
     }
 
-    /// Lets a packet go on; with other bytes, where there are some.
+    /// Accepts a packet, replacing its bytes with `changed` if given.
     pub(crate) fn accept(&mut self, id: u32, changed: Option<&[u8]>) {
-        self.answer(1, id, changed);
+        self.push_verdict(1, id, changed);
     }
 
-    /// Loses a packet.
-    pub(crate) fn lose(&mut self, id: u32) {
-        self.answer(0, id, None);
+    /// Drops a packet.
+    pub(crate) fn discard(&mut self, id: u32) {
+        self.push_verdict(0, id, None);
     }
 
-    fn answer(&mut self, verdict: u32, id: u32, changed: Option<&[u8]>) {
-        let start = self.answers.len();
-        begin(&mut self.answers, VERDICT, REQUEST);
+    fn push_verdict(&mut self, verdict: u32, id: u32, changed: Option<&[u8]>) {
+        let start = self.verdicts.len();
+        begin(&mut self.verdicts, VERDICT, REQUEST);
         let [verdict, id] = [verdict, id].map(u32::to_be_bytes);
-        push(&mut self.answers, VERDICT_HEADER, &[verdict, id].concat());
+        push(&mut self.verdicts, VERDICT_HEADER, &[verdict, id].concat());
         if let Some(changed) = changed {
-            push(&mut self.answers, PAYLOAD, changed);
+            push(&mut self.verdicts, PAYLOAD, changed);
         }
-        end(&mut self.answers, start);
-        if self.answers.len() >= ANSWERS_BYTES_MAX {
+        end(&mut self.verdicts, start);
+        if self.verdicts.len() >= BATCH_BYTES_MAX {
             self.flush();
         }
     }
 
-    /// Sends the verdicts that were given. Packets that go on arrive before this returns.
+    /// Sends the pending verdicts. Accepted packets are delivered before this returns.
     pub(crate) fn flush(&mut self) {
-        if !self.answers.is_empty() {
-            // What is refused concerns packets that are gone with their device.
-            let _ = send(self.socket.as_raw_fd(), &self.answers, MsgFlags::empty());
-            self.answers.clear();
+        if !self.verdicts.is_empty() {
+            // An error can only concern packets whose device is gone.
+            let _ = send(self.socket.as_raw_fd(), &self.verdicts, MsgFlags::empty());
+            self.verdicts.clear();
         }
     }
 }
@@ -177,8 +178,8 @@ fn end(message: &mut [u8], start: usize) {
     message[start..start + 4].copy_from_slice(&length.to_ne_bytes());
 }
 
-/// The packet in a message of the kernel; `None`: it is about something else.
-fn read(message: &[u8]) -> Option<Stopped> {
+/// Parses a netlink message. Returns `None` if it is not a packet.
+fn read(message: &[u8]) -> Option<QueuedPacket> {
     let kind = u16::from_ne_bytes(message.get(4..6)?.try_into().ok()?);
     if kind == ERROR || kind != PACKET {
         return None;
@@ -195,5 +196,5 @@ fn read(message: &[u8]) -> Option<Stopped> {
         }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    Some(Stopped { id: id?, bytes })
+    Some(QueuedPacket { id: id?, bytes })
 }

@@ -23,39 +23,39 @@ use super::{HARNESS, METER_PORT, PROBE_PORT, node_at};
 use crate::lab::Link;
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::Journal;
-use crate::lab::net::impairment::roll::Roll;
+use crate::lab::net::impairment::roll::RotatingFile;
 
-/// Of both files together: some 300,000 packets.
+/// The limit for the current and the rotated file together: about 300,000 packets.
 const BYTES_MAX: usize = 64 << 20;
-/// Kept of a packet: its headers, and the head of a frame with its first messages.
+/// The captured length of a packet. It covers the headers and a frame's first messages.
 const SNAP_BYTES: usize = 256;
-/// A packet before it is cut into those that the line carries.
+/// The largest packet before segmentation.
 const FRAME_BYTES_MAX: usize = 0x1_0000 + 64;
-/// Ethernet's header.
-const LINK_BYTES: usize = 14;
-/// A packet that leaves through a port of the bridge: it was seen when it came in, unless it is the harness's own.
+const ETHERNET_HEADER_BYTES: usize = 14;
+/// `PACKET_OUTGOING`. A packet that leaves through a bridge port was already captured on entry, unless the
+/// harness sent it.
 const OUTGOING: u8 = 4;
-/// How often the thread looks whether it is to end.
-const LOOK_MS: i64 = 50;
+/// How often the thread checks whether to stop.
+const POLL_INTERVAL_MS: i64 = 50;
 
-/// The thread. Ends when it is dropped.
+/// The capture thread, which stops on drop.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-struct Work {
+struct Worker {
     socket: OwnedFd,
-    /// The bridge's ports, by the numbers of their devices.
+    /// The interface indexes of the bridge's ports.
     ports: BTreeSet<usize>,
-    file: Roll,
+    file: RotatingFile,
     journal: Arc<Mutex<Journal>>,
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
 }
 
 impl Recorder {
-    /// Starts it in the namespace of the bridge, which has these ports.
+    /// Starts capturing on `ports`. Must be called in the bridge's namespace.
     pub(crate) fn new(
         ports: &[String],
         file: PathBuf,
@@ -64,8 +64,8 @@ impl Recorder {
         let socket =
             socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)
                 .context("open a packet socket")?;
-        setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::milliseconds(LOOK_MS))?;
-        // As much as `net.core.rmem_max` allows: a burst beyond it is recorded with gaps.
+        setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::milliseconds(POLL_INTERVAL_MS))?;
+        // The kernel caps this at `net.core.rmem_max`. A larger burst is captured with gaps.
         setsockopt(&socket, sockopt::RcvBuf, &(16 << 20))?;
         let number = |port: &String| {
             let index =
@@ -73,37 +73,37 @@ impl Recorder {
             Ok(usize::try_from(index)?)
         };
         let ports = ports.iter().map(number).collect::<anyhow::Result<_>>()?;
-        let file = Roll::create(file, head(), BYTES_MAX)?;
-        let over = Arc::new(AtomicBool::new(false));
-        let work = Work { socket, ports, file, journal, over: Arc::clone(&over) };
+        let file = RotatingFile::create(file, pcap_header(), BYTES_MAX)?;
+        let stop = Arc::new(AtomicBool::new(false));
+        let work = Worker { socket, ports, file, journal, stop: Arc::clone(&stop) };
         let thread = std::thread::Builder::new().name("recorder".to_owned()).spawn(move || work.run());
-        Ok(Recorder { over, thread: Some(thread.context("start the thread that records packets")?) })
+        Ok(Recorder { stop, thread: Some(thread.context("start the thread that records packets")?) })
     }
 }
 
 impl Drop for Recorder {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-impl Work {
+impl Worker {
     fn run(mut self) {
         let mut frame = vec![0; FRAME_BYTES_MAX];
-        while !self.over.load(Ordering::Relaxed) {
+        while !self.stop.load(Ordering::Relaxed) {
             match recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut frame) {
                 Ok((length, Some(device))) if self.ports.contains(&device.ifindex()) => {
                     self.record(&frame[..length], device.pkttype() == OUTGOING);
                 }
                 Ok(_) | Err(Errno::EAGAIN | Errno::EINTR | Errno::ENOBUFS) => {}
-                Err(error) => return tracing::error!(%error, "packets are not recorded any more"),
+                Err(error) => return tracing::error!(%error, "packet capture has stopped"),
             }
         }
     }
 
     fn record(&mut self, frame: &[u8], is_outgoing: bool) {
-        let packet = frame.get(LINK_BYTES..).unwrap_or_default();
+        let packet = frame.get(ETHERNET_HEADER_BYTES..).unwrap_or_default();
         let ends = datagram::source(packet).zip(datagram::destination(packet));
         let Some((from, to)) = ends.filter(|(from, _)| !is_outgoing || *from == HARNESS) else { return };
         if datagram::udp_port(packet).is_some_and(|port| [PROBE_PORT, METER_PORT].contains(&port)) {
@@ -111,7 +111,7 @@ impl Work {
         }
         let mut journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        self.file.write(&entry(journal.time(now), frame));
+        self.file.write(&pcap_record(journal.time(now), frame));
         if let Some(link) = link(from, to) {
             journal.seen(now, link, packet);
         }
@@ -122,16 +122,16 @@ fn link(from: Ipv4Addr, to: Ipv4Addr) -> Option<Link> {
     Some(Link { from: node_at(from)?, to: node_at(to)? })
 }
 
-/// Of a file in the format of libpcap, version 2.4, with nanoseconds, of Ethernet.
-fn head() -> Vec<u8> {
-    let snap = u32::try_from(SNAP_BYTES).expect("a few hundred");
+/// Returns the header of a libpcap 2.4 file with nanosecond timestamps and Ethernet frames.
+fn pcap_header() -> Vec<u8> {
+    let snap = u32::try_from(SNAP_BYTES).expect("the snap length is small");
     let words = [0xa1b2_3c4d, 4 << 16 | 2, 0, 0, snap, 1];
     words.into_iter().flat_map(u32::to_le_bytes).collect()
 }
 
-fn entry(at_ns: u64, frame: &[u8]) -> Vec<u8> {
+fn pcap_record(at_ns: u64, frame: &[u8]) -> Vec<u8> {
     let kept = &frame[..frame.len().min(SNAP_BYTES)];
     let words = [at_ns / 1_000_000_000, at_ns % 1_000_000_000, kept.len() as u64, frame.len() as u64];
-    let words = words.map(|word| u32::try_from(word).expect("136 years, and a short packet"));
+    let words = words.map(|word| u32::try_from(word).expect("seconds and lengths fit in 32 bits"));
     words.into_iter().flat_map(u32::to_le_bytes).chain(kept.iter().copied()).collect()
 }

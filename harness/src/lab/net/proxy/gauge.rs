@@ -7,28 +7,28 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 
 use super::ProxyLab;
-use crate::lab::net::impairment::reading::Reading;
-use crate::lab::net::impairment::{Broken, Treatment};
+use crate::lab::net::impairment::reading::ProbeStats;
+use crate::lab::net::impairment::{ConnectionFault, Impairment};
 use crate::lab::{Link, PATIENCE, SILENCE};
 
-/// A question of a few bytes, and one that fills a slow line.
+/// Probe sizes: a small one, and one that saturates a rate-limited link.
 const SMALL: usize = 16;
 const LARGE: usize = 1_400;
-/// Sent over a held link, of which none may arrive.
+/// The number of probes sent over a held link. None may arrive.
 const HELD: u32 = 30;
 
 impl ProxyLab {
-    /// Sends over one link until it has shown that it treats streams so.
-    pub(super) fn gauge(&self, link: Link, treatment: &Treatment) -> anyhow::Result<Reading> {
-        let own = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("listen for probes")?;
-        let near = self.dial_as_probe(link, Some(own.local_addr()?))?;
+    /// Sends probes over `link` until they confirm `impairment`.
+    pub(super) fn measure(&self, link: Link, impairment: &Impairment) -> anyhow::Result<ProbeStats> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("listen for probes")?;
+        let near = self.dial_as_probe(link, Some(listener.local_addr()?))?;
         let mut near = near.with_context(|| format!("{link}: the proxy refuses a probe"))?;
         near.set_nodelay(true)?;
-        // A cut link lets nobody through, whom it would slow down.
-        own.set_nonblocking(true)?;
+        // Accepts without blocking, because a cut link never forwards the connection.
+        listener.set_nonblocking(true)?;
         let start = Instant::now();
         let mut far = loop {
-            match own.accept() {
+            match listener.accept() {
                 Ok((far, _)) => break far,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock && start.elapsed() < PATIENCE => {
                     std::thread::sleep(Duration::from_millis(1));
@@ -39,74 +39,78 @@ impl ProxyLab {
             }
         };
         far.set_nonblocking(false)?;
-        let mut reading = Reading::default();
+        let mut stats = ProbeStats::default();
         loop {
-            match reading.shows(treatment) {
-                Ok(()) => return Ok(reading),
+            match stats.verify(impairment) {
+                Ok(()) => return Ok(stats),
                 Err(missing) if start.elapsed() >= PATIENCE => bail!("{link}: {missing}"),
-                Err(_) if treatment.broken.is_some() => {
-                    break_off(&mut near, &mut far, treatment, &mut reading)?;
+                Err(_) if impairment.broken.is_some() => {
+                    break_connection(&mut near, &mut far, impairment, &mut stats)?;
                 }
-                Err(_) if treatment.hold => hold(&mut near, &mut far, &mut reading)?,
-                Err(_) => send(&mut near, &mut far, treatment, start, &mut reading)?,
+                Err(_) if impairment.hold => hold(&mut near, &mut far, &mut stats)?,
+                Err(_) => send(&mut near, &mut far, impairment, start, &mut stats)?,
             }
         }
     }
 }
 
-/// One question there, and the time that it took.
+/// Sends one probe and records its latency.
 fn send(
     near: &mut TcpStream,
     far: &mut TcpStream,
-    treatment: &Treatment,
+    impairment: &Impairment,
     start: Instant,
-    reading: &mut Reading,
+    stats: &mut ProbeStats,
 ) -> anyhow::Result<()> {
-    let mut bytes = vec![0; if treatment.rate_kbit > 0 { LARGE } else { SMALL }];
+    let mut bytes = vec![0; if impairment.rate_kbit > 0 { LARGE } else { SMALL }];
     let sent = Instant::now();
     near.write_all(&bytes)?;
     far.set_read_timeout(Some(PATIENCE))?;
     far.read_exact(&mut bytes).context("a probe does not arrive")?;
     let took = sent.elapsed();
-    reading.ripe += 1;
-    reading.arrived += 1;
-    reading.fastest = Some(reading.fastest.map_or(took, |fastest| fastest.min(took)));
-    reading.slowest = reading.slowest.max(took);
-    reading.size = bytes.len() as u64;
-    reading.flow = (reading.flow.0 + reading.size, start.elapsed());
+    stats.settled += 1;
+    stats.arrived += 1;
+    stats.fastest = Some(stats.fastest.map_or(took, |fastest| fastest.min(took)));
+    stats.slowest = stats.slowest.max(took);
+    stats.size = bytes.len() as u64;
+    stats.flow = (stats.flow.0 + stats.size, start.elapsed());
     Ok(())
 }
 
-/// One question, after which the connection is over for the one who should hear it, and for the other only if it is to be.
-fn break_off(
+/// Sends one probe. The receiver's side must then close, and the sender's side only on a reset.
+fn break_connection(
     near: &mut TcpStream,
     far: &mut TcpStream,
-    treatment: &Treatment,
-    reading: &mut Reading,
+    impairment: &Impairment,
+    stats: &mut ProbeStats,
 ) -> anyhow::Result<()> {
     near.write_all(&[0; SMALL])?;
     near.set_read_timeout(Some(SILENCE))?;
     far.set_read_timeout(Some(PATIENCE))?;
-    let is_over = |stream: &mut TcpStream| match stream.read(&mut [0; SMALL]) {
+    let is_closed = |stream: &mut TcpStream| match stream.read(&mut [0; SMALL]) {
         Ok(count) => count == 0,
         Err(error) => !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
     };
-    let both = treatment.broken == Some(Broken::Reset);
-    ensure!(is_over(far), "a connection lives on for the receiver");
-    ensure!(is_over(near) == both, "for the sender a connection is {}", if both { "open" } else { "over" });
-    reading.broken += 1;
+    let both = impairment.broken == Some(ConnectionFault::Reset);
+    ensure!(is_closed(far), "the receiver's side of a connection stays open");
+    ensure!(
+        is_closed(near) == both,
+        "the sender's side of a connection is {}",
+        if both { "open" } else { "closed" }
+    );
+    stats.broken += 1;
     Ok(())
 }
 
-/// Some questions of which none may arrive.
-fn hold(near: &mut TcpStream, far: &mut TcpStream, reading: &mut Reading) -> anyhow::Result<()> {
+/// Sends probes over a held link and records whether any arrives.
+fn hold(near: &mut TcpStream, far: &mut TcpStream, stats: &mut ProbeStats) -> anyhow::Result<()> {
     for _ in 0..HELD {
         near.write_all(&[0; SMALL])?;
     }
     far.set_read_timeout(Some(SILENCE))?;
     let arrived = far.read(&mut [0; SMALL]).is_ok();
-    reading.ripe += HELD;
-    reading.arrived += u32::from(arrived);
-    reading.lost += HELD - u32::from(arrived);
+    stats.settled += HELD;
+    stats.arrived += u32::from(arrived);
+    stats.lost += HELD - u32::from(arrived);
     Ok(())
 }

@@ -7,90 +7,95 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use super::pump::patient;
-use crate::lab::net::impairment::road::{LINE_MAX, Road};
-use crate::lab::net::impairment::{Broken, Treatment};
+use super::pump::try_io;
+use crate::lab::net::impairment::road::{LinkModel, QUEUE_TIME_MAX};
+use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
-/// Read at once: small pieces, so that a slow line is slow all the time and not by jumps.
-const PIECE_BYTES: usize = 4 * 1024;
-/// What may wait; a sender that is faster than the line feels it, as on a real one.
+/// The size of one read. Small chunks keep a rate limit smooth.
+const CHUNK_BYTES: usize = 4 * 1024;
+/// The queue's capacity. A sender that exceeds the rate limit gets backpressure, as on a real link.
 const WAITING_BYTES_MAX: usize = 256 * 1024;
 
-/// A treated direction.
+/// The queued data of one impaired direction.
 #[derive(Debug)]
-pub(super) struct Line {
-    road: Road,
+pub(super) struct DelayQueue {
+    model: LinkModel,
     is_held: bool,
-    broken: Option<Broken>,
+    broken: Option<ConnectionFault>,
     waiting: VecDeque<(Instant, Vec<u8>)>,
     bytes: usize,
 }
 
-impl Line {
-    /// One that has these bytes to send on at once.
-    pub(super) fn new(treatment: &Treatment, seed: u64, rest: Vec<u8>) -> Line {
+impl DelayQueue {
+    /// Creates a queue in which `rest` is due immediately.
+    pub(super) fn new(impairment: &Impairment, seed: u64, rest: Vec<u8>) -> DelayQueue {
         let now = Instant::now();
         let bytes = rest.len();
         let waiting = if rest.is_empty() { VecDeque::new() } else { VecDeque::from([(now, rest)]) };
-        Line {
-            road: Road::new(*treatment, seed, now),
-            is_held: treatment.hold,
-            broken: treatment.broken,
+        DelayQueue {
+            model: LinkModel::new(*impairment, seed, now),
+            is_held: impairment.hold,
+            broken: impairment.broken,
             waiting,
             bytes,
         }
     }
 
-    /// What has not gone on yet.
+    /// Returns the bytes that have not been forwarded yet.
     pub(super) fn into_rest(self) -> Vec<u8> {
-        self.waiting.into_iter().flat_map(|(_, piece)| piece).collect()
+        self.waiting.into_iter().flat_map(|(_, chunk)| chunk).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// How the connection breaks, once something was sent over it.
-    pub(super) fn broken(&self) -> Option<Broken> {
+    /// Returns how the connection must break, once it has carried data.
+    pub(super) fn broken(&self) -> Option<ConnectionFault> {
         self.broken.filter(|_| self.bytes > 0)
     }
 
-    /// When the next piece is to go on.
+    /// Returns when the next chunk is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.waiting.front().map(|(due, _)| *due).filter(|_| !self.is_held)
     }
 
-    /// Reads a piece where there is room; whether it did. Sets `ended` at the end of the stream.
+    /// Reads a chunk if the queue has space, and returns whether it did. Sets `ended` at the end of the
+    /// stream.
     pub(super) fn fill(&mut self, from: &mut TcpStream, ended: &mut bool) -> io::Result<bool> {
         let now = Instant::now();
-        if *ended || self.is_held || self.bytes >= WAITING_BYTES_MAX || self.road.free() > now + LINE_MAX {
+        if *ended
+            || self.is_held
+            || self.bytes >= WAITING_BYTES_MAX
+            || self.model.free() > now + QUEUE_TIME_MAX
+        {
             return Ok(false);
         }
-        let mut piece = vec![0; PIECE_BYTES];
-        match patient(|| from.read(&mut piece))? {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        match try_io(|| from.read(&mut chunk))? {
             None => return Ok(false),
             Some(0) => *ended = true,
             Some(count) => {
-                piece.truncate(count);
+                chunk.truncate(count);
                 self.bytes += count;
-                self.waiting.push_back((self.road.carry(now, count), piece));
+                self.waiting.push_back((self.model.carry(now, count), chunk));
             }
         }
         Ok(true)
     }
 
-    /// Writes what is due; whether there was any.
+    /// Writes the chunks that are due, and returns whether it wrote anything.
     pub(super) fn drain(&mut self, to: &mut TcpStream) -> io::Result<bool> {
         let (now, mut wrote) = (Instant::now(), false);
-        while let Some((due, piece)) = self.waiting.front_mut()
+        while let Some((due, chunk)) = self.waiting.front_mut()
             && *due <= now
             && !self.is_held
         {
-            let Some(count) = patient(|| to.write(piece))? else { break };
-            piece.drain(..count);
+            let Some(count) = try_io(|| to.write(chunk))? else { break };
+            chunk.drain(..count);
             self.bytes -= count;
             wrote = true;
-            if piece.is_empty() {
+            if chunk.is_empty() {
                 self.waiting.pop_front();
             }
         }

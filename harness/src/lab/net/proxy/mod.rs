@@ -30,35 +30,37 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
 
-use self::net::Net;
-use self::switch::{Command, Remote, Route, Switch};
-pub use self::traffic::{Count, Frames, Tally, Traffic, Way};
-pub use self::weather::{Manner, Weather};
-use super::impairment::reading::Reading;
-use crate::lab::{
-    Impairments, Lab, LabKind, Link, SILENCE, Treatment, all_links, check_links, same_impairment,
-};
+use self::net::FrameFaults;
+use self::switch::{Command, Handle, Route, Switch};
+pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
+pub use self::weather::{CutMode, FaultProfile};
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{CutMode as Manner, Direction as Way, FaultProfile as Weather};
+use super::impairment::Impairment;
+use super::impairment::reading::ProbeStats;
+use crate::lab::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
 
-/// How long the proxy's thread may take to obey: it never blocks, so this is only reached when it has ended.
-const OBEY_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two probes of a link that must answer.
-const PROBE_AGAIN: Duration = Duration::from_millis(20);
+/// The timeout for a command. The proxy thread never blocks, so it expires only if the thread has exited.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between probes of a link that should be open.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A proxy for every directed link and for the clients of every node.
 #[derive(Debug)]
 pub struct ProxyLab {
     nodes: Vec<NodeId>,
     routes: BTreeMap<Route, SocketAddr>,
-    remote: Arc<Remote>,
+    handle: Arc<Handle>,
     nonce: AtomicU64,
-    /// Whether any link was ever treated.
-    treats: AtomicBool,
+    /// Whether any link has ever been impaired.
+    was_impaired: AtomicBool,
     thread: Option<JoinHandle<()>>,
-    /// Where nodes really listen.
+    /// The nodes' real addresses.
     direct: Mutex<BTreeMap<NodeId, SocketAddr>>,
-    /// A port that is taken, and where nobody listens.
+    /// A bound port without a listener.
     nowhere: (OwnedFd, SocketAddr),
 }
 
@@ -66,109 +68,119 @@ impl ProxyLab {
     /// Opens a listener for every link and every node and starts the thread that serves them.
     ///
     /// # Errors
-    /// When no more sockets or threads can be had.
+    /// If a socket or the thread cannot be created.
     pub fn new(nodes: &[NodeId]) -> anyhow::Result<ProxyLab> {
         ProxyLab::open(nodes, None)
     }
 
-    /// The same for nodes that speak our wire protocol: frames are counted, and can be lost, late or overtaken, all of it
-    /// drawn from the seed. Cut links swallow.
+    /// Like [`ProxyLab::new`], for nodes that speak the store's wire protocol. Frames are counted, and can be
+    /// dropped, delayed or reordered as the seed determines. Cut links discard frames.
     ///
     /// # Errors
     /// As [`ProxyLab::new`].
     pub fn framed(nodes: &[NodeId], seed: u64) -> anyhow::Result<ProxyLab> {
-        ProxyLab::open(nodes, Some(Net::new(seed)))
+        ProxyLab::open(nodes, Some(FrameFaults::new(seed)))
     }
 
-    fn open(nodes: &[NodeId], net: Option<Net>) -> anyhow::Result<ProxyLab> {
+    fn open(nodes: &[NodeId], net: Option<FrameFaults>) -> anyhow::Result<ProxyLab> {
         let links = all_links(nodes).into_iter().map(Route::Link);
         let routes = links.chain(nodes.iter().map(|&node| Route::Client(node)));
         let switch = Switch::new(routes, net).context("open the proxy's listeners")?;
-        let (routes, remote) = (switch.addresses(), switch.remote());
+        let (routes, handle) = (switch.addresses(), switch.handle());
         let thread = std::thread::Builder::new().name("proxy".to_owned()).spawn(move || switch.run());
         Ok(ProxyLab {
             nodes: nodes.to_vec(),
             routes,
-            remote,
+            handle,
             nonce: AtomicU64::new(1),
-            treats: AtomicBool::new(false),
+            was_impaired: AtomicBool::new(false),
             thread: Some(thread.context("start the proxy's thread")?),
             direct: Mutex::default(),
             nowhere: nowhere()?,
         })
     }
 
-    /// Where a node really listens, past the proxy and whatever it does to frames; `None` while it does not run.
+    /// Returns a node's real address, which bypasses the proxy, or `None` while the node is down.
     #[must_use]
     pub fn direct(&self, node: NodeId) -> Option<SocketAddr> {
         self.direct.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 
-    /// An address where every dialler is refused, as long as this lab lives.
+    /// Returns an address that refuses all connections for as long as this proxy exists.
     #[must_use]
     pub fn nowhere(&self) -> SocketAddr {
         self.nowhere.1
     }
 
-    /// Sets how frames are treated from now on.
+    /// Sets the fault profile for frames.
     ///
     /// # Errors
-    /// When the proxy's thread has ended.
-    pub fn set_weather(&self, weather: Weather) -> anyhow::Result<()> {
-        let (done, obeyed) = mpsc::channel();
-        self.tell(Command::Weather(weather, done))?;
-        obeyed.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
+    /// If the proxy thread has exited.
+    pub fn set_profile(&self, profile: FaultProfile) -> anyhow::Result<()> {
+        let (done, reply) = mpsc::channel();
+        self.send_command(Command::Profile(profile, done))?;
+        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 
-    /// Sets what links do that are cut from now on.
+    /// Sets the behaviour of links that are cut from now on.
     ///
     /// # Errors
-    /// When the proxy's thread has ended.
-    pub fn set_manner(&self, manner: Manner) -> anyhow::Result<()> {
-        self.tell(Command::Manner(manner))
+    /// If the proxy thread has exited.
+    pub fn set_cut_mode(&self, cut_mode: CutMode) -> anyhow::Result<()> {
+        self.send_command(Command::CutMode(cut_mode))
     }
 
-    /// The answers of exactly these nodes do not reach their clients from now on.
+    #[doc(hidden)]
+    pub fn set_weather(&self, profile: FaultProfile) -> anyhow::Result<()> {
+        self.set_profile(profile)
+    }
+
+    #[doc(hidden)]
+    pub fn set_manner(&self, cut_mode: CutMode) -> anyhow::Result<()> {
+        self.set_cut_mode(cut_mode)
+    }
+
+    /// Drops the replies of exactly these nodes to their clients.
     ///
     /// # Errors
-    /// When the proxy's thread has ended.
+    /// If the proxy thread has exited.
     pub fn set_mute(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<()> {
-        let (done, obeyed) = mpsc::channel();
-        self.tell(Command::Mute(nodes.clone(), done))?;
-        obeyed.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
+        let (done, reply) = mpsc::channel();
+        self.send_command(Command::Mute(nodes.clone(), done))?;
+        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 
-    /// What was counted so far.
+    /// Returns the traffic counters.
     ///
     /// # Errors
-    /// When the proxy's thread has ended.
+    /// If the proxy thread has exited.
     pub fn traffic(&self) -> anyhow::Result<Traffic> {
         let (answer, counted) = mpsc::channel();
-        self.tell(Command::Count(answer))?;
-        counted.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
+        self.send_command(Command::Count(answer))?;
+        counted.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 
     fn address(&self, route: Route) -> SocketAddr {
-        *self.routes.get(&route).unwrap_or_else(|| panic!("{route:?} is no route of this lab"))
+        *self.routes.get(&route).unwrap_or_else(|| panic!("{route:?} is not a route of this proxy"))
     }
 
-    fn knows(&self, node: NodeId) -> bool {
+    fn has_node(&self, node: NodeId) -> bool {
         self.nodes.contains(&node)
     }
 
-    /// One probe: a connection to the link's listener, over which the gate itself sends back what it is sent.
-    fn ask(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
+    /// Sends one probe to the link's listener. The proxy echoes it unless the link is cut.
+    fn probe_once(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
         let Some(mut stream) = self.dial_as_probe(link, None)? else { return Ok(false) };
         let probe = self.nonce.fetch_add(1, Ordering::Relaxed).to_le_bytes();
         let mut answer = [0; 8];
-        // No error of a probe's connection is worth more than this: no answer came over it.
-        let asked = stream.set_read_timeout(Some(timeout)).and_then(|()| stream.write_all(&probe));
-        Ok(asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && answer == probe)
+        // Any error on the connection just means that no echo arrived.
+        let sent = stream.set_read_timeout(Some(timeout)).and_then(|()| stream.write_all(&probe));
+        Ok(sent.and_then(|()| stream.read_exact(&mut answer)).is_ok() && answer == probe)
     }
 
-    /// A connection whose own port the proxy knows as a prober's before it is opened: no byte in the stream has to
-    /// say so, whatever protocol the nodes speak.
-    fn dial_as_probe(&self, link: Link, led_to: Option<SocketAddr>) -> anyhow::Result<Option<TcpStream>> {
+    /// Opens a probe connection. Its source port is registered with the proxy first, so no marker is needed
+    /// in the stream and the nodes may speak any protocol.
+    fn dial_as_probe(&self, link: Link, forward_to: Option<SocketAddr>) -> anyhow::Result<Option<TcpStream>> {
         let to = self.address(Route::Link(link));
         let fd = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
             .context("open a probe socket")?;
@@ -176,17 +188,17 @@ impl ProxyLab {
         bind(raw, &SockaddrIn::from(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)))
             .context("bind a probe socket")?;
         let port = getsockname::<SockaddrIn>(raw).context("port of a probe socket")?.port();
-        self.remote.expect_probe(port, led_to);
+        self.handle.expect_probe(port, forward_to);
         let SocketAddr::V4(to) = to else { bail!("the proxy listens on IPv4 only") };
         if connect(raw, &SockaddrIn::from(to)).is_err() {
-            self.remote.forget_probe(port);
+            self.handle.forget_probe(port);
             return Ok(None);
         }
         Ok(Some(TcpStream::from(fd)))
     }
 
-    fn tell(&self, command: Command) -> anyhow::Result<()> {
-        self.remote.tell(command).context("wake the proxy's thread")
+    fn send_command(&self, command: Command) -> anyhow::Result<()> {
+        self.handle.send_command(command).context("wake the proxy's thread")
     }
 }
 
@@ -215,55 +227,55 @@ impl Lab for ProxyLab {
 
     fn listening(&self, node: NodeId, address: SocketAddr) {
         self.direct.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
-        // Without its thread the proxy serves nobody, and the next cut or probe says so.
-        let _ = self.tell(Command::Target(node, Some(address)));
+        // If the proxy thread has exited, the next cut or probe reports it.
+        let _ = self.send_command(Command::Target(node, Some(address)));
     }
 
     fn ended(&self, node: NodeId) {
         self.direct.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
-        let _ = self.tell(Command::Target(node, None));
+        let _ = self.send_command(Command::Target(node, None));
     }
 
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
-        check_links(links, |node| self.knows(node))?;
-        let (done, obeyed) = mpsc::channel();
-        self.tell(Command::Cut(links.clone(), done))?;
-        obeyed.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
+        check_links(links, |node| self.has_node(node))?;
+        let (done, reply) = mpsc::channel();
+        self.send_command(Command::Cut(links.clone(), done))?;
+        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
-        self.impair(&same_impairment(links, treatment, seed))
+    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+        self.impair(&same_impairment(links, impairment, seed))
     }
 
     fn impair(&self, impairments: &Impairments) -> anyhow::Result<()> {
         let links: BTreeSet<Link> = impairments.keys().copied().collect();
-        check_links(&links, |node| self.knows(node))?;
+        check_links(&links, |node| self.has_node(node))?;
         anyhow::ensure!(
-            impairments.values().all(|(treatment, _)| treatment.shares() == [0; 4]),
+            impairments.values().all(|(impairment, _)| impairment.shares() == [0; 4]),
             "the proxy network carries TCP streams and cannot impair single packets\n\
-             hint: it supports delay, jitter, rate, hold, reset and half-open; the others need the kernel lab"
+             hint: it supports delay, jitter, rate, hold, reset and half-open; the others need --net kernel"
         );
-        self.treats.fetch_or(!links.is_empty(), Ordering::Relaxed);
-        let seeded = impairments.iter().map(|(&link, &(treatment, seed))| {
-            (link, (treatment, derive(seed, Stream::Link(link.from.0, link.to.0))))
+        self.was_impaired.fetch_or(!links.is_empty(), Ordering::Relaxed);
+        let seeded = impairments.iter().map(|(&link, &(impairment, seed))| {
+            (link, (impairment, derive(seed, Stream::Link(link.from.0, link.to.0))))
         });
-        let (done, obeyed) = mpsc::channel();
-        self.tell(Command::Treat(seeded.collect(), done))?;
-        obeyed.recv_timeout(OBEY_TIME_MAX).context("the proxy's thread has ended")
+        let (done, reply) = mpsc::channel();
+        self.send_command(Command::Impair(seeded.collect(), done))?;
+        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
-        if !self.treats.load(Ordering::Relaxed) {
-            return Ok("no stream was ever treated".to_owned());
+    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        if !self.was_impaired.load(Ordering::Relaxed) {
+            return Ok("no stream has been impaired".to_owned());
         }
-        let readings = links.iter().map(|&link| self.gauge(link, treatment));
-        let sum = readings.sum::<anyhow::Result<Reading>>()?;
-        Ok(sum.proof(treatment))
+        let link_stats = links.iter().map(|&link| self.measure(link, impairment));
+        let sum = link_stats.sum::<anyhow::Result<ProbeStats>>()?;
+        Ok(sum.proof(impairment))
     }
 
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
-        check_links(&BTreeSet::from([link]), |node| self.knows(node))?;
-        self.ask(link, timeout)
+        check_links(&BTreeSet::from([link]), |node| self.has_node(node))?;
+        self.probe_once(link, timeout)
     }
 
     fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
@@ -273,17 +285,17 @@ impl Lab for ProxyLab {
             let probe = |link: Link| {
                 let answers = move || {
                     if silent.contains(&link) {
-                        return self.ask(link, SILENCE.min(patience));
+                        return self.probe_once(link, SILENCE.min(patience));
                     }
                     loop {
                         let left = patience.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
-                        if self.ask(link, left)? {
+                        if self.probe_once(link, left)? {
                             return Ok(true);
                         }
                         if start.elapsed() >= patience {
                             return Ok(false);
                         }
-                        std::thread::sleep(PROBE_AGAIN);
+                        std::thread::sleep(PROBE_INTERVAL);
                     }
                 };
                 (link, scope.spawn(answers))
@@ -301,19 +313,19 @@ impl Lab for ProxyLab {
     }
 }
 
-/// Binds a port without listening there: nobody else gets it, and who dials it is refused.
+/// Reserves a port without listening on it, so that connections to it are refused.
 fn nowhere() -> anyhow::Result<(OwnedFd, SocketAddr)> {
     let fd = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
-        .context("open a socket for nobody")?;
+        .context("open a socket to reserve a port")?;
     let raw = std::os::fd::AsRawFd::as_raw_fd(&fd);
-    bind(raw, &SockaddrIn::from(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))).context("bind it")?;
-    let port = getsockname::<SockaddrIn>(raw).context("its port")?.port();
+    bind(raw, &SockaddrIn::from(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))).context("reserve a port")?;
+    let port = getsockname::<SockaddrIn>(raw).context("read the reserved port")?.port();
     Ok((fd, SocketAddr::from((Ipv4Addr::LOCALHOST, port))))
 }
 
 impl Drop for ProxyLab {
     fn drop(&mut self) {
-        if self.tell(Command::Stop).is_ok()
+        if self.send_command(Command::Stop).is_ok()
             && let Some(thread) = self.thread.take()
         {
             let _ = thread.join();

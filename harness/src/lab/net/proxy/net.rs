@@ -6,55 +6,57 @@ use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
 use super::switch::Route;
-use super::traffic::{Traffic, Way};
-use super::weather::{Class, Dice, Fate, Manner, Weather, class_of};
+use super::traffic::{Direction, Traffic};
+use super::weather::{Class, CutMode, Fate, FaultProfile, FaultRng, class_of};
 use crate::lab::Link;
 use crate::rng::{Stream, derive};
 
-/// Everything that the frames of a proxy meet.
+/// Decides and counts the fate of every frame.
 #[derive(Debug)]
-pub(super) struct Net {
+pub(super) struct FrameFaults {
     seed: u64,
-    pub(super) weather: Weather,
-    pub(super) manner: Manner,
-    /// Nodes whose answers do not reach their clients.
+    pub(super) profile: FaultProfile,
+    pub(super) cut_mode: CutMode,
+    /// Nodes whose replies to clients are dropped.
     pub(super) mute: BTreeSet<NodeId>,
-    dice: BTreeMap<Way, Dice>,
+    rng: BTreeMap<Direction, FaultRng>,
     traffic: Traffic,
 }
 
-impl Net {
-    pub(super) fn new(seed: u64) -> Net {
+impl FrameFaults {
+    pub(super) fn new(seed: u64) -> FrameFaults {
         let traffic = Traffic::default();
-        Net {
+        FrameFaults {
             seed,
-            weather: Weather::default(),
-            manner: Manner::Swallow,
+            profile: FaultProfile::default(),
+            cut_mode: CutMode::Swallow,
             mute: BTreeSet::new(),
-            dice: BTreeMap::new(),
+            rng: BTreeMap::new(),
             traffic,
         }
     }
 
-    /// Counts a frame, and decides what becomes of it.
-    pub(super) fn fate(&mut self, way: Way, messages: &[Message], is_cut: bool) -> Fate {
-        let tally = self.traffic.ways.entry(way).or_default();
+    /// Counts a frame and decides its fate.
+    pub(super) fn fate(&mut self, direction: Direction, messages: &[Message], is_cut: bool) -> Fate {
+        let tally = self.traffic.ways.entry(direction).or_default();
         tally.frames.sent += 1;
         for message in messages {
             let count = tally.kinds.entry(message.kind).or_default();
             count.messages += 1;
             count.bytes += u64::try_from(HEADER_BYTES + message.body.len()).expect("a frame is short");
         }
-        let seed = derive(self.seed, Stream::Way(number_of(way)));
-        let dice = self.dice.entry(way).or_insert_with(|| Dice::new(seed));
-        let weather = match way {
-            Way::Peers(_) => self.weather,
-            Way::ToNode(_) | Way::FromNode(_) if self.weather.clients_too => self.weather,
-            Way::ToNode(_) | Way::FromNode(_) => Weather::default(),
+        let seed = derive(self.seed, Stream::Way(stream_id(direction)));
+        let rng = self.rng.entry(direction).or_insert_with(|| FaultRng::new(seed));
+        let profile = match direction {
+            Direction::Peers(_) => self.profile,
+            Direction::ToNode(_) | Direction::FromNode(_) if self.profile.clients_too => self.profile,
+            Direction::ToNode(_) | Direction::FromNode(_) => FaultProfile::default(),
         };
         let class = class_of(messages);
-        let mut fate = dice.roll(weather, class);
-        if matches!(way, Way::FromNode(node) if self.mute.contains(&node)) && class == Class::Reply {
+        let mut fate = rng.roll(profile, class);
+        if matches!(direction, Direction::FromNode(node) if self.mute.contains(&node))
+            && class == Class::Reply
+        {
             fate = Fate::Lost;
         }
         if is_cut {
@@ -69,12 +71,12 @@ impl Net {
         fate
     }
 
-    pub(super) fn swallowed(&mut self, way: Way) {
-        self.traffic.ways.entry(way).or_default().frames.swallowed += 1;
+    pub(super) fn swallowed(&mut self, direction: Direction) {
+        self.traffic.ways.entry(direction).or_default().frames.swallowed += 1;
     }
 
-    pub(super) fn overtaken(&mut self, way: Way) {
-        self.traffic.ways.entry(way).or_default().frames.overtaken += 1;
+    pub(super) fn overtaken(&mut self, direction: Direction) {
+        self.traffic.ways.entry(direction).or_default().frames.overtaken += 1;
     }
 
     pub(super) fn reset(&mut self) {
@@ -86,22 +88,22 @@ impl Net {
     }
 }
 
-/// The ways of a route: from the dialler, and back.
-pub(super) fn ways_of(route: Route) -> [Way; 2] {
+/// Returns the two directions of a route: from the connecting side, and back.
+pub(super) fn directions_of(route: Route) -> [Direction; 2] {
     match route {
         Route::Link(Link { from, to }) => {
-            [Way::Peers(Link { from, to }), Way::Peers(Link { from: to, to: from })]
+            [Direction::Peers(Link { from, to }), Direction::Peers(Link { from: to, to: from })]
         }
-        Route::Client(node) => [Way::ToNode(node), Way::FromNode(node)],
+        Route::Client(node) => [Direction::ToNode(node), Direction::FromNode(node)],
     }
 }
 
-/// A number for every way, its stream of chance.
-fn number_of(way: Way) -> u32 {
-    // A laboratory has few nodes: 12 bits an end.
-    match way {
-        Way::Peers(Link { from, to }) => (from.0 << 12) | to.0,
-        Way::ToNode(node) => (1 << 24) | node.0,
-        Way::FromNode(node) => (2 << 24) | node.0,
+/// Returns the id of a direction's random stream.
+fn stream_id(direction: Direction) -> u32 {
+    // 12 bits per node id are enough for a test cluster.
+    match direction {
+        Direction::Peers(Link { from, to }) => (from.0 << 12) | to.0,
+        Direction::ToNode(node) => (1 << 24) | node.0,
+        Direction::FromNode(node) => (2 << 24) | node.0,
     }
 }

@@ -9,198 +9,202 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::net::{Net, ways_of};
+use super::net::{FrameFaults, directions_of};
 use super::pipe::Pipe;
-use super::pump::{Flow, Pump, patient};
+use super::pump::{Flow, Pump, try_io};
 use super::switch::Route;
-use super::traffic::Way;
-use crate::lab::net::impairment::Broken;
-use crate::lab::{Link, Treatment};
+use super::traffic::Direction;
+use crate::lab::Link;
+use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
-/// Links under treatment, each with its seed.
-pub(super) type Treatments = BTreeMap<Link, (Treatment, u64)>;
+/// The impaired links, each with its seed.
+pub(super) type SeededImpairments = BTreeMap<Link, (Impairment, u64)>;
 
-/// A dialler and its far side.
+/// A proxied connection: `near` is the accepted socket and `far` its upstream side.
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) route: Route,
     near: TcpStream,
     pub(super) far: Far,
-    up: Carrier,
-    down: Carrier,
+    up: Forwarder,
+    down: Forwarder,
 }
 
-/// What moves the bytes of one direction.
+/// Forwards one direction.
 #[derive(Debug)]
-enum Carrier {
-    /// Bytes as they come.
+enum Forwarder {
+    /// Forwards raw bytes.
     Plain(Pump),
-    /// Whole frames, each with a fate.
+    /// Forwards whole frames, deciding the fate of each.
     Framed(Box<Pipe>),
 }
 
-/// What stands on the far side.
+/// The upstream side of a connection.
 #[derive(Debug)]
 pub(super) enum Far {
-    /// Nothing yet: the link was cut when the dialler came.
+    /// Not connected yet, because the link was cut when the connection was accepted.
     Waiting,
-    /// Nothing yet: a probe that is led to its prober.
-    Led(SocketAddr),
-    /// Nothing any more, and nobody has told the near side.
+    /// Not connected yet: a probe that will be forwarded to this address.
+    Forwarded(SocketAddr),
+    /// Closed without notifying the near side, which is half-open.
     Gone,
-    /// The gate itself, which sends a prober on this port its bytes back.
+    /// A probe from this port, which the proxy echoes itself.
     Echo(u16),
     /// A socket to the node.
     Node {
-        /// The socket.
         stream: TcpStream,
-        /// Whether the node has answered.
-        answered: bool,
+        /// Whether the connection is established.
+        connected: bool,
     },
 }
 
-/// What becomes of a pair.
+/// The state of a connection after it was advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// It waits for readiness.
-    Stays,
-    /// It has more to do at once.
+pub(super) enum Progress {
+    /// Waiting for readiness.
+    Idle,
+    /// More data can be moved at once.
     Again,
-    /// It has come to its end.
-    Ends,
+    /// Finished.
+    Closed,
 }
 
 impl Pair {
     pub(super) fn new(route: Route, near: TcpStream, far: Far, is_framed: bool) -> Pair {
-        // Small messages travel at once; a proxy must not add delays of its own.
+        // Disables Nagle's algorithm: the proxy must not add delay of its own.
         let _ = near.set_nodelay(true);
-        let [up, down] = ways_of(route).map(|way| match is_framed {
-            true => Carrier::Framed(Box::new(Pipe::new(way))),
-            false => Carrier::Plain(Pump::default()),
+        let [up, down] = directions_of(route).map(|direction| match is_framed {
+            true => Forwarder::Framed(Box::new(Pipe::new(direction))),
+            false => Forwarder::Plain(Pump::default()),
         });
         Pair { route, near, far, up, down }
     }
 
-    /// Treats both directions as their links are treated. Frames have a weather of their own.
-    pub(super) fn treat(&mut self, treatments: &Treatments) {
-        let ways = ways_of(self.route);
-        for (way, carrier) in ways.into_iter().zip([&mut self.up, &mut self.down]) {
-            if let (Way::Peers(link), Carrier::Plain(pump)) = (way, carrier) {
-                pump.treat(treatments.get(&link).copied());
+    /// Applies each link's impairment to its direction. Framed connections use the fault profile instead.
+    pub(super) fn impair(&mut self, impairments: &SeededImpairments) {
+        let ways = directions_of(self.route);
+        for (direction, forwarder) in ways.into_iter().zip([&mut self.up, &mut self.down]) {
+            if let (Direction::Peers(link), Forwarder::Plain(pump)) = (direction, forwarder) {
+                pump.impair(impairments.get(&link).copied());
             }
         }
     }
 
-    /// The sockets to be watched.
+    /// Returns the accepted socket, for registration.
     pub(super) fn near(&mut self) -> &mut TcpStream {
         &mut self.near
     }
 
-    /// Begins to dial the node; returns the socket to be watched.
+    /// Starts connecting to `target` and returns the socket, for registration.
     pub(super) fn dial(&mut self, target: SocketAddr) -> io::Result<&mut TcpStream> {
         let stream = TcpStream::connect(target)?;
         let _ = stream.set_nodelay(true);
-        self.far = Far::Node { stream, answered: false };
+        self.far = Far::Node { stream, connected: false };
         match &mut self.far {
             Far::Node { stream, .. } => Ok(stream),
-            Far::Waiting | Far::Led(_) | Far::Gone | Far::Echo(_) => Err(io::ErrorKind::NotConnected.into()),
+            Far::Waiting | Far::Forwarded(_) | Far::Gone | Far::Echo(_) => {
+                Err(io::ErrorKind::NotConnected.into())
+            }
         }
     }
 
-    /// When a frame that waits must go on.
+    /// Returns when the next delayed data is due.
     pub(super) fn due(&self) -> Option<Instant> {
-        [&self.up, &self.down].into_iter().filter_map(Carrier::due).min()
+        [&self.up, &self.down].into_iter().filter_map(Forwarder::due).min()
     }
 
-    /// Moves what can be moved. At a cut gate frames are lost; bytes that are none must not come here then.
-    pub(super) fn advance(&mut self, net: &mut Option<Net>, is_cut: bool) -> Fate {
+    /// Forwards as much as possible. On a cut link frames are discarded; an unframed connection must not be
+    /// advanced then.
+    pub(super) fn advance(&mut self, net: &mut Option<FrameFaults>, is_cut: bool) -> Progress {
         match &mut self.far {
-            Far::Waiting | Far::Led(_) => Fate::Stays,
+            Far::Waiting | Far::Forwarded(_) => Progress::Idle,
             Far::Echo(_) => echo(&mut self.near),
-            Far::Gone => swallow(&mut self.near),
-            Far::Node { stream, answered } => {
-                if !*answered {
-                    match has_answered(stream) {
-                        Ok(true) => *answered = true,
-                        Ok(false) => return Fate::Stays,
+            Far::Gone => discard_input(&mut self.near),
+            Far::Node { stream, connected } => {
+                if !*connected {
+                    match is_connected(stream) {
+                        Ok(true) => *connected = true,
+                        Ok(false) => return Progress::Idle,
                         Err(_) => {
                             self.refuse();
-                            return Fate::Ends;
+                            return Progress::Closed;
                         }
                     }
                 }
                 let up = self.up.run(&mut self.near, stream, net, is_cut);
                 let down = self.down.run(stream, &mut self.near, net, is_cut);
                 if let Some((broken, by_near)) = self.broken() {
-                    return self.break_off(broken, by_near);
+                    return self.break_connection(broken, by_near);
                 }
                 match (up, down) {
-                    (Err(_), _) | (_, Err(_)) | (Ok(Flow::Done), Ok(Flow::Done)) => Fate::Ends,
-                    (Ok(Flow::HasMore), _) | (_, Ok(Flow::HasMore)) => Fate::Again,
-                    (Ok(Flow::Waits | Flow::Done), Ok(Flow::Waits | Flow::Done)) => Fate::Stays,
+                    (Err(_), _) | (_, Err(_)) | (Ok(Flow::Done), Ok(Flow::Done)) => Progress::Closed,
+                    (Ok(Flow::HasMore), _) | (_, Ok(Flow::HasMore)) => Progress::Again,
+                    (Ok(Flow::Waits | Flow::Done), Ok(Flow::Waits | Flow::Done)) => Progress::Idle,
                 }
             }
         }
     }
 
-    /// How the connection breaks, if it does now, and whether it was the dialler who sent something.
-    fn broken(&self) -> Option<(Broken, bool)> {
+    /// Returns how the connection must break now, if at all, and whether the near side sent the data.
+    fn broken(&self) -> Option<(ConnectionFault, bool)> {
         let up = self.up.broken().map(|broken| (broken, true));
         up.or_else(|| self.down.broken().map(|broken| (broken, false)))
     }
 
-    fn break_off(&mut self, broken: Broken, by_near: bool) -> Fate {
+    fn break_connection(&mut self, broken: ConnectionFault, by_near: bool) -> Progress {
         self.refuse();
-        let Far::Node { stream, .. } = std::mem::replace(&mut self.far, Far::Gone) else { return Fate::Ends };
+        let Far::Node { stream, .. } = std::mem::replace(&mut self.far, Far::Gone) else {
+            return Progress::Closed;
+        };
         abort(&stream);
         match broken {
-            Broken::Reset => Fate::Ends,
-            // The sender's socket is the one that stays.
-            Broken::HalfOpen => {
+            ConnectionFault::Reset => Progress::Closed,
+            // The sender's socket stays open.
+            ConnectionFault::HalfOpen => {
                 if !by_near {
                     self.near = stream;
                 }
-                Fate::Stays
+                Progress::Idle
             }
         }
     }
 
-    /// Ends the dialler's connection with a reset, the nearest that an accepted connection has to a refused one.
+    /// Resets the accepted connection, which is the closest equivalent of refusing it.
     pub(super) fn refuse(&self) {
         abort(&self.near);
     }
 }
 
-/// Its end will be a reset.
+/// Makes closing the socket send a reset.
 fn abort(stream: &TcpStream) {
     let at_once = nix::libc::linger { l_onoff: 1, l_linger: 0 };
     let _ = setsockopt(&stream.as_fd(), sockopt::Linger, &at_once);
 }
 
-/// Takes what is sent, and says nothing.
-fn swallow(near: &mut TcpStream) -> Fate {
+/// Reads and discards all input.
+fn discard_input(near: &mut TcpStream) -> Progress {
     let mut bytes = [0; 4096];
     loop {
-        match patient(|| near.read(&mut bytes)) {
-            Ok(Some(0)) | Err(_) => return Fate::Ends,
+        match try_io(|| near.read(&mut bytes)) {
+            Ok(Some(0)) | Err(_) => return Progress::Closed,
             Ok(Some(_)) => {}
-            Ok(None) => return Fate::Stays,
+            Ok(None) => return Progress::Idle,
         }
     }
 }
 
-impl Carrier {
-    fn broken(&self) -> Option<Broken> {
+impl Forwarder {
+    fn broken(&self) -> Option<ConnectionFault> {
         match self {
-            Carrier::Plain(pump) => pump.broken(),
-            Carrier::Framed(_) => None,
+            Forwarder::Plain(pump) => pump.broken(),
+            Forwarder::Framed(_) => None,
         }
     }
 
     fn due(&self) -> Option<Instant> {
         match self {
-            Carrier::Plain(pump) => pump.due(),
-            Carrier::Framed(pipe) => pipe.due(),
+            Forwarder::Plain(pump) => pump.due(),
+            Forwarder::Framed(pipe) => pipe.due(),
         }
     }
 
@@ -208,19 +212,19 @@ impl Carrier {
         &mut self,
         from: &mut TcpStream,
         to: &mut TcpStream,
-        net: &mut Option<Net>,
+        net: &mut Option<FrameFaults>,
         is_cut: bool,
     ) -> io::Result<Flow> {
         match (self, net) {
-            (Carrier::Framed(pipe), Some(net)) => pipe.run(from, to, net, is_cut),
-            (Carrier::Plain(pump), _) => pump.run(from, to),
-            (Carrier::Framed(_), None) => unreachable!("only a lab with a network of frames makes pipes"),
+            (Forwarder::Framed(pipe), Some(net)) => pipe.run(from, to, net, is_cut),
+            (Forwarder::Plain(pump), _) => pump.run(from, to),
+            (Forwarder::Framed(_), None) => unreachable!("only a framed proxy creates pipes"),
         }
     }
 }
 
-/// Whether a socket that dials is connected by now.
-fn has_answered(stream: &TcpStream) -> io::Result<bool> {
+/// Returns whether a non-blocking connect has completed.
+fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     if let Some(error) = stream.take_error()? {
         return Err(error);
     }
@@ -231,17 +235,17 @@ fn has_answered(stream: &TcpStream) -> io::Result<bool> {
     }
 }
 
-/// A probe is so short that it comes and goes in one piece; whatever else happens is the end of the prober.
-fn echo(near: &mut TcpStream) -> Fate {
+/// Echoes a probe. It is short enough for one write, so any failure closes the connection.
+fn echo(near: &mut TcpStream) -> Progress {
     let mut probe = [0; 64];
     loop {
         match near.read(&mut probe) {
-            Ok(0) => return Fate::Ends,
-            Ok(count) if near.write_all(&probe[..count]).is_err() => return Fate::Ends,
+            Ok(0) => return Progress::Closed,
+            Ok(count) if near.write_all(&probe[..count]).is_err() => return Progress::Closed,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Fate::Stays,
-            Err(_) => return Fate::Ends,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Progress::Idle,
+            Err(_) => return Progress::Closed,
         }
     }
 }

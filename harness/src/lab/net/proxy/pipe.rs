@@ -8,38 +8,39 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use ordeal_client::wire::{FrameBuilder, FrameReader, Message};
 
-use super::net::Net;
-use super::pump::{Flow, ROUNDS_MAX, patient};
-use super::traffic::Way;
+use super::net::FrameFaults;
+use super::pump::{Flow, ROUNDS_MAX, try_io};
+use super::traffic::Direction;
 use super::weather::Fate;
 
-/// Bytes read at a time.
+/// The size of one read.
 const READ_BYTES: usize = 32 * 1024;
-/// Bytes that wait in one direction of one connection. Beyond it nothing is read, so that the sender meets its own limit:
-/// four frames of the largest size.
+/// The buffer limit of one direction: four frames of the largest size. Reading stops beyond it, so the sender
+/// gets backpressure.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// One direction of a connection, frame by frame.
 #[derive(Debug)]
 pub(super) struct Pipe {
-    way: Way,
+    direction: Direction,
     reader: FrameReader,
-    /// Frames that wait, by the time at which they leave and then in the order in which they came.
+    /// Delayed frames, by due time and then arrival order.
     waiting: BTreeMap<(Instant, u64), Vec<u8>>,
-    /// Number of the next frame, and the highest that has left.
+    /// The sequence number of the next frame.
     next: u64,
+    /// The highest sequence number that has been forwarded.
     last_out: Option<u64>,
-    /// Bytes that leave as soon as the sink takes them.
+    /// Bytes that are ready to be written.
     out: VecDeque<u8>,
     waiting_bytes: usize,
     ended: bool,
-    passed_on: bool,
+    eof_forwarded: bool,
 }
 
 impl Pipe {
-    pub(super) fn new(way: Way) -> Pipe {
+    pub(super) fn new(direction: Direction) -> Pipe {
         Pipe {
-            way,
+            direction,
             reader: FrameReader::new(),
             waiting: BTreeMap::new(),
             next: 0,
@@ -47,36 +48,36 @@ impl Pipe {
             out: VecDeque::new(),
             waiting_bytes: 0,
             ended: false,
-            passed_on: false,
+            eof_forwarded: false,
         }
     }
 
-    /// When the next frame leaves that waits.
+    /// Returns when the next delayed frame is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.waiting.first_key_value().map(|(&(due, _), _)| due)
     }
 
-    /// Moves what can be moved now. On a cut link everything is read, and lost.
+    /// Forwards as much as possible. On a cut link everything is read and discarded.
     ///
     /// # Errors
-    /// When either socket is broken, or what came is no frame.
+    /// If either socket fails or a frame is invalid.
     pub(super) fn run(
         &mut self,
         from: &mut TcpStream,
         to: &mut TcpStream,
-        net: &mut Net,
+        net: &mut FrameFaults,
         is_cut: bool,
     ) -> io::Result<Flow> {
         for _ in 0..ROUNDS_MAX {
             let read = self.fill(from, net, is_cut)?;
             self.release(net, is_cut, Instant::now());
             let wrote = self.drain(to)?;
-            if self.ended && self.waiting.is_empty() && self.out.is_empty() && !self.passed_on {
-                // A sink that is already gone needs not to be told.
+            if self.ended && self.waiting.is_empty() && self.out.is_empty() && !self.eof_forwarded {
+                // This fails only if the receiver is already gone.
                 let _ = to.shutdown(Shutdown::Write);
-                self.passed_on = true;
+                self.eof_forwarded = true;
             }
-            if self.passed_on {
+            if self.eof_forwarded {
                 return Ok(Flow::Done);
             }
             if !read && !wrote {
@@ -86,12 +87,12 @@ impl Pipe {
         Ok(Flow::HasMore)
     }
 
-    fn fill(&mut self, from: &mut TcpStream, net: &mut Net, is_cut: bool) -> io::Result<bool> {
+    fn fill(&mut self, from: &mut TcpStream, net: &mut FrameFaults, is_cut: bool) -> io::Result<bool> {
         if self.ended || self.waiting_bytes + self.out.len() >= WAITING_BYTES_MAX {
             return Ok(false);
         }
         let mut bytes = [0; READ_BYTES];
-        match patient(|| from.read(&mut bytes))? {
+        match try_io(|| from.read(&mut bytes))? {
             None => Ok(false),
             Some(0) => {
                 self.ended = true;
@@ -108,11 +109,11 @@ impl Pipe {
         }
     }
 
-    fn admit(&mut self, messages: &[Message], net: &mut Net, is_cut: bool) {
-        let frame = again(messages);
+    fn admit(&mut self, messages: &[Message], net: &mut FrameFaults, is_cut: bool) {
+        let frame = reencode(messages);
         let number = self.next;
         self.next += 1;
-        let due = match net.fate(self.way, messages, is_cut) {
+        let due = match net.fate(self.direction, messages, is_cut) {
             Fate::Lost => return,
             Fate::Passes => Instant::now(),
             Fate::Waits(time) => Instant::now() + time,
@@ -121,7 +122,7 @@ impl Pipe {
         self.waiting.insert((due, number), frame);
     }
 
-    fn release(&mut self, net: &mut Net, is_cut: bool, now: Instant) {
+    fn release(&mut self, net: &mut FrameFaults, is_cut: bool, now: Instant) {
         while let Some(entry) = self.waiting.first_entry() {
             let (due, number) = *entry.key();
             if due > now {
@@ -130,11 +131,11 @@ impl Pipe {
             let frame = entry.remove();
             self.waiting_bytes -= frame.len();
             if is_cut {
-                net.swallowed(self.way);
+                net.swallowed(self.direction);
                 continue;
             }
             if self.last_out.is_some_and(|last| last > number) {
-                net.overtaken(self.way);
+                net.overtaken(self.direction);
             }
             self.last_out = self.last_out.max(Some(number));
             self.out.extend(frame);
@@ -145,7 +146,7 @@ impl Pipe {
         let mut wrote = false;
         while !self.out.is_empty() {
             let (head, _) = self.out.as_slices();
-            match patient(|| to.write(head))? {
+            match try_io(|| to.write(head))? {
                 Some(count) => {
                     self.out.drain(..count);
                     wrote = true;
@@ -157,12 +158,12 @@ impl Pipe {
     }
 }
 
-/// The frame that these messages came in: its bytes follow from them.
-fn again(messages: &[Message]) -> Vec<u8> {
+/// Rebuilds the frame that held these messages. The encoding is deterministic.
+fn reencode(messages: &[Message]) -> Vec<u8> {
     let mut frame = FrameBuilder::new();
     for message in messages {
         let pushed = frame.push_encoded(message.kind, message.group, &message.body);
-        assert!(pushed, "what came in one frame fits one frame");
+        assert!(pushed, "the messages of one frame fit in one frame");
     }
     frame.finish()
 }

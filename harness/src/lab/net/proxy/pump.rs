@@ -1,4 +1,4 @@
-//! Moves bytes one way between two sockets that never block, through a bounded buffer.
+//! Copies bytes in one direction between two non-blocking sockets, through a bounded buffer.
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use super::line::Line;
-use crate::lab::net::impairment::{Broken, Treatment};
+use super::line::DelayQueue;
+use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
-/// Bytes held between two sockets: a few frames; more would hide from a sender that its receiver is stuck.
+/// The buffer size: a few frames. A larger one would hide a stalled receiver from the sender.
 const BUFFER_BYTES: usize = 32 * 1024;
-/// Rounds before other connections get their turn: 16 × 32 KiB.
+/// The number of rounds, of up to 32 KiB each, before other connections get a turn.
 pub(super) const ROUNDS_MAX: u32 = 16;
 
 /// One direction of a connection.
@@ -19,30 +19,30 @@ pub(super) const ROUNDS_MAX: u32 = 16;
 pub(super) struct Pump {
     buffer: Vec<u8>,
     start: usize,
-    /// The source has said that it sends no more.
+    /// Whether the source has reached end of file.
     ended: bool,
-    /// The sink was told so.
-    passed_on: bool,
-    /// Where it is treated: what was read then waits here.
-    line: Option<Line>,
+    /// Whether the end of file was forwarded.
+    eof_forwarded: bool,
+    /// Replaces the buffer while the direction is impaired.
+    line: Option<DelayQueue>,
 }
 
-/// How a direction came to rest.
+/// Why forwarding stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// Nothing to do until a socket is ready again.
+    /// A socket is not ready.
     Waits,
-    /// There is more to move at once.
+    /// The round limit was reached, and more data can be moved.
     HasMore,
-    /// Everything was moved and the end was passed on.
+    /// All data and the end of file were forwarded.
     Done,
 }
 
 impl Pump {
-    /// Moves what can be moved now.
+    /// Forwards as much as possible.
     ///
     /// # Errors
-    /// When either socket is broken.
+    /// If either socket fails.
     pub(super) fn run(&mut self, from: &mut TcpStream, to: &mut TcpStream) -> io::Result<Flow> {
         for _ in 0..ROUNDS_MAX {
             let (read, wrote) = match &mut self.line {
@@ -55,13 +55,13 @@ impl Pump {
                 }
                 None => (self.fill(from)?, self.drain(to)?),
             };
-            let is_empty = self.line.as_ref().map_or(self.start == self.buffer.len(), Line::is_empty);
-            if self.ended && is_empty && !self.passed_on {
-                // A sink that is already gone needs not to be told.
+            let is_empty = self.line.as_ref().map_or(self.start == self.buffer.len(), DelayQueue::is_empty);
+            if self.ended && is_empty && !self.eof_forwarded {
+                // This fails only if the receiver is already gone.
                 let _ = to.shutdown(Shutdown::Write);
-                self.passed_on = true;
+                self.eof_forwarded = true;
             }
-            if self.passed_on {
+            if self.eof_forwarded {
                 return Ok(Flow::Done);
             }
             if !read && !wrote {
@@ -71,27 +71,27 @@ impl Pump {
         Ok(Flow::HasMore)
     }
 
-    /// Treats what goes this way so from now on, or leaves it alone; what waits for an earlier treatment goes on at once.
-    pub(super) fn treat(&mut self, treatment: Option<(Treatment, u64)>) {
+    /// Sets or clears the impairment. Data that an earlier impairment delayed becomes due at once.
+    pub(super) fn impair(&mut self, impairment: Option<(Impairment, u64)>) {
         let rest = match self.line.take() {
             Some(line) => line.into_rest(),
             None => self.buffer.split_off(self.start),
         };
         (self.buffer, self.start) = (Vec::new(), 0);
-        match treatment {
-            Some((treatment, seed)) => self.line = Some(Line::new(&treatment, seed, rest)),
+        match impairment {
+            Some((impairment, seed)) => self.line = Some(DelayQueue::new(&impairment, seed, rest)),
             None => self.buffer = rest,
         }
     }
 
-    /// How the connection breaks, if it does now.
-    pub(super) fn broken(&self) -> Option<Broken> {
-        self.line.as_ref().and_then(Line::broken)
+    /// Returns how the connection must break now, if at all.
+    pub(super) fn broken(&self) -> Option<ConnectionFault> {
+        self.line.as_ref().and_then(DelayQueue::broken)
     }
 
-    /// When something that waits is to go on.
+    /// Returns when the next delayed chunk is due.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.line.as_ref().and_then(Line::due)
+        self.line.as_ref().and_then(DelayQueue::due)
     }
 
     fn fill(&mut self, from: &mut TcpStream) -> io::Result<bool> {
@@ -100,7 +100,7 @@ impl Pump {
         }
         self.start = 0;
         self.buffer.resize(BUFFER_BYTES, 0);
-        let result = patient(|| from.read(&mut self.buffer));
+        let result = try_io(|| from.read(&mut self.buffer));
         self.buffer.truncate(result.as_ref().map_or(0, |count| count.unwrap_or(0)));
         match result? {
             Some(0) => {
@@ -116,7 +116,7 @@ impl Pump {
         if self.start == self.buffer.len() {
             return Ok(false);
         }
-        match patient(|| to.write(&self.buffer[self.start..]))? {
+        match try_io(|| to.write(&self.buffer[self.start..]))? {
             Some(count) => {
                 self.start += count;
                 Ok(true)
@@ -126,8 +126,8 @@ impl Pump {
     }
 }
 
-/// `None` where the socket is not ready.
-pub(super) fn patient(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+/// Runs a non-blocking call, retrying on EINTR. Returns `None` if it would block.
+pub(super) fn try_io(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
     loop {
         match call() {
             Ok(count) => return Ok(Some(count)),

@@ -11,28 +11,29 @@ use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use super::net::Net;
-use super::pair::{Far, Fate, Pair, Treatments};
+use super::net::FrameFaults;
+use super::pair::{Far, Pair, Progress, SeededImpairments};
 use super::traffic::Traffic;
-use super::weather::{Manner, Weather};
+use super::weather::{CutMode, FaultProfile};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 
-/// Connections at one time. 9 nodes with 8 links and 100 clients each are 1,000; two descriptors and up to 64 KiB each.
+/// The connection limit. 9 nodes with 8 links and 100 clients each need about 1,000. Each costs two
+/// descriptors and up to 64 KiB.
 const PAIRS_MAX: usize = 2048;
-/// Diallers that wait at one cut link; beyond it the oldest is let go. A node redials about once a second, and gives
-/// up its earlier attempts.
+/// The limit on connections that wait at one cut link; beyond it the oldest is closed. A node reconnects
+/// about once per second and abandons its earlier attempts.
 const WAITING_MAX: usize = 32;
 const EVENTS_PER_TURN: usize = 256;
 const WAKER: Token = Token(0);
 const LISTENERS_FROM: usize = 1;
 
-/// Who is served by a listener.
+/// The traffic that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
-    /// One node dials another.
+    /// Connections from one node to another.
     Link(Link),
-    /// Clients dial a node.
+    /// Connections from clients to a node.
     Client(NodeId),
 }
 
@@ -45,24 +46,24 @@ impl Route {
     }
 }
 
-/// What the thread is told.
+/// A command for the proxy thread. A `Sender<()>` acknowledges that it has taken effect.
 #[derive(Debug)]
 pub(super) enum Command {
-    /// Cut exactly these; say when it is done.
+    /// Cuts exactly these links.
     Cut(BTreeSet<Link>, Sender<()>),
-    /// What cut links do from the next cut on. Of a network of frames only.
-    Manner(Manner),
-    /// How frames are treated from now on; say when it is so. Of a network of frames only.
-    Weather(Weather, Sender<()>),
-    /// The answers of these nodes do not reach their clients from now on; say when it is so. Of a network of frames only.
+    /// Sets the behaviour of later cuts. Framed proxies only.
+    CutMode(CutMode),
+    /// Sets the fault profile. Framed proxies only.
+    Profile(FaultProfile, Sender<()>),
+    /// Drops these nodes' replies to clients. Framed proxies only.
     Mute(BTreeSet<NodeId>, Sender<()>),
-    /// Treat exactly these links so; say when it is done. Of streams only.
-    Treat(Treatments, Sender<()>),
-    /// Say what was counted; nothing where no frames are.
+    /// Impairs exactly these links. Unframed proxies only.
+    Impair(SeededImpairments, Sender<()>),
+    /// Reports the traffic counters, which are empty for an unframed proxy.
     Count(Sender<Traffic>),
-    /// Where a node listens, if it does.
+    /// Sets a node's address, or `None` while it is down.
     Target(NodeId, Option<SocketAddr>),
-    /// End.
+    /// Stops the thread.
     Stop,
 }
 
@@ -72,24 +73,24 @@ enum Turn {
     Last,
 }
 
-/// The way to the thread.
+/// A handle to the proxy thread.
 #[derive(Debug)]
-pub(super) struct Remote {
+pub(super) struct Handle {
     waker: Waker,
     commands: Mutex<VecDeque<Command>>,
-    /// By their ports; with where a probe is to be led, which the gate else answers itself.
+    /// Expected probes by source port, each with the address to forward it to, or `None` to echo it.
     probes: Mutex<BTreeMap<u16, Option<SocketAddr>>>,
 }
 
-impl Remote {
-    pub(super) fn tell(&self, command: Command) -> io::Result<()> {
+impl Handle {
+    pub(super) fn send_command(&self, command: Command) -> io::Result<()> {
         self.commands.lock().unwrap_or_else(PoisonError::into_inner).push_back(command);
         self.waker.wake()
     }
 
-    /// The next connection from this port of loopback is a probe.
-    pub(super) fn expect_probe(&self, port: u16, led_to: Option<SocketAddr>) {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(port, led_to);
+    /// Marks the next connection from this loopback port as a probe.
+    pub(super) fn expect_probe(&self, port: u16, forward_to: Option<SocketAddr>) {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(port, forward_to);
     }
 
     pub(super) fn forget_probe(&self, port: u16) {
@@ -105,22 +106,22 @@ impl Remote {
 #[derive(Debug)]
 pub(super) struct Switch {
     poll: Poll,
-    remote: Arc<Remote>,
+    handle: Arc<Handle>,
     listeners: Vec<(Route, TcpListener)>,
     pairs: BTreeMap<usize, Pair>,
     next_pair: usize,
-    again: BTreeSet<usize>,
+    runnable: BTreeSet<usize>,
     cut: BTreeSet<Link>,
     targets: BTreeMap<NodeId, SocketAddr>,
-    treatments: Treatments,
-    /// Where frames are told apart: what befalls them.
-    net: Option<Net>,
-    /// Pairs with a frame that waits, by the time at which it goes on; some are there in vain.
+    impairments: SeededImpairments,
+    /// The frame-level state, if this is a framed proxy.
+    net: Option<FrameFaults>,
+    /// Connections with delayed data, by due time. Entries may be stale.
     timers: BTreeSet<(Instant, usize)>,
 }
 
 impl Switch {
-    pub(super) fn new(routes: impl Iterator<Item = Route>, net: Option<Net>) -> io::Result<Switch> {
+    pub(super) fn new(routes: impl Iterator<Item = Route>, net: Option<FrameFaults>) -> io::Result<Switch> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
         let mut listeners = Vec::new();
@@ -129,17 +130,17 @@ impl Switch {
             poll.registry().register(&mut listener, Token(LISTENERS_FROM + at), Interest::READABLE)?;
             listeners.push((route, listener));
         }
-        let remote = Arc::new(Remote { waker, commands: Mutex::default(), probes: Mutex::default() });
+        let handle = Arc::new(Handle { waker, commands: Mutex::default(), probes: Mutex::default() });
         Ok(Switch {
             poll,
-            remote,
+            handle,
             listeners,
             pairs: BTreeMap::new(),
             next_pair: 0,
-            again: BTreeSet::new(),
+            runnable: BTreeSet::new(),
             cut: BTreeSet::new(),
             targets: BTreeMap::new(),
-            treatments: Treatments::new(),
+            impairments: SeededImpairments::new(),
             net,
             timers: BTreeSet::new(),
         })
@@ -150,11 +151,11 @@ impl Switch {
         self.listeners.iter().filter_map(address).collect()
     }
 
-    pub(super) fn remote(&self) -> Arc<Remote> {
-        Arc::clone(&self.remote)
+    pub(super) fn handle(&self) -> Arc<Handle> {
+        Arc::clone(&self.handle)
     }
 
-    /// Serves until told to stop.
+    /// Runs until [`Command::Stop`].
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
@@ -166,8 +167,8 @@ impl Switch {
                     return;
                 }
             }
-            // First, so that whoever connects after a command was given meets its effect.
-            if self.obey() == Turn::Last {
+            // Commands come first, so that they apply to every connection that was opened after them.
+            if self.handle_commands() == Turn::Last {
                 return;
             }
             for event in &events {
@@ -179,49 +180,49 @@ impl Switch {
                     token => self.ready(self.pair_of(token), event),
                 }
             }
-            self.note_due(Instant::now());
-            for id in std::mem::take(&mut self.again) {
+            self.expire_timers(Instant::now());
+            for id in std::mem::take(&mut self.runnable) {
                 self.advance(id);
             }
         }
     }
 
-    /// How long to wait for readiness at most.
+    /// Returns the poll timeout.
     fn wait(&self) -> Option<Duration> {
-        if !self.again.is_empty() {
+        if !self.runnable.is_empty() {
             return Some(Duration::ZERO);
         }
         self.timers.first().map(|(due, _)| due.saturating_duration_since(Instant::now()))
     }
 
-    /// Pairs whose frames have waited long enough go on.
-    fn note_due(&mut self, now: Instant) {
+    /// Marks the connections whose delayed data is due as runnable.
+    fn expire_timers(&mut self, now: Instant) {
         while let Some(&(due, id)) = self.timers.first()
             && due <= now
         {
             self.timers.pop_first();
-            self.again.insert(id);
+            self.runnable.insert(id);
         }
     }
 
-    fn obey(&mut self) -> Turn {
+    fn handle_commands(&mut self) -> Turn {
         let commands =
-            std::mem::take(&mut *self.remote.commands.lock().unwrap_or_else(PoisonError::into_inner));
+            std::mem::take(&mut *self.handle.commands.lock().unwrap_or_else(PoisonError::into_inner));
         for command in commands {
             match command {
                 Command::Cut(links, done) => {
                     self.set_cut(links);
-                    // Whoever asked may have given up.
+                    // The caller may have timed out.
                     let _ = done.send(());
                 }
-                Command::Manner(manner) => {
+                Command::CutMode(cut_mode) => {
                     if let Some(net) = &mut self.net {
-                        net.manner = manner;
+                        net.cut_mode = cut_mode;
                     }
                 }
-                Command::Weather(weather, done) => {
+                Command::Profile(profile, done) => {
                     if let Some(net) = &mut self.net {
-                        net.weather = weather;
+                        net.profile = profile;
                     }
                     let _ = done.send(());
                 }
@@ -231,16 +232,16 @@ impl Switch {
                     }
                     let _ = done.send(());
                 }
-                Command::Treat(treatments, done) => {
-                    self.treatments = treatments;
+                Command::Impair(impairments, done) => {
+                    self.impairments = impairments;
                     for (&id, pair) in &mut self.pairs {
-                        pair.treat(&self.treatments);
-                        self.again.insert(id);
+                        pair.impair(&self.impairments);
+                        self.runnable.insert(id);
                     }
                     let _ = done.send(());
                 }
                 Command::Count(answer) => {
-                    let _ = answer.send(self.net.as_ref().map(Net::traffic).unwrap_or_default());
+                    let _ = answer.send(self.net.as_ref().map(FrameFaults::traffic).unwrap_or_default());
                 }
                 Command::Target(node, Some(address)) => {
                     self.targets.insert(node, address);
@@ -254,7 +255,7 @@ impl Switch {
         Turn::More
     }
 
-    /// Two tokens a pair: its near socket, then its far one.
+    /// Returns the tokens of a connection's near and far sockets.
     fn tokens_of(&self, id: usize) -> [Token; 2] {
         let first = LISTENERS_FROM + self.listeners.len() + 2 * id;
         [Token(first), Token(first + 1)]
@@ -273,14 +274,15 @@ impl Switch {
 
     fn set_cut(&mut self, links: BTreeSet<Link>) {
         let before = std::mem::replace(&mut self.cut, links);
-        // Their readiness was noted and left aside; now they go on.
+        // Readiness events were ignored while these links were cut, so their connections must be advanced
+        // now.
         let healed = |pair: &Pair| match pair.route {
             Route::Link(link) => before.contains(&link) && !self.cut.contains(&link),
             Route::Client(_) => false,
         };
         let ids: Vec<usize> = self.pairs.iter().filter(|(_, pair)| healed(pair)).map(|(&id, _)| id).collect();
-        self.again.extend(ids);
-        if self.manner() == Manner::Reset {
+        self.runnable.extend(ids);
+        if self.cut_mode() == CutMode::Reset {
             let ids = self.pairs.iter().filter(|(_, pair)| self.is_cut(pair.route));
             for id in ids.map(|(&id, _)| id).collect::<Vec<_>>() {
                 self.reset(id);
@@ -288,14 +290,14 @@ impl Switch {
         }
     }
 
-    fn manner(&self) -> Manner {
-        self.net.as_ref().map(|net| net.manner).unwrap_or_default()
+    fn cut_mode(&self) -> CutMode {
+        self.net.as_ref().map(|net| net.cut_mode).unwrap_or_default()
     }
 
-    /// Ends a connection at a cut gate the hard way.
+    /// Resets a connection on a cut link.
     fn reset(&mut self, id: usize) {
         self.pairs.get(&id).iter().for_each(|pair| pair.refuse());
-        self.net.iter_mut().for_each(Net::reset);
+        self.net.iter_mut().for_each(FrameFaults::reset);
         self.end(id);
     }
 
@@ -306,7 +308,7 @@ impl Switch {
             match listener.accept() {
                 Ok((stream, peer)) => self.admit(route, stream, peer),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // The dialler is gone again, or descriptors are short: those who wait dial again.
+                // The peer is gone or descriptors have run out. Waiting peers will reconnect.
                 Err(error) => {
                     tracing::warn!(%error, ?route, "the proxy cannot accept a connection");
                     return;
@@ -316,22 +318,22 @@ impl Switch {
     }
 
     fn admit(&mut self, route: Route, stream: TcpStream, peer: SocketAddr) {
-        let far = match self.remote.probe(peer.port()) {
+        let far = match self.handle.probe(peer.port()) {
             Some(None) => Far::Echo(peer.port()),
-            Some(Some(led_to)) => {
-                self.remote.forget_probe(peer.port());
-                Far::Led(led_to)
+            Some(Some(forward_to)) => {
+                self.handle.forget_probe(peer.port());
+                Far::Forwarded(forward_to)
             }
             None => Far::Waiting,
         };
         if self.is_cut(route) {
-            self.let_oldest_go(route);
+            self.evict_oldest(route);
         }
         let id = self.next_pair;
         let mut pair = Pair::new(route, stream, far, self.net.is_some());
         let watched = Interest::READABLE | Interest::WRITABLE;
-        if !self.treatments.is_empty() {
-            pair.treat(&self.treatments);
+        if !self.impairments.is_empty() {
+            pair.impair(&self.impairments);
         }
         let registered = self.poll.registry().register(pair.near(), self.tokens_of(id)[0], watched);
         if self.pairs.len() >= PAIRS_MAX || registered.is_err() {
@@ -341,10 +343,10 @@ impl Switch {
         }
         self.next_pair += 1;
         self.pairs.insert(id, pair);
-        self.again.insert(id);
+        self.runnable.insert(id);
     }
 
-    fn let_oldest_go(&mut self, route: Route) {
+    fn evict_oldest(&mut self, route: Route) {
         let waits = |pair: &Pair| pair.route == route && matches!(pair.far, Far::Waiting);
         let mut waiting = self.pairs.iter().filter(|(_, pair)| waits(pair)).map(|(&id, _)| id);
         let oldest = waiting.next();
@@ -355,13 +357,15 @@ impl Switch {
         }
     }
 
-    /// A socket of the pair is ready. At a cut gate only this counts: one who waited there has given up.
+    /// Handles a readiness event. On a cut link it matters only if a waiting peer has closed its connection.
     fn ready(&mut self, id: usize, event: &Event) {
         let Some(pair) = self.pairs.get(&id) else { return };
         let gone = event.is_read_closed() || event.is_error();
         match pair.far {
-            Far::Waiting | Far::Led(_) | Far::Gone | Far::Echo(_) if gone => self.end(id),
-            Far::Waiting | Far::Led(_) | Far::Gone | Far::Echo(_) | Far::Node { .. } => self.advance(id),
+            Far::Waiting | Far::Forwarded(_) | Far::Gone | Far::Echo(_) if gone => self.end(id),
+            Far::Waiting | Far::Forwarded(_) | Far::Gone | Far::Echo(_) | Far::Node { .. } => {
+                self.advance(id);
+            }
         }
     }
 
@@ -369,18 +373,18 @@ impl Switch {
         let Some(pair) = self.pairs.get(&id) else { return };
         let route = pair.route;
         let (is_cut, is_up) = (self.is_cut(route), matches!(pair.far, Far::Node { .. }));
-        match (is_cut, self.manner()) {
-            (true, Manner::Hold) => return,
-            (true, Manner::Reset) => return self.reset(id),
-            // Who dials now hears nothing, as a prober does.
-            (true, Manner::Swallow) if !is_up => return,
-            (true, Manner::Swallow) | (false, _) => {}
+        match (is_cut, self.cut_mode()) {
+            (true, CutMode::Hold) => return,
+            (true, CutMode::Reset) => return self.reset(id),
+            // New connections, including probes, get no reply.
+            (true, CutMode::Swallow) if !is_up => return,
+            (true, CutMode::Swallow) | (false, _) => {}
         }
         let far_token = self.tokens_of(id)[1];
         let Some(pair) = self.pairs.get_mut(&id) else { return };
         let target = match pair.far {
             Far::Waiting => Some(self.targets.get(&route.target()).copied()),
-            Far::Led(led_to) => Some(Some(led_to)),
+            Far::Forwarded(forward_to) => Some(Some(forward_to)),
             Far::Gone | Far::Echo(_) | Far::Node { .. } => None,
         };
         if let Some(target) = target {
@@ -394,22 +398,22 @@ impl Switch {
                 return;
             }
         }
-        let fate = pair.advance(&mut self.net, is_cut);
+        let progress = pair.advance(&mut self.net, is_cut);
         self.timers.extend(pair.due().map(|due| (due, id)));
-        match fate {
-            Fate::Stays => {}
-            Fate::Again => {
-                self.again.insert(id);
+        match progress {
+            Progress::Idle => {}
+            Progress::Again => {
+                self.runnable.insert(id);
             }
-            Fate::Ends => self.end(id),
+            Progress::Closed => self.end(id),
         }
     }
 
-    /// Closes both sides; the sockets leave the poll with their descriptors.
+    /// Closes both sockets, which also deregisters them.
     fn end(&mut self, id: usize) {
-        self.again.remove(&id);
+        self.runnable.remove(&id);
         if let Some(Pair { far: Far::Echo(port), .. }) = self.pairs.remove(&id) {
-            self.remote.forget_probe(port);
+            self.handle.forget_probe(port);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A framed lab between real sockets: what is counted, lost, late and overtaken, and what cut links do.
+//! Tests of the framed proxy with real sockets: counters, loss, delay, reordering and cut links.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -12,11 +12,11 @@ use super::*;
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const LINK: Link = Link { from: N1, to: N2 };
-/// Far longer than any frame may wait.
+/// Far longer than any frame's delay.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A lab of two nodes, and the sockets at both ends of the link from the one to the other.
-struct Between {
+/// A proxy for two nodes, with the sockets at both ends of the link n1→n2.
+struct Fixture {
     lab: ProxyLab,
     listener: TcpListener,
     near: TcpStream,
@@ -24,27 +24,27 @@ struct Between {
     reader: FrameReader,
 }
 
-impl Between {
-    fn new(seed: u64) -> Between {
+impl Fixture {
+    fn new(seed: u64) -> Fixture {
         let lab = ProxyLab::framed(&[N1, N2], seed).unwrap();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         lab.listening(N2, listener.local_addr().unwrap());
         let near = TcpStream::connect(&lab.dial(N1)[&N2]).unwrap();
         let (far, _) = listener.accept().unwrap();
         far.set_read_timeout(Some(PATIENCE)).unwrap();
-        Between { lab, listener, near, far, reader: FrameReader::new() }
+        Fixture { lab, listener, near, far, reader: FrameReader::new() }
     }
 
     fn send(&mut self, kind: Kind, number: u32) {
         self.near.write_all(&FrameBuilder::single(kind, GroupId(1), &number)).unwrap();
     }
 
-    /// Numbers in the order in which they arrive, until the last one has.
+    /// Receives until `last` arrives, and returns the numbers in arrival order.
     fn receive_until(&mut self, last: u32) -> Vec<u32> {
         let (mut numbers, mut bytes) = (Vec::new(), [0; 4096]);
         while !numbers.contains(&last) {
-            let count = self.far.read(&mut bytes).expect("the last one arrives");
-            assert!(count > 0, "the link ends before the last one");
+            let count = self.far.read(&mut bytes).expect("the last frame arrives");
+            assert!(count > 0, "the connection closed before the last frame");
             self.reader.feed(&bytes[..count]);
             while let Some(messages) = self.reader.next_frame().unwrap() {
                 numbers.extend(messages.iter().map(|message| decode::<u32>(&message.body).unwrap()));
@@ -53,15 +53,15 @@ impl Between {
         numbers
     }
 
-    /// Sends so many, and then one that surely arrives, after all that wait.
-    fn storm(&mut self, kind: Kind, count: u32) -> Vec<u32> {
+    /// Sends `count` frames and returns those that arrive, in arrival order.
+    fn send_burst(&mut self, kind: Kind, count: u32) -> Vec<u32> {
         (0..count).for_each(|number| self.send(kind, number));
         let deadline = Instant::now() + PATIENCE;
         while self.frames().sent < u64::from(count) && Instant::now() < deadline {
             std::thread::yield_now();
         }
-        // What waits is let go by its own time; what is sent in fair weather passes it, so it is sent again and again.
-        self.lab.set_weather(Weather::default()).unwrap();
+        // Frames sent without faults overtake delayed ones, so keep sending markers until all have arrived.
+        self.lab.set_profile(FaultProfile::default()).unwrap();
         let mut numbers = Vec::new();
         for number in count.. {
             self.send(kind, number);
@@ -86,116 +86,116 @@ fn ascending(numbers: &[u32]) -> bool {
 }
 
 #[test]
-fn fair_weather_passes_everything_in_order_and_counts_it() {
-    let mut between = Between::new(1);
-    assert_eq!(between.storm(Kind::AppendEntries, 500), (0..500).collect::<Vec<_>>());
-    let traffic = between.lab.traffic().unwrap();
+fn without_faults_all_frames_arrive_in_order_and_are_counted() {
+    let mut fixture = Fixture::new(1);
+    assert_eq!(fixture.send_burst(Kind::AppendEntries, 500), (0..500).collect::<Vec<_>>());
+    let traffic = fixture.lab.traffic().unwrap();
     let counted = traffic.between_nodes(|kind| kind == Kind::AppendEntries);
-    // A number below 251 takes one byte of the body, the others three; each has a header of nine.
+    // A number below 251 takes one byte and the others three. Each message has a 9-byte header.
     assert_eq!(counted.messages, 501);
     assert_eq!(counted.bytes, 501 * 9 + 251 + 250 * 3);
     assert_eq!(traffic.frames(), Frames { sent: 501, ..Frames::default() });
-    assert_eq!(traffic.ways.keys().collect::<Vec<_>>(), [&Way::Peers(LINK)]);
+    assert_eq!(traffic.ways.keys().collect::<Vec<_>>(), [&Direction::Peers(LINK)]);
 }
 
 #[test]
-fn an_unreliable_link_loses_one_of_ten_and_lets_others_overtake_by_its_seed() {
-    let weather = Weather { unreliable: true, ..Weather::default() };
-    let storm = |seed| {
-        let mut between = Between::new(seed);
-        between.lab.set_weather(weather).unwrap();
-        let mut arrived = between.storm(Kind::AppendEntries, 1_000);
-        let frames = between.frames();
+fn an_unreliable_link_drops_a_tenth_and_reorders_by_seed() {
+    let profile = FaultProfile { unreliable: true, ..FaultProfile::default() };
+    let send_burst = |seed| {
+        let mut fixture = Fixture::new(seed);
+        fixture.lab.set_profile(profile).unwrap();
+        let mut arrived = fixture.send_burst(Kind::AppendEntries, 1_000);
+        let frames = fixture.frames();
         assert!((60..140).contains(&frames.lost), "{frames:?}");
         assert!(frames.delayed > 700 && frames.overtaken > 0 && !ascending(&arrived), "{frames:?}");
         assert_eq!(arrived.len() as u64, 1_000 - frames.lost);
         arrived.sort_unstable();
         arrived
     };
-    let first = storm(7);
-    assert_eq!(first, storm(7), "the same seed loses the same frames");
-    assert_ne!(first, storm(8), "another seed loses others");
+    let first = send_burst(7);
+    assert_eq!(first, send_burst(7), "the same seed loses the same frames");
+    assert_ne!(first, send_burst(8), "another seed loses others");
 }
 
 #[test]
-fn long_reordering_holds_replies_back_and_no_requests() {
-    let weather = Weather { long_reordering: true, ..Weather::default() };
-    let mut between = Between::new(3);
-    between.lab.set_weather(weather).unwrap();
-    let requests = between.storm(Kind::Heartbeat, 100);
+fn long_reordering_delays_replies_but_not_requests() {
+    let profile = FaultProfile { long_reordering: true, ..FaultProfile::default() };
+    let mut fixture = Fixture::new(3);
+    fixture.lab.set_profile(profile).unwrap();
+    let requests = fixture.send_burst(Kind::Heartbeat, 100);
     assert!(ascending(&requests) && requests.len() == 100, "{requests:?}");
-    let mut between = Between::new(3);
-    between.lab.set_weather(weather).unwrap();
-    let replies = between.storm(Kind::HeartbeatReply, 100);
+    let mut fixture = Fixture::new(3);
+    fixture.lab.set_profile(profile).unwrap();
+    let replies = fixture.send_burst(Kind::HeartbeatReply, 100);
     assert!(!ascending(&replies) && replies.len() == 100, "{replies:?}");
-    let frames = between.frames();
+    let frames = fixture.frames();
     assert!((50..85).contains(&frames.delayed) && frames.overtaken > 10, "{frames:?}");
 }
 
 #[test]
 fn handshakes_and_clients_are_spared() {
-    let weather = Weather { unreliable: true, long_reordering: true, ..Weather::default() };
-    let mut between = Between::new(4);
-    between.lab.set_weather(weather).unwrap();
-    assert_eq!(between.storm(Kind::Ping, 200), (0..200).collect::<Vec<_>>());
-    between.lab.set_weather(weather).unwrap();
-    between.near = TcpStream::connect(&between.lab.members()[&N2]).unwrap();
-    (between.far, _) = between.listener.accept().unwrap();
-    between.far.set_read_timeout(Some(PATIENCE)).unwrap();
-    (0..200).for_each(|number| between.send(Kind::Request, number));
-    assert_eq!(between.receive_until(199), (0..200).collect::<Vec<_>>());
+    let profile = FaultProfile { unreliable: true, long_reordering: true, ..FaultProfile::default() };
+    let mut fixture = Fixture::new(4);
+    fixture.lab.set_profile(profile).unwrap();
+    assert_eq!(fixture.send_burst(Kind::Ping, 200), (0..200).collect::<Vec<_>>());
+    fixture.lab.set_profile(profile).unwrap();
+    fixture.near = TcpStream::connect(&fixture.lab.members()[&N2]).unwrap();
+    (fixture.far, _) = fixture.listener.accept().unwrap();
+    fixture.far.set_read_timeout(Some(PATIENCE)).unwrap();
+    (0..200).for_each(|number| fixture.send(Kind::Request, number));
+    assert_eq!(fixture.receive_until(199), (0..200).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_cut_link_swallows_and_the_connection_lives() {
-    let mut between = Between::new(5);
-    between.send(Kind::Heartbeat, 0);
-    between.receive_until(0);
-    between.lab.cut(&BTreeSet::from([LINK])).unwrap();
-    assert!(!between.lab.probe(LINK, Duration::from_millis(50)).unwrap());
-    (1..100).for_each(|number| between.send(Kind::Heartbeat, number));
+fn a_cut_link_discards_frames_and_keeps_the_connection() {
+    let mut fixture = Fixture::new(5);
+    fixture.send(Kind::Heartbeat, 0);
+    fixture.receive_until(0);
+    fixture.lab.cut(&BTreeSet::from([LINK])).unwrap();
+    assert!(!fixture.lab.probe(LINK, Duration::from_millis(50)).unwrap());
+    (1..100).for_each(|number| fixture.send(Kind::Heartbeat, number));
     let deadline = Instant::now() + PATIENCE;
-    while between.frames().swallowed < 99 {
-        assert!(Instant::now() < deadline, "{:?}", between.frames());
+    while fixture.frames().swallowed < 99 {
+        assert!(Instant::now() < deadline, "{:?}", fixture.frames());
         std::thread::yield_now();
     }
-    between.lab.cut(&BTreeSet::new()).unwrap();
-    assert!(between.lab.probe(LINK, PATIENCE).unwrap());
-    between.send(Kind::Heartbeat, 100);
-    assert_eq!(between.receive_until(100), [100], "what was sent meanwhile is gone for good");
+    fixture.lab.cut(&BTreeSet::new()).unwrap();
+    assert!(fixture.lab.probe(LINK, PATIENCE).unwrap());
+    fixture.send(Kind::Heartbeat, 100);
+    assert_eq!(fixture.receive_until(100), [100], "frames sent during the cut are lost");
 }
 
 #[test]
-fn a_link_that_is_cut_by_resets_ends_its_connections_and_refuses_new_ones() {
-    let mut between = Between::new(6);
-    between.send(Kind::Heartbeat, 0);
-    between.receive_until(0);
-    between.lab.set_manner(Manner::Reset).unwrap();
-    between.lab.cut(&BTreeSet::from([LINK])).unwrap();
-    between.near.set_read_timeout(Some(PATIENCE)).unwrap();
-    let ended = between.near.read(&mut [0; 8]);
+fn a_cut_in_reset_mode_closes_connections_and_refuses_new_ones() {
+    let mut fixture = Fixture::new(6);
+    fixture.send(Kind::Heartbeat, 0);
+    fixture.receive_until(0);
+    fixture.lab.set_cut_mode(CutMode::Reset).unwrap();
+    fixture.lab.cut(&BTreeSet::from([LINK])).unwrap();
+    fixture.near.set_read_timeout(Some(PATIENCE)).unwrap();
+    let ended = fixture.near.read(&mut [0; 8]);
     assert!(
         ended.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset),
         "{ended:?}"
     );
-    let mut again = TcpStream::connect(&between.lab.dial(N1)[&N2]).unwrap();
+    let mut again = TcpStream::connect(&fixture.lab.dial(N1)[&N2]).unwrap();
     again.set_read_timeout(Some(PATIENCE)).unwrap();
     assert!(!matches!(again.read(&mut [0; 8]), Ok(1..)), "nothing comes over a cut link");
-    assert!(between.lab.traffic().unwrap().resets >= 2);
+    assert!(fixture.lab.traffic().unwrap().resets >= 2);
 }
 
 #[test]
-fn bytes_that_are_no_frame_end_the_connection() {
-    let mut between = Between::new(7);
-    between.near.write_all(&[0xff; 64]).unwrap();
-    assert_eq!(between.far.read(&mut [0; 8]).unwrap_or(0), 0);
+fn an_invalid_frame_closes_the_connection() {
+    let mut fixture = Fixture::new(7);
+    fixture.near.write_all(&[0xff; 64]).unwrap();
+    assert_eq!(fixture.far.read(&mut [0; 8]).unwrap_or(0), 0);
 }
 
 #[test]
-fn nobody_is_nowhere_and_direct_goes_past_the_proxy() {
-    let between = Between::new(8);
-    assert!(TcpStream::connect(between.lab.nowhere()).is_err());
-    assert_eq!(between.lab.direct(N2), between.listener.local_addr().ok());
-    between.lab.ended(N2);
-    assert_eq!(between.lab.direct(N2), None);
+fn nowhere_refuses_connections_and_direct_bypasses_the_proxy() {
+    let fixture = Fixture::new(8);
+    assert!(TcpStream::connect(fixture.lab.nowhere()).is_err());
+    assert_eq!(fixture.lab.direct(N2), fixture.listener.local_addr().ok());
+    fixture.lab.ended(N2);
+    assert_eq!(fixture.lab.direct(N2), None);
 }

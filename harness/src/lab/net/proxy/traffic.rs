@@ -7,9 +7,9 @@ use ordeal_client::wire::{Kind, NodeId};
 
 use crate::lab::Link;
 
-/// A directed way between two ends.
+/// A direction of traffic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub enum Direction {
     /// From node to node.
     Peers(Link),
     /// From the clients to a node.
@@ -18,50 +18,50 @@ pub enum Way {
     FromNode(NodeId),
 }
 
-/// Messages and their bytes.
+/// A number of messages and their size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Messages.
+    /// The number of messages.
     pub messages: u64,
-    /// Their bytes, headers included.
+    /// Their total size, including headers.
     pub bytes: u64,
 }
 
-/// What befell whole frames.
+/// Frame counts by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Frames {
-    /// Sent by the one end.
+    /// Frames sent.
     pub sent: u64,
-    /// Lost by an unreliable network.
+    /// Frames dropped by the fault profile.
     pub lost: u64,
-    /// Made to wait.
+    /// Frames delayed.
     pub delayed: u64,
-    /// Overtaken by a later one.
+    /// Frames overtaken by a later one.
     pub overtaken: u64,
-    /// Lost at a cut link.
+    /// Frames discarded on a cut link.
     pub swallowed: u64,
 }
 
-/// What was counted on one way.
+/// The counters of one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// What was sent, by kind.
+    /// The messages sent, by kind.
     pub kinds: BTreeMap<Kind, Count>,
-    /// What befell it.
+    /// The frames, by outcome.
     pub frames: Frames,
 }
 
-/// What was counted on all ways.
+/// The counters of all directions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// By way.
-    pub ways: BTreeMap<Way, Tally>,
-    /// Connections that were reset, or refused, at cut links.
+    /// The counters by direction.
+    pub ways: BTreeMap<Direction, Tally>,
+    /// Connections that were reset or refused on cut links.
     pub resets: u64,
 }
 
 impl Traffic {
-    /// What befell frames, all ways together.
+    /// Returns the frame counts summed over all directions.
     #[must_use]
     pub fn frames(&self) -> Frames {
         self.ways.values().fold(Frames::default(), |sum, tally| {
@@ -76,10 +76,10 @@ impl Traffic {
         })
     }
 
-    /// Messages between nodes of the kinds that are asked for.
+    /// Counts the messages between nodes whose kind is `wanted`.
     #[must_use]
     pub fn between_nodes(&self, wanted: impl Fn(Kind) -> bool) -> Count {
-        let peers = self.ways.iter().filter(|(way, _)| matches!(way, Way::Peers(_)));
+        let peers = self.ways.iter().filter(|(direction, _)| matches!(direction, Direction::Peers(_)));
         let counts = peers.flat_map(|(_, tally)| &tally.kinds).filter(|(kind, _)| wanted(**kind));
         counts.fold(Count::default(), |sum, (_, count)| Count {
             messages: sum.messages + count.messages,
@@ -88,17 +88,17 @@ impl Traffic {
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Direction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Way::Peers(link) => write!(f, "{link}"),
-            Way::ToNode(node) => write!(f, "clients→{node}"),
-            Way::FromNode(node) => write!(f, "{node}→clients"),
+            Direction::Peers(link) => write!(f, "{link}"),
+            Direction::ToNode(node) => write!(f, "clients→{node}"),
+            Direction::FromNode(node) => write!(f, "{node}→clients"),
         }
     }
 }
 
-impl fmt::Debug for Way {
+impl fmt::Debug for Direction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }

@@ -7,53 +7,54 @@ use ordeal_client::wire::{Kind, Message};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-/// A request waits less than this on an unreliable network.
+/// The exclusive upper bound of a request's delay on an unreliable network.
 const REQUEST_WAIT_MS_MAX: u64 = 27;
-/// Of a thousand requests, and of a thousand replies, so many are lost on an unreliable network.
+/// The loss rate of requests and of replies on an unreliable network.
 const LOST_PER_MILLE: u32 = 100;
-/// Of nine replies so many are held back under long reordering.
+/// The number of replies in nine that long reordering delays.
 const HELD_OF_NINE: u32 = 6;
-/// They are held back at least so long, and at most this long more: the draw of a draw, so that most come soon.
+/// Long reordering delays by `HELD_MS_MIN` plus up to `HELD_MS_MORE`. The extra delay is drawn below a random
+/// bound, so short delays are more likely.
 const HELD_MS_MIN: u64 = 200;
 const HELD_MS_MORE: u64 = 2_000;
 
-/// How a network treats what it carries.
+/// The faults that a framed proxy applies to frames.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Weather {
-    /// Requests wait up to 26 ms; one of ten requests is lost, and one of ten replies.
+pub struct FaultProfile {
+    /// Delays requests by up to 26 ms, and drops 10% of requests and of replies.
     pub unreliable: bool,
-    /// Two of three replies are held back for 0.2 to 2.2 s, while later ones pass.
+    /// Delays two thirds of replies by 0.2 to 2.2 s, while later ones pass.
     pub long_reordering: bool,
-    /// Clients have it, too, and not only the nodes among each other.
+    /// Applies the faults to client connections as well as to those between nodes.
     pub clients_too: bool,
-    /// Two of three letters between groups are held back for 0.2 to 2.2 s, while later ones pass.
+    /// Delays two thirds of migration messages by 0.2 to 2.2 s, while later ones pass.
     pub late_letters: bool,
 }
 
-/// What a cut link does.
+/// The behaviour of a cut link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Manner {
-    /// Holds its breath: bytes stay unread, and go on when it is healed.
+pub enum CutMode {
+    /// Leaves bytes unread, and forwards them after healing.
     #[default]
     Hold,
-    /// Reads on and loses every frame, as a network does; the connections stay open.
+    /// Reads and discards every frame, like a real network. Connections stay open.
     Swallow,
     /// Resets every connection, and refuses new ones.
     Reset,
 }
 
-/// What a frame is for.
+/// The role of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// Handshakes and signs of life: nothing that the suite's network knows of. Never lost and never late.
-    Plumbing,
+    /// Handshakes and pings, which `labrpc` does not have. They are never dropped or delayed.
+    Control,
     Request,
     Reply,
-    /// Between the leaders of two groups, about a shard on its way. A request as far as it can be lost.
-    Letter,
+    /// A migration message between two groups' leaders. On an unreliable network it counts as a request.
+    Migration,
 }
 
-/// What becomes of a frame.
+/// The decision for one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Passes,
@@ -61,52 +62,53 @@ pub(super) enum Fate {
     Waits(Duration),
 }
 
-/// The class of a frame. One with anything but replies in it counts as a request.
+/// Classifies a frame. One that mixes replies with other messages counts as a request.
 pub(super) fn class_of(messages: &[Message]) -> Class {
-    if messages.iter().all(|message| is_plumbing(message.kind)) {
-        Class::Plumbing
+    if messages.iter().all(|message| is_control(message.kind)) {
+        Class::Control
     } else if messages.iter().all(|message| message.kind.is_reply()) {
         Class::Reply
     } else if messages.iter().any(|message| message.kind == Kind::Move) {
-        Class::Letter
+        Class::Migration
     } else {
         Class::Request
     }
 }
 
-fn is_plumbing(kind: Kind) -> bool {
+fn is_control(kind: Kind) -> bool {
     matches!(kind, Kind::Hello | Kind::Welcome | Kind::Refused | Kind::Ping | Kind::Pong)
 }
 
-/// Chance of one direction of one link: the same seed and the same frames give the same fates.
+/// The random stream of one direction. The same seed and frames give the same fates.
 #[derive(Debug)]
-pub(super) struct Dice(Pcg64Mcg);
+pub(super) struct FaultRng(Pcg64Mcg);
 
-impl Dice {
-    pub(super) fn new(seed: u64) -> Dice {
-        Dice(Pcg64Mcg::seed_from_u64(seed))
+impl FaultRng {
+    pub(super) fn new(seed: u64) -> FaultRng {
+        FaultRng(Pcg64Mcg::seed_from_u64(seed))
     }
 
-    /// Rolls for the next frame. Every frame takes as many draws as any other, so that its number alone decides.
-    pub(super) fn roll(&mut self, weather: Weather, class: Class) -> Fate {
+    /// Decides the next frame's fate. Every frame consumes the same number of draws, so the result depends
+    /// only on its position.
+    pub(super) fn roll(&mut self, profile: FaultProfile, class: Class) -> Fate {
         let wait_ms = self.0.random_range(0..REQUEST_WAIT_MS_MAX);
         let is_lost = self.0.random_range(0..1_000) < LOST_PER_MILLE;
         let is_held = self.0.random_range(0..9) < HELD_OF_NINE;
         let more_ms = self.0.random_range(0..=HELD_MS_MORE);
         let more_ms = self.0.random_range(0..=more_ms);
         match class {
-            Class::Plumbing => Fate::Passes,
-            Class::Request | Class::Reply | Class::Letter if weather.unreliable && is_lost => Fate::Lost,
-            Class::Letter if weather.late_letters && is_held => {
+            Class::Control => Fate::Passes,
+            Class::Request | Class::Reply | Class::Migration if profile.unreliable && is_lost => Fate::Lost,
+            Class::Migration if profile.late_letters && is_held => {
                 Fate::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
             }
-            Class::Request | Class::Letter if weather.unreliable => {
+            Class::Request | Class::Migration if profile.unreliable => {
                 Fate::Waits(Duration::from_millis(wait_ms))
             }
-            Class::Reply if weather.long_reordering && is_held => {
+            Class::Reply if profile.long_reordering && is_held => {
                 Fate::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
             }
-            Class::Request | Class::Reply | Class::Letter => Fate::Passes,
+            Class::Request | Class::Reply | Class::Migration => Fate::Passes,
         }
     }
 }
@@ -115,39 +117,39 @@ impl Dice {
 mod tests {
     use super::*;
 
-    const STORM: Weather =
-        Weather { unreliable: true, long_reordering: true, clients_too: true, late_letters: false };
+    const ALL_FAULTS: FaultProfile =
+        FaultProfile { unreliable: true, long_reordering: true, clients_too: true, late_letters: false };
 
-    fn fates(seed: u64, weather: Weather, class: Class) -> Vec<Fate> {
-        let mut dice = Dice::new(seed);
-        (0..10_000).map(|_| dice.roll(weather, class)).collect()
+    fn fates(seed: u64, profile: FaultProfile, class: Class) -> Vec<Fate> {
+        let mut rng = FaultRng::new(seed);
+        (0..10_000).map(|_| rng.roll(profile, class)).collect()
     }
 
     #[test]
-    fn fates_come_as_often_as_they_should_and_from_the_seed() {
+    fn fates_have_the_expected_rates_and_depend_on_the_seed() {
         let lost = |fates: &[Fate]| fates.iter().filter(|fate| **fate == Fate::Lost).count();
         for class in [Class::Request, Class::Reply] {
-            let rolled = fates(7, STORM, class);
+            let rolled = fates(7, ALL_FAULTS, class);
             assert!((900..1_100).contains(&lost(&rolled)), "{class:?}: {} lost", lost(&rolled));
-            assert_eq!(rolled, fates(7, STORM, class), "the same seed, the same fates");
-            assert_ne!(rolled, fates(8, STORM, class));
+            assert_eq!(rolled, fates(7, ALL_FAULTS, class), "the same seed, the same fates");
+            assert_ne!(rolled, fates(8, ALL_FAULTS, class));
         }
         let waits = |fate: &Fate| match fate {
             Fate::Waits(time) => Some(*time),
             Fate::Passes | Fate::Lost => None,
         };
-        let held: Vec<Duration> = fates(7, STORM, Class::Reply).iter().filter_map(waits).collect();
+        let held: Vec<Duration> = fates(7, ALL_FAULTS, Class::Reply).iter().filter_map(waits).collect();
         assert!((5_700..6_300).contains(&held.len()), "{} of 9000 are held back", held.len());
         assert!(held.iter().all(|time| (200..=2_200).contains(&time.as_millis())));
-        let waited: Vec<Duration> = fates(7, STORM, Class::Request).iter().filter_map(waits).collect();
+        let waited: Vec<Duration> = fates(7, ALL_FAULTS, Class::Request).iter().filter_map(waits).collect();
         assert!(waited.iter().all(|time| time.as_millis() < 27));
     }
 
     #[test]
-    fn fair_weather_and_plumbing_pass() {
+    fn the_default_profile_and_control_frames_pass() {
         for class in [Class::Request, Class::Reply] {
-            assert!(fates(7, Weather::default(), class).iter().all(|fate| *fate == Fate::Passes));
+            assert!(fates(7, FaultProfile::default(), class).iter().all(|fate| *fate == Fate::Passes));
         }
-        assert!(fates(7, STORM, Class::Plumbing).iter().all(|fate| *fate == Fate::Passes));
+        assert!(fates(7, ALL_FAULTS, Class::Control).iter().all(|fate| *fate == Fate::Passes));
     }
 }
