@@ -1,7 +1,7 @@
-//! The labs and the cluster with real processes. This file has a main of its own, because it is several programs: the
-//! runner, `lab-exec` as the real binary has it, a node that only answers questions, and a harness that gets killed.
+//! Tests fault injection on clusters of real processes. This file has its own `main`, because it is several
+//! programs: the test runner, `lab-exec`, a minimal node, and a harness that gets killed.
 //!
-//! Each case runs in a process of its own; those of the kernel lab run inside namespaces, or say why they cannot.
+//! Each case runs in its own process. A case whose capability is missing is skipped, with the reason.
 
 mod lab_cases;
 mod lab_node;
@@ -13,11 +13,11 @@ use ordeal_harness::lab::{self, LabKind, NetChoice};
 use runner::SKIPPED;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match words[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    match args[..] {
         ["lab-exec", ..] => ExitCode::from(lab::exec::execute(std::env::args_os().skip(2))),
-        ["node", ..] => lab_node::main(&words[1..]),
+        ["node", ..] => lab_node::main(&args[1..]),
         ["case", name] => {
             runner::die_with_parent();
             ExitCode::from(case(name))
@@ -28,12 +28,12 @@ fn main() -> ExitCode {
         }
         _ => {
             let names: Vec<&str> = lab_cases::all().iter().map(|case| case.name).collect();
-            runner::run(&names, &words)
+            runner::run(&names, &args)
         }
     }
 }
 
-/// One case, in this process or inside.
+/// Runs one case, inside the sandbox if it needs that.
 fn case(name: &str) -> u8 {
     let Some(case) = lab_cases::all().into_iter().find(|case| case.name == name) else {
         eprintln!("no case {name}");
@@ -42,7 +42,7 @@ fn case(name: &str) -> u8 {
     if case.lab == Some(LabKind::Kernel) {
         match lab::choose(NetChoice::Kernel) {
             Ok(choice) if case.inside && !lab::is_inside() => {
-                return lab::reexec_inside(&choice).expect("the lab was tried a moment ago");
+                return lab::reexec_inside(&choice).expect("the backend was just probed");
             }
             Ok(_) => {}
             Err(error) => {

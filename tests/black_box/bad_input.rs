@@ -14,8 +14,8 @@ const WRITE: &str = "{\"invoke\":{\"op\":0,\"client\":1,\"key\":\"k\",\"time_ns\
 const READ: &str = "{\"invoke\":{\"op\":1,\"client\":2,\"key\":\"k\",\"time_ns\":3000,\"call\":\"read\"}}\n";
 
 #[test]
-fn wrong_flags_are_usage_errors() {
-    for words in [
+fn invalid_flags_are_usage_errors() {
+    for args in [
         &["run", "--fsats", "kill"][..],
         &["run", "--seed", "lucky"],
         &["run", "--nodes", "0"],
@@ -25,9 +25,9 @@ fn wrong_flags_are_usage_errors() {
         &["node", "start", "--id", "1"],
         &["frobnicate"],
     ] {
-        let result = done(&mut ordeal(words)).exits(2);
-        assert!(result.stdout.is_empty(), "{words:?} prints no result");
-        assert!(result.stderr.starts_with("error: "), "{words:?}: {}", result.stderr);
+        let result = done(&mut ordeal(args)).exits(2);
+        assert!(result.stdout.is_empty(), "{args:?} prints no result");
+        assert!(result.stderr.starts_with("error: "), "{args:?}: {}", result.stderr);
     }
 }
 
@@ -62,7 +62,7 @@ fn node(dir: &Path, cluster: &str, listen: &str) -> Command {
     command
 }
 
-/// A node that runs, and its first line.
+/// Starts a node and returns it with its first line of output.
 fn started(command: &mut Command) -> (Guarded, String) {
     let mut child = Guarded(command.stdout(Stdio::piped()).spawn().expect("a node"));
     let mut ready = String::new();
@@ -70,11 +70,11 @@ fn started(command: &mut Command) -> (Guarded, String) {
     (child, ready)
 }
 
-/// Its standard error goes to a disk that is full.
+/// The node's stderr is /dev/full.
 #[test]
-fn a_node_whose_words_cannot_be_written_goes_on() {
+fn a_node_keeps_running_if_its_stderr_cannot_be_written() {
     let dir = tempfile::tempdir().expect("a directory");
-    let full = File::options().write(true).open("/dev/full").expect("a file that takes nothing");
+    let full = File::options().write(true).open("/dev/full").expect("open /dev/full");
     let (_child, ready) = started(node(dir.path(), "00000000000000aa", "127.0.0.1:0").stderr(full));
     let address = ready.trim_end().rsplit(' ').next().expect("its address");
     done(&mut ordeal(["kv", "put", "k", "v", "--timeout", "20s", "--endpoints", address])).exits(0);
@@ -94,7 +94,7 @@ fn a_data_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn no_free_disk_is_said_before_anything_starts() {
+fn a_full_disk_is_reported_before_anything_starts() {
     let dir = tempfile::tempdir().expect("a directory");
     let script = format!(
         "mount -t tmpfs -o size=1m tmpfs {dir} && exec {ORDEAL} run --time 1s --net proxy --store {dir}/runs",
@@ -104,7 +104,7 @@ fn no_free_disk_is_said_before_anything_starts() {
     inside.args(["-r", "-m", "sh", "-c", &script]);
     let probe = Command::new("unshare").args(["-r", "-m", "true"]).status();
     if !probe.is_ok_and(|status| status.success()) {
-        println!("skipped: no user namespaces here, so no small disk either");
+        println!("skipped: mounting a small disk needs user namespaces");
         return;
     }
     done(&mut inside).exits(13).explains("runs");
@@ -119,20 +119,21 @@ fn no_free_disk_is_said_before_anything_starts() {
 #[test]
 fn kv_without_a_cluster() {
     done(&mut ordeal(["kv", "get", "k"])).exits(2).explains("endpoint");
-    let nobody =
+    let unused_address =
         TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its address").to_string();
-    let result = done(&mut ordeal(["kv", "get", "k", "--timeout", "300ms", "--endpoints", &nobody])).exits(5);
-    assert!(result.stderr.contains(&nobody), "{}", result.stderr);
+    let result =
+        done(&mut ordeal(["kv", "get", "k", "--timeout", "300ms", "--endpoints", &unused_address])).exits(5);
+    assert!(result.stderr.contains(&unused_address), "{}", result.stderr);
 }
 
-/// What is refused at first must not be remembered.
+/// The settings of a rejected `cluster up` must not be stored.
 #[test]
-fn a_cluster_that_cannot_be_leaves_nothing_behind() {
+fn a_rejected_cluster_leaves_nothing_behind() {
     let dir = tempfile::tempdir().expect("a directory");
-    for wrong in [["--replicas", "5"], ["--node-bin", "/nowhere/ordeal"]] {
-        let words = [&["cluster", "up", "--nodes", "3"], &wrong[..]].concat();
-        done(ordeal(words).current_dir(dir.path())).exits(13).explains(wrong[0]);
-        assert!(!dir.path().join("ordeal-cluster/cluster.json").exists(), "{wrong:?}");
+    for invalid in [["--replicas", "5"], ["--node-bin", "/nowhere/ordeal"]] {
+        let args = [&["cluster", "up", "--nodes", "3"], &invalid[..]].concat();
+        done(ordeal(args).current_dir(dir.path())).exits(13).explains(invalid[0]);
+        assert!(!dir.path().join("ordeal-cluster/cluster.json").exists(), "{invalid:?}");
     }
 }
 

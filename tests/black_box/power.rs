@@ -1,15 +1,15 @@
-//! The power fails under real nodes: what they synced is there afterwards, and what they did not is found to be missing.
+//! Power loss on real nodes: synced data survives, and the loss of unsynced data is detected.
 
 use super::{Done, done, ordeal};
 
 fn run(faults: &str, seed: &str, more: &[&str]) -> Done {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["run", "--nodes", "3", "--time", "10s", "--faults", faults, "--seed", seed];
-    done(ordeal(words.into_iter().chain(more.iter().copied())).current_dir(dir.path()))
+    let args = ["run", "--nodes", "3", "--time", "10s", "--faults", faults, "--seed", seed];
+    done(ordeal(args.into_iter().chain(more.iter().copied())).current_dir(dir.path()))
 }
 
-/// Whether this machine allows such disks; else it says why not.
-fn is_allowed() -> bool {
+/// Returns whether this machine supports simulated disks, and prints the reason if not.
+fn has_simulated_disks() -> bool {
     let planned = run("power,disk", "1", &["--dry-run"]);
     if planned.code != Some(0) {
         println!("skipped: {}", planned.stderr);
@@ -18,8 +18,8 @@ fn is_allowed() -> bool {
 }
 
 #[test]
-fn what_nobody_synced_is_lost_with_the_power_and_not_by_a_kill() {
-    if !is_allowed() {
+fn unsynced_writes_are_lost_by_a_power_loss_but_not_by_a_kill() {
+    if !has_simulated_disks() {
         return;
     }
     let never = ["--node-arg", "--sync=never"];
@@ -29,8 +29,8 @@ fn what_nobody_synced_is_lost_with_the_power_and_not_by_a_kill() {
 }
 
 #[test]
-fn nodes_that_sync_survive_losses_of_power_and_troubles_of_disks() {
-    if is_allowed() {
+fn nodes_that_sync_survive_power_loss_and_disk_faults() {
+    if has_simulated_disks() {
         let valid = run("power,disk", "2", &[]).exits(0);
         assert!(valid.stdout.contains("valid: "), "{}", valid.stdout);
     }

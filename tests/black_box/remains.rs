@@ -1,4 +1,4 @@
-//! Nothing outlives the harness, however it ends; and what it had recorded is still there.
+//! A killed harness leaves no process or namespace, and the history that it recorded can still be checked.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::{Guarded, done, ordeal, processes_of, soon};
 
-/// Network namespaces of this machine's processes, as far as they can be seen.
+/// Returns the network namespaces of those processes that can be inspected.
 fn namespaces_of(processes: &[(i32, String)]) -> Vec<std::path::PathBuf> {
     let of = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     processes.iter().filter_map(|(pid, _)| of(pid)).collect()
@@ -28,38 +28,41 @@ fn killed_in_mid_run(net: &str) {
     let child = command.arg(&store).stderr(Stdio::piped()).stdout(Stdio::null()).spawn();
     let mut child = Guarded(child.expect("a run"));
     let stderr = BufReader::new(child.0.stderr.take().expect("its stderr"));
-    // The first line with a count of operations: clients write, and faults come.
+    // Once operations are counted, the clients and faults have started.
     let working = stderr.lines().map_while(Result::ok).any(|line| line.contains("operations completed"));
-    assert!(working, "the run gets to work");
-    // One of them may be down at this moment.
+    assert!(working, "the clients start");
+    // A node may be down at this moment.
     soon("there are a harness and three nodes", || processes_of(&store).len() >= 4);
     let processes = processes_of(&store);
     let outside = std::fs::read_link("/proc/self/ns/net").expect("our namespace");
-    let inside: Vec<_> = namespaces_of(&processes).into_iter().filter(|space| *space != outside).collect();
+    let inside: Vec<_> =
+        namespaces_of(&processes).into_iter().filter(|namespace| *namespace != outside).collect();
 
     kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), Signal::SIGKILL).expect("kill -9");
     child.0.wait().expect("reap");
 
     soon("all of its processes are gone", || processes_of(&store).is_empty());
-    soon("all of its namespaces are gone", || !all_namespaces().iter().any(|space| inside.contains(space)));
-    shows_the_prefix(&store);
+    soon("all of its namespaces are gone", || {
+        !all_namespaces().iter().any(|namespace| inside.contains(namespace))
+    });
+    check_partial_run(&store);
 }
 
-fn shows_the_prefix(store: &Path) {
-    // A process that ends has no words in /proc any more a moment before its locks are free.
+fn check_partial_run(store: &Path) {
+    // An exiting process loses its command line in /proc shortly before its locks are released.
     soon("the run counts as interrupted", || {
         done(ordeal(["show", "latest", "--store"]).arg(store)).exits(0).stdout.contains("interrupted")
     });
-    let judged = done(ordeal(["check", "latest", "--store"]).arg(store)).exits(0).stdout;
-    assert!(judged.contains("valid"), "{judged}");
+    let checked = done(ordeal(["check", "latest", "--store"]).arg(store)).exits(0).stdout;
+    assert!(checked.contains("valid"), "{checked}");
 }
 
 #[test]
-fn a_killed_harness_leaves_nothing_but_its_prefix() {
+fn a_killed_harness_leaves_only_its_partial_run() {
     killed_in_mid_run("auto");
 }
 
 #[test]
-fn a_killed_harness_with_proxies_leaves_nothing_but_its_prefix() {
+fn a_killed_harness_with_the_proxy_leaves_only_its_partial_run() {
     killed_in_mid_run("proxy");
 }

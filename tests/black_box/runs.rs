@@ -1,4 +1,4 @@
-//! Short real runs: the main job in small, with either lab, as root and as an ordinary user, and the negative control.
+//! Short real runs with both network backends, as root and as an ordinary user, and a negative control.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -14,9 +14,9 @@ fn valid(result: Done) {
 }
 
 #[test]
-fn a_short_run_is_valid_stored_shown_and_judged_again() {
+fn a_short_run_is_valid_and_can_be_shown_and_rechecked() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
     valid(here(&["run", "--time", "6s", "--nodes", "3", "--seed", "7"]));
     assert!(here(&["list"]).exits(0).stdout.contains("seed7"));
     assert!(here(&["show"]).exits(0).stdout.contains("valid"));
@@ -31,19 +31,19 @@ fn a_short_run_is_valid_stored_shown_and_judged_again() {
 }
 
 #[test]
-fn the_proxy_lab_needs_nothing() {
+fn a_run_works_with_the_proxy_backend() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words =
+    let args =
         ["run", "--time", "6s", "--nodes", "3", "--seed", "8", "--workload", "append", "--net", "proxy"];
-    valid(done(ordeal(words).current_dir(dir.path())));
+    valid(done(ordeal(args).current_dir(dir.path())));
 }
 
-/// Members and leaders change in either lab: all changes that were planned were made and undone, as nothing hindered them.
+/// Every planned membership change and leadership transfer is verified and undone.
 fn changes_are_made(net: &str, seed: &str, workload: &str) {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["run", "--faults", "members,transfer", "--time", "12s", "--nodes", "4", "--json"];
+    let args = ["run", "--faults", "members,transfer", "--time", "12s", "--nodes", "4", "--json"];
     let more = ["--strategy", "uniform", "--net", net, "--seed", seed, "--workload", workload];
-    let result = done(ordeal(words.into_iter().chain(more)).current_dir(dir.path())).exits(0);
+    let result = done(ordeal(args.into_iter().chain(more)).current_dir(dir.path())).exits(0);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");
     assert_eq!(summary["verdict"], "valid", "{summary}");
     let counts = summary["faults"].as_array().expect("counts");
@@ -62,7 +62,7 @@ fn changes_are_made(net: &str, seed: &str, workload: &str) {
 }
 
 #[test]
-fn members_come_and_go_and_leaders_hand_over() {
+fn membership_changes_and_leadership_transfers_work() {
     changes_are_made("auto", "10", "register");
     changes_are_made("proxy", "11", "append");
 }
@@ -70,7 +70,7 @@ fn members_come_and_go_and_leaders_hand_over() {
 #[test]
 fn an_ordinary_user_needs_no_root() {
     if !nix::unistd::geteuid().is_root() {
-        println!("skipped: not root, so the other runs were an ordinary user's already");
+        println!("skipped: not root, so the other tests already run as an ordinary user");
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
@@ -86,10 +86,10 @@ fn an_ordinary_user_needs_no_root() {
 }
 
 #[test]
-fn stale_reads_are_found_out_and_explained() {
+fn stale_reads_are_found_and_explained() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["run", "--read-level", "stale", "--faults", "partition", "--time", "12s", "--seed", "4"];
-    let result = done(ordeal(words).args(["--strategy", "uniform", "-v"]).current_dir(dir.path())).exits(10);
+    let args = ["run", "--read-level", "stale", "--faults", "partition", "--time", "12s", "--seed", "4"];
+    let result = done(ordeal(args).args(["--strategy", "uniform", "-v"]).current_dir(dir.path())).exits(10);
     let sentence = result.stdout.lines().last().unwrap_or_default().to_owned();
     for part in ["tale read of k", " had been acknowledged to c", "During that read the partition "] {
         assert!(sentence.contains(part), "`{part}` is not in: {sentence}");
@@ -100,14 +100,14 @@ fn stale_reads_are_found_out_and_explained() {
     assert!(report.contains("During that read the partition "), "the report says which partition");
 }
 
-/// The nodes stand still, are looked at, and go on: the run ends as it would have at its time.
+/// The nodes are stopped, inspected and resumed, and the run then ends normally.
 #[test]
-fn a_run_that_stops_at_its_first_violation_keeps_what_its_nodes_say() {
+fn a_run_that_stops_at_its_first_violation_saves_the_nodes_state() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words =
+    let args =
         ["run", "--read-level", "stale", "--faults", "none", "--nodes", "3", "--time", "20s", "--json"];
     let more = ["--stop-at-violation", "--seed", "4"];
-    let result = done(ordeal(words.into_iter().chain(more)).current_dir(dir.path())).exits(10);
+    let result = done(ordeal(args.into_iter().chain(more)).current_dir(dir.path())).exits(10);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");
     assert!(summary["stopped"]["frozen_ns"].is_u64() && summary["recovery_ms"].is_u64(), "{summary}");
     assert_eq!(summary["findings"].as_array().map(Vec::len), Some(1), "nothing else went wrong: {summary}");
@@ -117,14 +117,14 @@ fn a_run_that_stops_at_its_first_violation_keeps_what_its_nodes_say() {
     assert!(status.contains(" is stopped, all ") && status.contains(", leads, last "), "{status}");
     assert!(
         read("n1.log").contains("frame ") && read("n1.said").contains("INFO"),
-        "its log, and what it said"
+        "the node's WAL and stderr are saved"
     );
     let other = done(&mut ordeal(["run", "--stop-at-violation", "--workload", "cas"])).exits(2);
     assert!(other.stderr.contains("cannot be judged while it goes"), "{}", other.stderr);
 }
 
 #[test]
-fn the_same_seed_is_the_same_plan() {
+fn the_same_seed_gives_the_same_plan() {
     let plan = |seed: &str| done(&mut ordeal(["run", "--dry-run", "--json", "--seed", seed])).exits(0).stdout;
     assert_eq!(plan("11"), plan("11"));
     assert_ne!(plan("11"), plan("12"));
@@ -132,9 +132,9 @@ fn the_same_seed_is_the_same_plan() {
 
 #[test]
 fn uniform_plans_are_those_of_the_first_release() {
-    let words =
+    let args =
         ["run", "--strategy", "uniform", "--dry-run", "--seed", "42", "--groups", "2", "--time", "10s"];
-    let plan = done(&mut ordeal(words)).exits(0).stdout;
+    let plan = done(&mut ordeal(args)).exits(0).stdout;
     let released = include_str!("../releases/uniform-seed42.schedule");
     let lines: Vec<&str> = plan.lines().filter(|line| !line.starts_with('#')).collect();
     // A machine may lack packet, power, disk and clock faults, of which there are two each.
@@ -145,7 +145,7 @@ fn uniform_plans_are_those_of_the_first_release() {
 #[test]
 fn episodes_reach_their_situations_and_are_stored_for_replay() {
     let dir = tempfile::tempdir().unwrap();
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
     let episodes = "0 episode depose-leader for 1\n0 episode lagging-follower for 1\n".repeat(3);
     let settings =
         "set nodes 3\nset time 1s\nset node-arg --snapshot-entries=20\nset node-arg --trailing-entries=0\n";
@@ -175,44 +175,46 @@ fn episodes_reach_their_situations_and_are_stored_for_replay() {
 }
 
 #[test]
-fn doctor_is_true() {
+fn doctor_reports_the_network_backend() {
     let result = done(&mut ordeal(["doctor"])).exits(0);
     assert!(result.stdout.contains("iptables"), "{}", result.stdout);
 }
 
-/// The same run keeps what one can keep, and breaks what nobody can: no shard gives a success each millisecond.
+/// One run meets a generous requirement and breaks an impossible one: a success on every shard each
+/// millisecond.
 #[test]
-fn what_is_required_of_availability_is_kept_or_broken() {
+fn availability_requirements_are_met_or_broken() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
-    let words = ["run", "--faults", "kill", "--time", "8s", "--nodes", "3", "--seed", "12"];
-    valid(here(&[&words[..], &["--require", "recover<1m,kill.gap<1m"]].concat()));
-    let kept = here(&["check", "latest", "--require", "first<1m"]).exits(0);
-    assert!(kept.stdout.contains("availability: worst of "), "{}", kept.stdout);
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let args = ["run", "--faults", "kill", "--time", "8s", "--nodes", "3", "--seed", "12"];
+    valid(here(&[&args[..], &["--require", "recover<1m,kill.gap<1m"]].concat()));
+    let met = here(&["check", "latest", "--require", "first<1m"]).exits(0);
+    assert!(met.stdout.contains("availability: worst of "), "{}", met.stdout);
     let broken = here(&["check", "latest", "--require", "recover<1m", "--require", "kill.gap<1ms"]).exits(15);
-    let told = broken.stdout.lines().last().unwrap_or_default();
+    let last_line = broken.stdout.lines().last().unwrap_or_default();
     for part in
         ["availability: kill.gap<1ms is broken: shard s", " gave no success for ", " in the effect of kill n"]
     {
-        assert!(told.contains(part), "`{part}` is not in: {told}");
+        assert!(last_line.contains(part), "`{part}` is not in: {last_line}");
     }
-    let unclear = here(&["check", "latest", "--require", "recover<fast"]).exits(2);
-    assert!(unclear.stderr.contains("kill.recover<2s"), "an example: {}", unclear.stderr);
-    let vain = here(&["check", "latest", "--require", "partition.gap<1s"]).exits(2);
-    assert!(vain.stderr.contains("the run has no such fault"), "{}", vain.stderr);
+    let malformed = here(&["check", "latest", "--require", "recover<fast"]).exits(2);
+    assert!(malformed.stderr.contains("kill.recover<2s"), "an example: {}", malformed.stderr);
+    let inapplicable = here(&["check", "latest", "--require", "partition.gap<1s"]).exits(2);
+    assert!(inapplicable.stderr.contains("the run has no such fault"), "{}", inapplicable.stderr);
     let file = dir.path().join("ordeal-runs/latest/history.jsonl");
-    let file = file.to_str().expect("a path of ours");
+    let file = file.to_str().expect("a UTF-8 path");
     let bare = here(&["check", file, "--require", "gap<1s"]).exits(2);
     assert!(bare.stderr.contains("no faults are known"), "{}", bare.stderr);
 }
 
-/// Shards move and groups come and go while clients write: all of it proven, no request refused at the client's surface.
+/// Shards migrate and groups join and leave while clients write. Every change is verified and the run is
+/// valid.
 #[test]
 fn shards_move_and_no_client_notices() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["run", "--groups", "2", "--faults", "move-shards,join-leave", "--time", "12s", "--json"];
+    let args = ["run", "--groups", "2", "--faults", "move-shards,join-leave", "--time", "12s", "--json"];
     let result = done(
-        ordeal(words.into_iter().chain(["--seed", "5", "--strategy", "uniform"])).current_dir(dir.path()),
+        ordeal(args.into_iter().chain(["--seed", "5", "--strategy", "uniform"])).current_dir(dir.path()),
     )
     .exits(0);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");

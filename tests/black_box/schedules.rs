@@ -1,4 +1,4 @@
-//! Schedules as files: played, played again, made short.
+//! Schedule files: running, replaying and shrinking them.
 
 use std::path::Path;
 
@@ -8,13 +8,13 @@ fn json(result: &Done) -> serde_json::Value {
     serde_json::from_str(&result.stdout).expect("one line of JSON")
 }
 
-/// The simulator plays the same file in its own tests.
+/// The simulator's tests run the same file.
 #[test]
-fn a_schedule_is_played_and_left_behind_with_the_nodes_that_it_found() {
+fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/both_worlds.schedule");
-    let file = file.to_str().expect("a path of ours");
+    let file = file.to_str().expect("a UTF-8 path");
     let summary = json(&here(&["run", "--schedule", file, "--json"]).exits(0));
     let verified: u64 = summary["faults"]
         .as_array()
@@ -26,42 +26,42 @@ fn a_schedule_is_played_and_left_behind_with_the_nodes_that_it_found() {
     let left = std::fs::read_to_string(dir.path().join("ordeal-runs/latest/schedule")).expect("it is kept");
     let lines: Vec<&str> = left.lines().filter(|line| line.contains(" on answer ")).collect();
     assert_eq!(lines.len(), 6, "{left}");
-    assert!(lines[0].contains(": kill leader n"), "who led then: {left}");
+    assert!(lines[0].contains(": kill leader n"), "the leader is named: {left}");
     here(&["run", "--schedule", "ordeal-runs/latest/schedule", "--dry-run"]).exits(0);
-    let wrong = dir.path().join("wrong");
-    std::fs::write(&wrong, "set nodes 3\n1.0 kill n9x for 1\n").expect("a file");
+    let invalid = dir.path().join("wrong");
+    std::fs::write(&invalid, "set nodes 3\n1.0 kill n9x for 1\n").expect("a file");
     let refused = here(&["run", "--schedule", "wrong"]).exits(3);
     refused.explains("wrong: line 2: word 3: `n9x`, expected a node like n3");
     here(&["run", "--schedule", "nowhere"]).exits(3).explains("nowhere");
-    std::fs::write(&wrong, "1.0 kill n9 for 1\n").expect("a file");
+    std::fs::write(&invalid, "1.0 kill n9 for 1\n").expect("a file");
     here(&["run", "--schedule", "wrong"]).exits(2).explains("cannot be about n9");
 }
 
-/// Nodes that may open no file wait for one, as with a full disk. Those that stopped instead ended this with 12.
+/// A node that cannot open files waits, as on a full disk. If it exited instead, the exit code would be 12.
 #[test]
-fn nobody_stops_for_want_of_a_descriptor() {
+fn nodes_survive_running_out_of_descriptors() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/descriptors.schedule");
-    let words = ["run", "--schedule", file.to_str().expect("a path of ours"), "--json"];
-    let summary = json(&done(ordeal(words).current_dir(dir.path())).exits(0));
+    let args = ["run", "--schedule", file.to_str().expect("a UTF-8 path"), "--json"];
+    let summary = json(&done(ordeal(args).current_dir(dir.path())).exits(0));
     assert_eq!(summary["faults"][0]["verified"], 3, "{summary}");
 }
 
-/// The negative control: stale reads are found again, and what is left of the schedule still shows them.
+/// A negative control: replays find the stale reads again, and shrinking removes faults.
 #[test]
-fn a_failing_run_is_replayed_and_made_short() {
+fn a_failing_run_is_replayed_and_shrunk() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
-    let words = ["run", "--read-level", "stale", "--faults", "partition,pause", "--time", "4s", "--json"];
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let args = ["run", "--read-level", "stale", "--faults", "partition,pause", "--time", "4s", "--json"];
     let first = json(
-        &here(&[&words[..], &["--seed", "4", "--nodes", "3", "--workload", "register"]].concat()).exits(10),
+        &here(&[&args[..], &["--seed", "4", "--nodes", "3", "--workload", "register"]].concat()).exits(10),
     );
     let run = first["run"].as_str().expect("its name");
     let replayed = json(&here(&["replay", run, "--times", "2", "--json"]).exits(10));
     assert_eq!((&replayed["code"], &replayed["replays"]), (&10.into(), &2.into()), "{replayed}");
     assert_eq!(replayed["runs"].as_array().map(Vec::len), Some(2), "each is a stored run: {replayed}");
     let latest = std::fs::read_link(dir.path().join("ordeal-runs/latest")).expect("a link");
-    assert_eq!(latest.to_str(), Some(run), "what comes next is about the run that was replayed");
+    assert_eq!(latest.to_str(), Some(run), "`latest` still names the original run");
     let short = here(&["shrink", run, "--budget", "30s"]).exits(0);
     assert!(short.stdout.contains(" faults ") && short.stdout.contains(" replays"), "{}", short.stdout);
     let shrunk = format!("ordeal-runs/{run}/shrunk");
@@ -76,11 +76,11 @@ fn a_failing_run_is_replayed_and_made_short() {
 }
 
 #[test]
-fn what_was_required_of_a_run_is_required_of_its_replays() {
+fn replays_inherit_the_requirements_of_their_run() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |words: &[&str]| done(ordeal(words).current_dir(dir.path()));
-    let words = ["run", "--faults", "none", "--time", "1s", "--nodes", "1", "--require-ops", "1000000"];
-    here(&words).exits(14);
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let args = ["run", "--faults", "none", "--time", "1s", "--nodes", "1", "--require-ops", "1000000"];
+    here(&args).exits(14);
     let replayed = json(&here(&["replay", "latest", "--times", "1", "--json"]).exits(14));
     assert_eq!((&replayed["same"], &replayed["replays"]), (&1.into(), &1.into()), "{replayed}");
     here(&["shrink", "latest"]).exits(3).explains("completed too few operations");

@@ -1,4 +1,4 @@
-//! Nothing outlives the harness.
+//! No process outlives the harness.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,23 +11,23 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
-use super::{cluster_in, nodes, soon};
+use super::{cluster_in, nodes, wait_until};
 
-/// A harness that starts a cluster, says so, and waits to be killed.
+/// A harness that starts a cluster, prints `up` and waits to be killed.
 pub fn victim(kind: &str, dir: &str) -> u8 {
     let want = if kind == "kernel" { NetChoice::Kernel } else { NetChoice::Proxy };
-    let choice = lab::choose(want).expect("the case has tried it");
+    let choice = lab::choose(want).expect("the case has probed the backend");
     if choice.kind == LabKind::Kernel && !lab::is_inside() {
-        return lab::reexec_inside(&choice).expect("the lab was tried a moment ago");
+        return lab::reexec_inside(&choice).expect("the backend was just probed");
     }
-    let lab = lab::open(choice.kind, &nodes(3)).expect("the lab opens");
+    let lab = lab::open(choice.kind, &nodes(3)).expect("the network opens");
     let _cluster = cluster_in(lab, nodes(3), Path::new(dir)).expect("the cluster starts");
-    // Whoever starts the tests in the background of a script has them ignore SIGINT, and children inherit that.
+    // A shell script's background jobs ignore SIGINT, and their children inherit that.
     let mut signals = Signals::new([SIGINT, SIGTERM]).expect("signals can be caught");
     println!("up");
     loop {
         for signal in signals.wait() {
-            emulate_default_handler(signal).expect("they end a process");
+            emulate_default_handler(signal).expect("the default action is known");
         }
     }
 }
@@ -51,19 +51,19 @@ impl Victim {
         victim
     }
 
-    /// All processes that have to do with it: they name its directory.
+    /// Returns the victim's processes, which have its directory in their arguments.
     fn processes(&self) -> Vec<(i32, Vec<String>)> {
         let marker = self.dir.path().display().to_string();
         let mut found = Vec::new();
         for entry in std::fs::read_dir("/proc").unwrap().flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
             let Ok(line) = std::fs::read(entry.path().join("cmdline")) else { continue };
-            let words: Vec<String> = line
+            let args: Vec<String> = line
                 .split(|&byte| byte == 0)
                 .map(|word| String::from_utf8_lossy(word).into_owned())
                 .collect();
-            if words.iter().any(|word| word.starts_with(&marker)) {
-                found.push((pid, words));
+            if args.iter().any(|word| word.starts_with(&marker)) {
+                found.push((pid, args));
             }
         }
         found
@@ -71,27 +71,27 @@ impl Victim {
 
     fn nodes(&self) -> Vec<i32> {
         let all = self.processes();
-        all.iter().filter(|(_, words)| words[1] == "node").map(|(pid, _)| *pid).collect()
+        all.iter().filter(|(_, args)| args[1] == "node").map(|(pid, _)| *pid).collect()
     }
 
-    /// The harness itself, inside: the one called like the outermost, but another.
+    /// Returns the pid of the inner harness, which has the same arguments as the outer one.
     fn inner(&self) -> i32 {
         let outer = i32::try_from(self.child.id()).unwrap();
         let all = self.processes();
-        let inner = all.iter().find(|(pid, words)| words[1] == "victim" && *pid != outer);
+        let inner = all.iter().find(|(pid, args)| args[1] == "victim" && *pid != outer);
         inner.unwrap_or_else(|| panic!("no inner harness among {all:?}")).0
     }
 
-    /// Kills that process and sees all others go.
-    fn dies_of(mut self, pid: i32, signal: Signal) -> ExitStatus {
+    /// Sends `signal` to `pid` and waits until all of the victim's processes are gone.
+    fn kill_and_wait(mut self, pid: i32, signal: Signal) -> ExitStatus {
         kill(Pid::from_raw(pid), signal).unwrap();
         let status = self.child.wait().unwrap();
-        soon("all of its processes are gone", || self.processes().is_empty());
+        wait_until("all of its processes are gone", || self.processes().is_empty());
         status
     }
 }
 
-/// When a case fails its processes must not outlive it either.
+/// Kills leftover processes if a case fails.
 impl Drop for Victim {
     fn drop(&mut self) {
         for (pid, _) in self.processes() {
@@ -103,13 +103,13 @@ impl Drop for Victim {
 pub fn outer(kind: LabKind) {
     let victim = Victim::start(kind);
     let pid = i32::try_from(victim.child.id()).unwrap();
-    victim.dies_of(pid, Signal::SIGKILL);
+    victim.kill_and_wait(pid, Signal::SIGKILL);
 }
 
 pub fn inner() {
     let victim = Victim::start(LabKind::Kernel);
     let pid = victim.inner();
-    let status = victim.dies_of(pid, Signal::SIGKILL);
+    let status = victim.kill_and_wait(pid, Signal::SIGKILL);
     assert_eq!(status.code(), Some(128 + 9), "{status}");
 }
 
@@ -117,13 +117,14 @@ pub fn forwarded() {
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
         let victim = Victim::start(LabKind::Kernel);
         let pid = i32::try_from(victim.child.id()).unwrap();
-        let status = victim.dies_of(pid, signal);
+        let status = victim.kill_and_wait(pid, signal);
         assert_eq!(status.code(), Some(128 + signal as i32), "{status}");
     }
 }
 
-/// Pid 1 of a namespace never hears of a signal that it neither catches nor blocks: a Ctrl-C in the first moment of a run would be lost.
-pub fn heard() {
+/// Pid 1 discards signals that it neither catches nor blocks, which would lose a Ctrl-C at the very start of
+/// a run.
+pub fn init_handles_signals() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("/proc/self/exe");
     command.args(["victim", "kernel"]).arg(dir.path()).stdout(Stdio::piped());
@@ -131,25 +132,25 @@ pub fn heard() {
     let up = BufReader::new(victim.child.stdout.take().unwrap());
     let started = std::thread::spawn(move || up.lines().next());
     let outer = victim.child.id().to_string();
-    let mut looks = 0;
+    let mut samples = 0;
     while !started.is_finished() {
         for pid in children(&outer).iter().flat_map(|enter| children(enter)) {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             let line = |name| status.lines().find_map(|line| line.strip_prefix(name));
-            // One that has ended, as whoever only tries out a namespace does, hears nothing any more.
+            // Skips processes that have exited, such as the one that probes for namespaces.
             let has_ended = line("State:").is_some_and(|state| state.contains('Z') || state.contains('X'));
             if has_ended || line("NSpid:").is_none_or(|pids| !pids.ends_with("\t1")) {
                 continue;
             }
             let signals = |name| u64::from_str_radix(line(name).unwrap_or("0").trim(), 16).unwrap();
-            let heard = signals("SigBlk:") | signals("SigCgt:");
+            let handled = signals("SigBlk:") | signals("SigCgt:");
             for signal in [SIGINT, SIGTERM] {
-                assert!(heard >> (signal - 1) & 1 == 1, "pid 1 is deaf to signal {signal}:\n{status}");
+                assert!(handled >> (signal - 1) & 1 == 1, "pid 1 would discard signal {signal}:\n{status}");
             }
-            looks += 1;
+            samples += 1;
         }
     }
-    println!("measured: {looks} looks at pid 1");
+    println!("measured: {samples} samples of pid 1");
     assert_eq!(started.join().unwrap().unwrap().unwrap(), "up");
 }
 
@@ -158,9 +159,9 @@ fn children(pid: &str) -> Vec<String> {
     children.split_whitespace().map(str::to_owned).collect()
 }
 
-/// Unless the machine refuses one, and then for a reason that is not ours: /proc cannot be mounted in some containers.
+/// The harness runs in a pid namespace, unless the machine forbids it: some containers cannot mount /proc.
 pub fn pid_namespace() {
-    let choice = lab::choose(NetChoice::Kernel).expect("inside it was decided");
+    let choice = lab::choose(NetChoice::Kernel).expect("the outer harness has chosen");
     if !choice.pids {
         assert!(choice.why.contains("fresh /proc"), "{}", choice.why);
         println!("measured: {}", choice.why);
@@ -172,13 +173,13 @@ pub fn pid_namespace() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let pid = format!("Pid:\t{}\n", std::process::id());
     assert!(status.contains(&pid), "/proc shows our own pids: {status}");
-    // Somebody's child whose parent has ended becomes init's, which must reap it.
+    // Init inherits orphans and must reap them.
     let orphan = std::process::Command::new("sh").args(["-c", "true & echo $!"]).output().unwrap();
     let orphan: i32 = String::from_utf8_lossy(&orphan.stdout).trim().parse().unwrap();
-    soon("init reaps an orphan", || !Path::new(&format!("/proc/{orphan}")).exists());
+    wait_until("init reaps an orphan", || !Path::new(&format!("/proc/{orphan}")).exists());
 }
 
-/// Outside it would be the host's network.
+/// Outside the sandbox, the kernel backend would change the host's network.
 pub fn refuses_the_host() {
     assert!(!lab::is_inside());
     let error = KernelLab::new(&nodes(2)).expect_err("not in the host's network");

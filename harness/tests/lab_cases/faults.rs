@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster, Evidence, NodeState};
-use ordeal_harness::lab::damage::Harm;
+use ordeal_harness::lab::corruption::Corruption;
 use ordeal_harness::lab::{LabKind, ProxyLab};
 
-use super::{cluster, cluster_in, soon};
+use super::{cluster, cluster_in, wait_until};
 use crate::lab_node::ask;
 
-fn does(cluster: &Cluster, action: &Action) -> Evidence {
+fn act(cluster: &Cluster, action: &Action) -> Evidence {
     let evidence = cluster.act(action).unwrap_or_else(|error| panic!("{error}"));
     assert!(evidence.asked_ns <= evidence.applied_ns, "{action}: {evidence:?}");
     assert!(evidence.applied_ns <= evidence.verified_ns, "{action}: {evidence:?}");
@@ -22,7 +22,7 @@ fn refuses(cluster: &Cluster, action: &Action, reason: &str) {
     assert!(error.reason.contains(reason), "{error}");
 }
 
-/// Kill, start, pause, resume; each refused where it makes no sense.
+/// Kill, start, pause and resume work, and each is refused in the wrong state.
 pub fn processes(kind: LabKind) {
     let (cluster, dir) = cluster(kind, 3);
     let node = NodeId(2);
@@ -32,71 +32,71 @@ pub fn processes(kind: LabKind) {
     assert_eq!(cluster.leader(0), Some(NodeId(3)));
 
     let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
-    let evidence = does(&cluster, &Action::Pause { node });
+    let evidence = act(&cluster, &Action::Pause { node });
     assert!(evidence.proof.contains("threads are in state T"), "{}", evidence.proof);
     assert_eq!(cluster.state(node), NodeState::Paused { pid });
     assert_eq!(ask(&address, "who"), None, "a paused node does not answer");
     refuses(&cluster, &Action::Pause { node }, "is paused");
-    does(&cluster, &Action::Resume { node });
+    act(&cluster, &Action::Resume { node });
     assert_eq!(ask(&address, "who").as_deref(), Some("n2"));
     refuses(&cluster, &Action::Resume { node }, "it is not paused");
     refuses(&cluster, &Action::Start { node }, "it runs already");
 
-    // Also a paused one can be killed.
-    does(&cluster, &Action::Pause { node });
-    let evidence = does(&cluster, &Action::Kill { node });
+    // A paused node can be killed too.
+    act(&cluster, &Action::Pause { node });
+    let evidence = act(&cluster, &Action::Kill { node });
     assert_eq!(evidence.proof, format!("pid {pid} is gone (signal 9)"));
     assert_eq!(cluster.state(node), NodeState::Down);
     assert_eq!(ask(&address, "who"), None);
     refuses(&cluster, &Action::Kill { node }, "it is down");
     refuses(&cluster, &Action::Kill { node: NodeId(9) }, "n9 is not in this cluster");
-    does(&cluster, &Action::Start { node });
+    act(&cluster, &Action::Start { node });
     assert_eq!(ask(&address, "who").as_deref(), Some("n2"), "the address stays the same");
-    assert_eq!(cluster.crashed(), [], "what was asked for is no crash");
+    assert_eq!(cluster.crashed(), [], "a requested kill is not a crash");
 
     let log = std::fs::read_to_string(dir.path().join("n2/log")).unwrap();
     assert_eq!(log.matches("n2 starts as pid").count(), 2, "{log}");
     assert_eq!(log.matches("n2: my directory is").count(), 2, "{log}");
     assert!(log.contains("n2 has ended: signal 9 (SIGKILL)"), "{log}");
-    does(&cluster, &Action::Pause { node });
+    act(&cluster, &Action::Pause { node });
     cluster.stop();
     assert!(cluster.states().into_values().all(|state| state == NodeState::Down), "{:?}", cluster.states());
     refuses(&cluster, &Action::Start { node }, "shut down");
 }
 
-/// An end without our doing.
+/// A node exits unexpectedly.
 pub fn crash(kind: LabKind) {
     let (cluster, _dir) = cluster(kind, 2);
     let node = NodeId(1);
     let address = cluster.address(node).unwrap().to_string();
     assert_eq!(ask(&address, "crash 7"), None);
-    soon("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
+    wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
     let NodeState::Crashed { how, last_words } = cluster.state(node) else { unreachable!() };
     assert_eq!(how, "exit code 7");
-    assert_eq!(last_words.last().map(String::as_str), Some("n1: these are my last words"));
+    assert_eq!(last_words.last().map(String::as_str), Some("n1: exiting on request"));
     assert_eq!(cluster.crashed(), [(node, "exit code 7".to_owned())]);
     refuses(&cluster, &Action::Kill { node }, "it has crashed before: exit code 7");
     refuses(&cluster, &Action::Pause { node }, "it has crashed: exit code 7");
-    does(&cluster, &Action::Start { node });
+    act(&cluster, &Action::Start { node });
     assert_eq!(cluster.crashed().len(), 1, "a crash is not forgotten when the node starts again");
     cluster.shutdown();
 }
 
-/// What nodes do that find their log damaged. Each goes on with its files restored.
+/// Nodes that refuse to start, panic or hang on a corrupt log. Each then continues with its files restored.
 pub fn damaged() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 1);
     let node = NodeId(1);
     std::fs::write(cluster.data_dir(node).join("log"), [1; 2 * 4096]).unwrap();
-    let crashes_when_told_to = |what: &str| {
+    let crashes_after = |what: &str| {
         std::fs::write(cluster.data_dir(node).join("if-damaged"), what).unwrap();
-        does(&cluster, &Action::Damage { node, harm: Harm::Torn, seed: 1 });
-        let proof = does(&cluster, &Action::StartDamaged { node }).proof;
+        act(&cluster, &Action::Damage { node, harm: Corruption::Torn, seed: 1 });
+        let proof = act(&cluster, &Action::StartDamaged { node }).proof;
         assert!(proof.ends_with("with its files restored"), "{proof}");
         cluster.crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()
     };
-    assert_eq!(crashes_when_told_to("refuse"), Vec::<String>::new());
-    assert_eq!(crashes_when_told_to("panic"), ["signal 6 (SIGABRT)"]);
-    let crashes = crashes_when_told_to("hang");
+    assert_eq!(crashes_after("refuse"), Vec::<String>::new());
+    assert_eq!(crashes_after("panic"), ["signal 6 (SIGABRT)"]);
+    let crashes = crashes_after("hang");
     assert!(crashes.len() == 2 && crashes[1].starts_with("killed, because it was not ready"), "{crashes:?}");
 }
 

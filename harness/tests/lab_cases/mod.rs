@@ -1,4 +1,4 @@
-//! The cases, by what they are about.
+//! The test cases, grouped by subject.
 
 mod clocks;
 pub mod death;
@@ -20,69 +20,68 @@ use ordeal_harness::cluster::{Clock, Cluster, ClusterConfig};
 use ordeal_harness::lab::disk::Disks;
 use ordeal_harness::lab::{self, Lab, LabKind, Link};
 
-use crate::lab_node::Askable;
+use crate::lab_node::TestSystem;
 
-/// A case.
+/// A test case.
 pub struct Case {
-    /// Its name.
     pub name: &'static str,
-    /// The lab that it needs.
+    /// The network backend that it needs.
     pub lab: Option<LabKind>,
-    /// Whether the case itself runs inside; else it stays outside and starts others.
+    /// Whether the case runs inside the sandbox. Otherwise it stays outside and starts harnesses itself.
     pub inside: bool,
-    /// What it does; panics when it fails.
+    /// The test, which panics on failure.
     pub run: fn(),
 }
 
-/// All of them.
+/// Returns every case.
 pub fn all() -> Vec<Case> {
     let kernel = |name, run| Case { name, lab: Some(LabKind::Kernel), inside: true, run };
     let outside = |name, run| Case { name, lab: Some(LabKind::Kernel), inside: false, run };
     let proxy = |name, run| Case { name, lab: Some(LabKind::Proxy), inside: false, run };
     vec![
-        kernel("kernel_faults_on_processes_are_proven", || faults::processes(LabKind::Kernel)),
-        proxy("proxy_faults_on_processes_are_proven", || faults::processes(LabKind::Proxy)),
-        kernel("kernel_disks_keep_what_was_synced_and_nothing_else", disks::power),
-        kernel("kernel_troubles_of_disks_are_felt_and_mended", disks::troubles),
-        kernel("kernel_a_held_sync_ends_or_never_was", disks::held),
-        kernel("kernel_a_crash_is_seen_and_named", || faults::crash(LabKind::Kernel)),
-        proxy("proxy_a_crash_is_seen_and_named", || faults::crash(LabKind::Proxy)),
-        proxy("proxy_a_panic_over_damaged_files_is_a_crash_and_a_refusal_is_none", faults::damaged),
-        kernel("kernel_who_survives_a_failed_sync_may_end_later_but_not_panic", disks::late),
+        kernel("kernel_process_faults_are_verified", || faults::processes(LabKind::Kernel)),
+        proxy("proxy_process_faults_are_verified", || faults::processes(LabKind::Proxy)),
+        kernel("kernel_only_synced_data_survives_a_power_loss", disks::power),
+        kernel("kernel_disk_faults_take_effect_and_clear", disks::faults),
+        kernel("kernel_a_held_sync_completes_or_is_lost", disks::held),
+        kernel("kernel_a_crash_is_detected_and_described", || faults::crash(LabKind::Kernel)),
+        proxy("proxy_a_crash_is_detected_and_described", || faults::crash(LabKind::Proxy)),
+        proxy("proxy_a_panic_on_corrupt_files_is_a_crash_but_a_refusal_is_not", faults::damaged),
+        kernel("kernel_after_a_failed_sync_a_node_may_exit_but_not_panic", disks::late),
         proxy("proxy_a_node_that_does_not_start_fails_the_cluster", faults::no_start),
-        kernel("kernel_every_shape_cuts_what_it_says", || network::shapes(LabKind::Kernel)),
-        proxy("proxy_every_shape_cuts_what_it_says", || network::shapes(LabKind::Proxy)),
-        kernel("kernel_cut_and_proof_are_fast", || network::speed(LabKind::Kernel)),
-        proxy("proxy_cut_and_proof_are_fast", || network::speed(LabKind::Proxy)),
-        kernel("kernel_two_labs_of_one_machine_know_nothing_of_each_other", network::host_untouched),
-        proxy("proxy_an_open_connection_holds_its_breath", network::breath),
+        kernel("kernel_every_shape_cuts_its_links", || network::shapes(LabKind::Kernel)),
+        proxy("proxy_every_shape_cuts_its_links", || network::shapes(LabKind::Proxy)),
+        kernel("kernel_partition_latency", || network::speed(LabKind::Kernel)),
+        proxy("proxy_partition_latency", || network::speed(LabKind::Proxy)),
+        kernel("kernel_two_networks_are_isolated", network::isolated),
+        proxy("proxy_a_cut_stalls_open_connections", network::stalled),
         proxy("proxy_a_dead_target_is_refused", network::refused),
-        kernel("kernel_a_cut_without_effect_is_found_out", || sham::cuts_nothing(LabKind::Kernel)),
-        proxy("proxy_a_cut_without_effect_is_found_out", || sham::cuts_nothing(LabKind::Proxy)),
-        kernel("kernel_a_cut_of_too_much_is_found_out", || sham::cuts_all(LabKind::Kernel)),
-        proxy("proxy_a_cut_of_too_much_is_found_out", || sham::cuts_all(LabKind::Proxy)),
-        kernel("kernel_treatments_of_packets_are_proven", packets::proven),
-        proxy("proxy_treatments_of_streams_are_proven", packets::of_streams),
-        kernel("kernel_held_packets_arrive_in_the_end", packets::held),
-        kernel("kernel_packets_are_treated_fast", packets::speed),
-        kernel("kernel_a_treatment_without_effect_is_found_out", sham::treats_nothing),
+        kernel("kernel_a_cut_without_effect_is_detected", || sham::cuts_nothing(LabKind::Kernel)),
+        proxy("proxy_a_cut_without_effect_is_detected", || sham::cuts_nothing(LabKind::Proxy)),
+        kernel("kernel_a_cut_of_too_many_links_is_detected", || sham::cuts_all(LabKind::Kernel)),
+        proxy("proxy_a_cut_of_too_many_links_is_detected", || sham::cuts_all(LabKind::Proxy)),
+        kernel("kernel_packet_impairments_are_verified", packets::verified),
+        proxy("proxy_stream_impairments_are_verified", packets::streams),
+        kernel("kernel_held_packets_arrive_after_release", packets::held),
+        kernel("kernel_packet_queue_overhead", packets::speed),
+        kernel("kernel_an_impairment_without_effect_is_detected", sham::impairs_nothing),
         kernel("kernel_the_harness_is_in_a_pid_namespace", death::pid_namespace),
         outside("kernel_killing_the_outer_harness_leaves_nothing", || death::outer(LabKind::Kernel)),
         outside("kernel_killing_the_inner_harness_leaves_nothing", death::inner),
         outside("kernel_a_signal_reaches_the_inner_harness", death::forwarded),
-        outside("kernel_pid_1_hears_signals_from_its_birth", death::heard),
-        kernel("kernel_clocks_of_a_node_go_wrong_and_right", || clocks::go_wrong(LabKind::Kernel)),
-        proxy("proxy_clocks_of_a_node_go_wrong_and_right", || clocks::go_wrong(LabKind::Proxy)),
-        kernel("kernel_a_node_gets_a_part_of_the_time", || strain::of_time(LabKind::Kernel)),
-        proxy("proxy_a_node_gets_a_part_of_the_time", || strain::of_time(LabKind::Proxy)),
-        proxy("proxy_a_node_runs_out_of_descriptors", strain::of_files),
-        proxy("proxy_a_node_runs_out_of_memory", strain::of_memory),
-        proxy("proxy_clocks_of_a_cluster_without_its_own_are_refused", clocks::refused),
+        outside("kernel_pid_1_handles_signals_from_the_start", death::init_handles_signals),
+        kernel("kernel_clock_faults_take_effect_and_clear", || clocks::each_fault(LabKind::Kernel)),
+        proxy("proxy_clock_faults_take_effect_and_clear", || clocks::each_fault(LabKind::Proxy)),
+        kernel("kernel_a_node_is_cpu_throttled", || strain::cpu(LabKind::Kernel)),
+        proxy("proxy_a_node_is_cpu_throttled", || strain::cpu(LabKind::Proxy)),
+        proxy("proxy_a_node_runs_out_of_descriptors", strain::files),
+        proxy("proxy_a_node_runs_out_of_memory", strain::memory),
+        proxy("proxy_clock_faults_need_replacement_clocks", clocks::refused),
         proxy("proxy_killing_the_harness_leaves_nothing", || death::outer(LabKind::Proxy)),
         kernel("kernel_a_missing_program_is_named_with_the_command_that_installs_it", tools::missing),
-        kernel("kernel_a_firewall_without_effect_is_no_lab", tools::without_effect),
-        proxy("doctor_is_true", tools::doctor_is_true),
-        outside("outside_no_kernel_lab_is_built", death::refuses_the_host),
+        kernel("kernel_a_firewall_without_effect_is_refused", tools::without_effect),
+        proxy("doctor_matches_the_probes", tools::doctor_matches_the_probes),
+        outside("the_kernel_backend_is_refused_outside_the_sandbox", death::refuses_the_host),
     ]
 }
 
@@ -113,20 +112,20 @@ fn cluster_on(disks: Disks, lab: Arc<dyn Lab>, nodes: Vec<NodeId>, dir: &Path) -
         disks,
         clocks: true,
     };
-    Cluster::start(config, lab, Arc::new(Askable), clock())
+    Cluster::start(config, lab, Arc::new(TestSystem), clock())
 }
 
-/// A cluster in a fresh lab and directory.
+/// Starts a cluster with a new network and directory.
 fn cluster(kind: LabKind, count: u32) -> (Cluster, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a directory for the cluster");
-    let lab = lab::open(kind, &nodes(count)).expect("the lab opens");
+    let lab = lab::open(kind, &nodes(count)).expect("the network opens");
     (cluster_in(lab, nodes(count), dir.path()).expect("the cluster starts"), dir)
 }
 
-/// Waits for something that happens soon, by looking.
-fn soon(what: &str, mut so: impl FnMut() -> bool) {
+/// Polls `condition` for up to 10 seconds.
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
-    while !so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "not within 10 s: {what}");
         std::thread::park_timeout(Duration::from_millis(2));
     }

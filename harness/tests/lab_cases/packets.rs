@@ -1,4 +1,4 @@
-//! Treatments of packets: proven by the lab's probes, felt by the nodes, found out when they have no effect, and fast.
+//! Network impairments: their verification, their effect on nodes, and their overhead.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -9,25 +9,26 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, setns};
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster};
-use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, Treatment, all_links};
+use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
+use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
 
-use super::{cluster, link, nodes, set, soon};
+use super::{cluster, link, nodes, set, wait_until};
 use crate::lab_node::ask;
 
 fn treat(links: &BTreeSet<Link>, text: &str) -> Action {
-    let treatment: Treatment = text.parse().expect("a treatment");
+    let treatment: Impairment = text.parse().expect("a valid impairment");
     Action::Treat { links: links.clone(), treatment, seed: 7 }
 }
 
-/// How long a node needs to hear another one.
-fn hearing(cluster: &Cluster, from: u32, to: u32) -> Option<Duration> {
+/// Returns how long one node takes to connect to another and get a reply.
+fn dial_time(cluster: &Cluster, from: u32, to: u32) -> Option<Duration> {
     let address = cluster.address(NodeId(from)).expect("it has an address").to_string();
     let start = Instant::now();
     (ask(&address, &format!("dial n{to}")).as_deref() == Some("heard")).then(|| start.elapsed())
 }
 
-/// Each of them takes effect and ends, also where the links are cut meanwhile.
-pub fn proven() {
+/// Each impairment takes effect and ends, even on a link that is also cut.
+pub fn verified() {
     let (cluster, dir) = cluster(LabKind::Kernel, 3);
     cluster.lab().keep(&Keep { dir: dir.path().to_owned(), origin: Instant::now(), pcap: true }).unwrap();
     let (one, all) = (set(&[link(1, 2)]), all_links(cluster.nodes()));
@@ -55,23 +56,23 @@ pub fn proven() {
         }
     }
     cluster.act(&treat(&one, "delay=50ms")).unwrap();
-    let slow = hearing(&cluster, 1, 2).expect("slow, and not silent");
-    assert!(slow >= Duration::from_millis(100), "a handshake and a question: {slow:?}");
-    soon("n1→n3 is left alone", || hearing(&cluster, 1, 3).is_some_and(|time| time < slow));
-    // Cuts and treatments live side by side, each with its proof.
+    let slow = dial_time(&cluster, 1, 2).expect("slow, and not silent");
+    assert!(slow >= Duration::from_millis(100), "a handshake and a request: {slow:?}");
+    wait_until("n1→n3 is unimpaired", || dial_time(&cluster, 1, 3).is_some_and(|time| time < slow));
+    // Partitions and impairments can overlap, and each is verified separately.
     cluster.act(&Action::Cut { links: one }).unwrap();
     cluster.act(&treat(&all, "delay=20ms")).unwrap();
-    assert_eq!(hearing(&cluster, 1, 2), None);
+    assert_eq!(dial_time(&cluster, 1, 2), None);
     cluster.act(&Action::Heal).unwrap();
-    assert!(hearing(&cluster, 1, 2).expect("healed") >= Duration::from_millis(40));
+    assert!(dial_time(&cluster, 1, 2).expect("healed") >= Duration::from_millis(40));
     cluster.act(&treat(&all, "")).unwrap();
     let log = std::fs::read_to_string(dir.path().join("packets.log")).unwrap();
-    let lines = log.lines().map(|line| line.parse::<lab::packets::Sighting>().expect(line));
-    assert!(lines.filter(|sighting| sighting.link == link(1, 2) && sighting.wait_us >= 50_000).count() >= 2);
+    let lines = log.lines().map(|line| line.parse::<PacketRecord>().expect(line));
+    assert!(lines.filter(|record| record.link == link(1, 2) && record.wait_us >= 50_000).count() >= 2);
 }
 
-/// Streams are late, slow, held and broken as asked for, and whole; what no stream can be is refused.
-pub fn of_streams() {
+/// The proxy can delay, rate-limit, hold and break streams. It refuses packet-level impairments.
+pub fn streams() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 3);
     let (one, all) = (set(&[link(1, 2)]), all_links(cluster.nodes()));
     for text in ["delay=10ms jitter=10ms", "rate=2mbit", "hold", "reset", "half-open"] {
@@ -82,14 +83,14 @@ pub fn of_streams() {
         }
     }
     cluster.act(&treat(&one, "delay=50ms")).unwrap();
-    assert!(hearing(&cluster, 1, 2).expect("slow, and not silent") >= Duration::from_millis(50));
-    let is_quick = || hearing(&cluster, 1, 3).is_some_and(|time| time < Duration::from_millis(50));
-    soon("n1→n3 is left alone", is_quick);
+    assert!(dial_time(&cluster, 1, 2).expect("slow, and not silent") >= Duration::from_millis(50));
+    let is_quick = || dial_time(&cluster, 1, 3).is_some_and(|time| time < Duration::from_millis(50));
+    wait_until("n1→n3 is unimpaired", is_quick);
     let refused = cluster.act(&treat(&one, "loss=10%")).unwrap_err();
     assert!(refused.reason.contains("delay, jitter, rate, hold, reset and half-open"), "{refused}");
 }
 
-/// What is held arrives when the treatment ends, in its order.
+/// Held packets arrive in order when the impairment ends.
 pub fn held() {
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
@@ -100,13 +101,13 @@ pub fn held() {
     }
     let mut byte = [0];
     assert!(two.recv(&mut byte).is_err(), "nothing arrives while it is held");
-    lab.treat(&BTreeSet::new(), &Treatment::default(), 7).unwrap();
+    lab.treat(&BTreeSet::new(), &Impairment::default(), 7).unwrap();
     let arrived: Vec<u8> =
         (0..5).map(|_| two.recv(&mut byte).map(|_| byte[0]).expect("it arrives")).collect();
     assert_eq!(arrived, [0, 1, 2, 3, 4]);
 }
 
-/// A socket in a node's namespace.
+/// Opens a socket in a node's namespace.
 fn socket(lab: &dyn Lab, node: u32) -> UdpSocket {
     let place = lab.namespace(NodeId(node)).expect("a namespace");
     let address = lab.listen(NodeId(node)).rsplit_once(':').expect("ip:port").0.to_owned();
@@ -122,7 +123,7 @@ fn quantile(times: &mut [Duration], part: usize, of: usize) -> Duration {
     times[times.len() * part / of]
 }
 
-/// There and back, one after the other.
+/// Times `count` sequential round trips.
 fn round_trips(one: &UdpSocket, two: &UdpSocket, count: usize) -> Vec<Duration> {
     let mut bytes = [0; 64];
     let mut trip = |_| {
@@ -136,26 +137,26 @@ fn round_trips(one: &UdpSocket, two: &UdpSocket, count: usize) -> Vec<Duration> 
     (0..count).map(&mut trip).collect()
 }
 
-/// What the path through the queue costs. The bounds are for a machine under load; the usual figures are printed.
+/// Measures the overhead of NFQUEUE. The bounds allow for a busy machine; the typical figures are printed.
 pub fn speed() {
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
     let links = set(&[link(1, 2)]);
     let usual = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
-    // The smallest treatment that there is: every packet goes through the queue, and none waits.
+    // The smallest impairment: every packet goes through the queue, and none is delayed.
     lab.treat(&links, &"jitter=1us".parse().unwrap(), 7).unwrap();
     let queued = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
     let added = queued.saturating_sub(usual);
     println!(
-        "measured: a packet takes {added:?} longer through the queue (median, {usual:?} there and back without it)"
+        "measured: a packet takes {added:?} longer through the queue (median, {usual:?} round trip without it)"
     );
 
-    let (start, cpu) = (Instant::now(), time_on_core("packets"));
+    let (start, cpu) = (Instant::now(), cpu_time("packets"));
     let arrived = flood(&one, &two, Duration::from_secs(1)) as f64;
-    let (rate, busy) = (arrived / start.elapsed().as_secs_f64(), time_on_core("packets") - cpu);
-    let of_core = arrived / busy.as_secs_f64();
+    let (rate, busy) = (arrived / start.elapsed().as_secs_f64(), cpu_time("packets") - cpu);
+    let per_cpu_second = arrived / busy.as_secs_f64();
     println!(
-        "measured: {rate:.0} packets/s went through the queue, {of_core:.0} a second of the core that treats them"
+        "measured: {rate:.0} packets/s went through the queue, {per_cpu_second:.0} per CPU second of the shaper"
     );
 
     lab.treat(&links, &"delay=20ms".parse().unwrap(), 7).unwrap();
@@ -167,17 +168,17 @@ pub fn speed() {
     assert!(added < Duration::from_millis(1) && rate > 10_000.0 && median < Duration::from_millis(2));
 }
 
-/// How long a thread of this process has run so far, and the kernel in its place.
-fn time_on_core(thread: &str) -> Duration {
+/// Returns the CPU time, user and system, of the thread with this name.
+fn cpu_time(thread: &str) -> Duration {
     let tasks = std::fs::read_dir("/proc/self/task").unwrap().map(|task| task.unwrap().path());
-    let is_meant =
+    let has_name =
         |task: &PathBuf| std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == thread);
-    let task = tasks.into_iter().find(is_meant).expect("the lab has such a thread");
+    let task = tasks.into_iter().find(has_name).expect("the thread exists");
     let stat = std::fs::read_to_string(task.join("schedstat")).unwrap();
     Duration::from_nanos(stat.split(' ').next().unwrap().parse().unwrap())
 }
 
-/// Sends for a while with no more than a few packets on the way; how many arrived.
+/// Sends bursts of packets for `time` and returns how many arrived.
 fn flood(one: &UdpSocket, two: &UdpSocket, time: Duration) -> usize {
     let (start, mut arrived, mut bytes) = (Instant::now(), 0, [0; 64]);
     two.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
@@ -188,13 +189,13 @@ fn flood(one: &UdpSocket, two: &UdpSocket, time: Duration) -> usize {
         }
         arrived += (0..sent).take_while(|_| two.recv_from(&mut bytes).is_ok()).count();
     }
-    // What is late would be taken for what comes next.
+    // Drains late packets, which would disturb the next measurement.
     while two.recv_from(&mut bytes).is_ok() {}
     two.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     arrived
 }
 
-/// How much later than 20 ms each packet of a steady stream comes.
+/// Sends a steady stream and returns each packet's latency beyond 20 ms.
 fn one_way(one: &UdpSocket, two: &UdpSocket, count: u64) -> Vec<Duration> {
     let start = Instant::now();
     std::thread::scope(|scope| {

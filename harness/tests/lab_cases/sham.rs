@@ -1,4 +1,4 @@
-//! Labs that lie: faults that are accepted and have no effect must not pass as injected.
+//! Backends that accept a fault but do not apply it. Verification must detect this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::Action;
-use ordeal_harness::lab::{self, Lab, LabKind, Link, Treatment, all_links};
+use ordeal_harness::lab::net::impairment::Impairment;
+use ordeal_harness::lab::{self, Lab, LabKind, Link, all_links};
 
 use super::{cluster_in, link, nodes, set};
 
-/// A real lab, but for its cuts.
-struct Sham {
+/// Wraps a real backend, but alters its cuts and ignores impairments.
+struct FaultyBackend {
     real: Arc<dyn Lab>,
     cut: fn(&BTreeSet<Link>) -> BTreeSet<Link>,
-    /// What it was asked for last.
-    treatment: Mutex<Treatment>,
+    /// The last requested impairment.
+    treatment: Mutex<Impairment>,
 }
 
-impl Lab for Sham {
+impl Lab for FaultyBackend {
     fn kind(&self) -> LabKind {
         self.real.kind()
     }
@@ -45,10 +46,10 @@ impl Lab for Sham {
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
         self.real.probe(link, timeout)
     }
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
+    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Impairment) -> anyhow::Result<String> {
         self.real.prove_treated(links, treatment)
     }
-    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Treatment, _seed: u64) -> anyhow::Result<()> {
+    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Impairment, _seed: u64) -> anyhow::Result<()> {
         *self.treatment.lock().unwrap() = *treatment;
         Ok(())
     }
@@ -60,36 +61,36 @@ impl Lab for Sham {
 fn check(kind: LabKind, cut: fn(&BTreeSet<Link>) -> BTreeSet<Link>, reason: &str) {
     let dir = tempfile::tempdir().unwrap();
     let real = lab::open(kind, &nodes(3)).unwrap();
-    let sham = Sham { real, cut, treatment: Mutex::default() };
-    let cluster = cluster_in(Arc::new(sham), nodes(3), dir.path()).unwrap();
+    let backend = FaultyBackend { real, cut, treatment: Mutex::default() };
+    let cluster = cluster_in(Arc::new(backend), nodes(3), dir.path()).unwrap();
     let links = set(&[link(1, 2), link(2, 1)]);
-    let error = cluster.act(&Action::Cut { links }).expect_err("a fault without effect counts as none");
+    let error = cluster.act(&Action::Cut { links }).expect_err("a fault without effect is an error");
     assert_eq!(error.action, "cut n1→n2 n2→n1");
     assert_eq!(error.reason, reason);
 }
 
-/// Every cut is a heal.
+/// The backend cuts no link.
 pub fn cuts_nothing(kind: LabKind) {
     check(kind, |_| BTreeSet::new(), "cut, but probes still arrive: n1→n2 n2→n1");
 }
 
-/// Every cut cuts n3 off too.
+/// The backend cuts every link.
 pub fn cuts_all(kind: LabKind) {
     check(kind, |_| all_links(&nodes(3)), "not cut, but no probe arrives: n1→n3 n2→n3 n3→n1 n3→n2");
 }
 
-/// No packet is treated, whatever is asked for. What is refused does not stay in force either.
-pub fn treats_nothing() {
+/// The backend ignores impairments. One that fails verification is also undone.
+pub fn impairs_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let real = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
-    let sham = Arc::new(Sham { real, cut: Clone::clone, treatment: Mutex::default() });
-    let cluster = cluster_in(Arc::clone(&sham) as Arc<dyn Lab>, nodes(2), dir.path()).unwrap();
+    let backend = Arc::new(FaultyBackend { real, cut: Clone::clone, treatment: Mutex::default() });
+    let cluster = cluster_in(Arc::clone(&backend) as Arc<dyn Lab>, nodes(2), dir.path()).unwrap();
     for text in ["delay=10ms", "loss=10%", "duplicate=10%", "reorder=10%", "corrupt=5%", "rate=1mbit", "hold"]
     {
         let links = set(&[link(1, 2)]);
         let action = Action::Treat { links, treatment: text.parse().unwrap(), seed: 7 };
-        let error = cluster.act(&action).expect_err("a fault without effect counts as none");
+        let error = cluster.act(&action).expect_err("a fault without effect is an error");
         assert!(error.reason.starts_with("n1→n2: "), "{text}: {error}");
-        assert!(sham.treatment.lock().unwrap().is_none(), "{text} is undone");
+        assert!(backend.treatment.lock().unwrap().is_none(), "{text} is undone");
     }
 }

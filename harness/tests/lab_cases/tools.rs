@@ -1,4 +1,5 @@
-//! Machines that lack something. Mounts inside are private, so other programs can be put in the place of the real ones.
+//! Machines with missing or broken tools. Mounts in the sandbox are private, so programs can be replaced
+//! there.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use ordeal_harness::lab::{self, KernelLab, LabKind, NetChoice};
 
 use super::nodes;
 
-/// Puts `other` in the place of every program of this name.
+/// Bind-mounts `other` over every program with this name.
 fn replace(name: &str, other: &str) {
     let places = ["/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin", "/bin", "/usr/local/bin"];
     let mut found: Vec<PathBuf> =
@@ -20,28 +21,28 @@ fn replace(name: &str, other: &str) {
     }
 }
 
-fn no_lab() -> String {
-    format!("{:#}", KernelLab::new(&nodes(2)).expect_err("no lab without its programs"))
+fn backend_error() -> String {
+    format!("{:#}", KernelLab::new(&nodes(2)).expect_err("the backend needs its programs"))
 }
 
 pub fn missing() {
     replace("ip", "/dev/null");
-    let error = no_lab();
+    let error = backend_error();
     assert!(error.contains("ip is not installed\nhint: apt-get install iproute2"), "{error}");
 }
 
-/// Programs that accept every rule and set none.
+/// The firewall programs accept every rule and set none.
 pub fn without_effect() {
     for name in ["iptables-restore", "iptables-nft-restore", "iptables-legacy-restore"] {
         replace(name, "/bin/true");
     }
-    let error = no_lab();
+    let error = backend_error();
     assert!(error.contains("no iptables program has an effect"), "{error}");
     assert!(error.contains("iptables-restore accepts a rule that has no effect"), "{error}");
 }
 
-/// What it says agrees with what is chosen.
-pub fn doctor_is_true() {
+/// The doctor's report agrees with the backend that is chosen.
+pub fn doctor_matches_the_probes() {
     let report = doctor();
     let text = report.text();
     assert!(report.can_run, "{text}");

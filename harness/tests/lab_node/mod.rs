@@ -1,5 +1,6 @@
-//! A node that does nothing but answer: who it is, what time it is there, whether it can hear another one, and how to crash it; and that
-//! keeps a word, synced or not, if it is asked to. And it looks at its clock all the time: should that ever go backwards, it crashes.
+//! A minimal node with a line protocol. On request it reports its id or its time, dials a peer, crashes, or
+//! stores a word with or without syncing. It also reads its monotonic clock continuously and exits if that
+//! goes backwards.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,20 +13,20 @@ use std::time::{Duration, Instant, SystemTime};
 use ordeal_client::wire::NodeId;
 use ordeal_harness::system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
 
-/// How long an answer may take: far longer than loopback needs, short for a cut link.
+/// The reply timeout: far longer than loopback needs, yet short enough to wait out on a cut link.
 const ANSWER_TIME: Duration = Duration::from_millis(300);
 
 /// The program: `node ID LISTEN DIR n1=ADDR …`.
-pub fn main(words: &[&str]) -> ExitCode {
-    let [id, listen, dir, peers @ ..] = words else { return ExitCode::from(2) };
+pub fn main(args: &[&str]) -> ExitCode {
+    let [id, listen, dir, peers @ ..] = args else { return ExitCode::from(2) };
     if *id == "n13" {
         eprintln!("n13: I will not start");
         return ExitCode::from(3);
     }
-    look_at_log(dir);
+    check_log(dir);
     let peers: BTreeMap<&str, &str> = peers.iter().filter_map(|peer| peer.split_once('=')).collect();
-    let listener = TcpListener::bind(listen).expect("the lab's address can be listened on");
-    // Nobody writes to it: a pause by the kernel's clock, whatever ours shows.
+    let listener = TcpListener::bind(listen).expect("the address is free");
+    // Nothing writes to this socket. Its timeout is a sleep that clock faults do not affect.
     let pause = UnixDatagram::unbound().expect("a socket");
     pause.set_read_timeout(Some(Duration::from_millis(1))).expect("a timeout");
     println!("listening on {}", listener.local_addr().expect("a bound socket has an address"));
@@ -41,8 +42,8 @@ pub fn main(words: &[&str]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A node that finds zeros at the end of its log does what the file beside it says.
-fn look_at_log(dir: &str) {
+/// If the log ends in a zero, reacts as the file `if-damaged` says.
+fn check_log(dir: &str) {
     if !fs::read(format!("{dir}/log")).is_ok_and(|log| log.ends_with(&[0])) {
         return;
     }
@@ -52,7 +53,7 @@ fn look_at_log(dir: &str) {
         Ok("hang") => loop {
             std::thread::park();
         },
-        said => panic!("what now? {said:?}"),
+        other => panic!("unknown reaction: {other:?}"),
     }
 }
 
@@ -72,7 +73,7 @@ fn watch_clock(id: &str, pause: &UnixDatagram) {
 }
 
 fn serve(id: &str, dir: &str, begin: Instant, stream: &TcpStream, peers: &BTreeMap<&str, &str>) {
-    // One descriptor a connection: with a second one, who is short of them would lose connections that it has.
+    // Uses one descriptor per connection. With two, a descriptor limit would break accepted connections.
     let mut answers = stream;
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         let answer = match line.split_once(' ') {
@@ -87,12 +88,12 @@ fn serve(id: &str, dir: &str, begin: Instant, stream: &TcpStream, peers: &BTreeM
                 if heard { "heard" } else { "silence" }.to_owned()
             }
             Some(("crash", code)) => {
-                eprintln!("{id}: these are my last words");
+                eprintln!("{id}: exiting on request");
                 std::process::exit(code.parse().unwrap_or(1));
             }
             None if line == "panic" => std::process::abort(),
             Some(("try", word)) => {
-                // Whether it is durable is all the same to it.
+                // Ignores a failed sync.
                 let _ = File::create(format!("{dir}/{word}")).and_then(|file| file.sync_all());
                 "tried".to_owned()
             }
@@ -110,7 +111,7 @@ fn serve(id: &str, dir: &str, begin: Instant, stream: &TcpStream, peers: &BTreeM
     }
 }
 
-/// Writes a word to a file of that name; a node whose disk refuses it ends.
+/// Writes a word to a file of that name. Exits on a disk error.
 fn keep(dir: &str, word: &str, sync: impl FnOnce(&File) -> io::Result<()>) -> String {
     let kept = File::create(format!("{dir}/{word}")).and_then(|mut file| {
         file.write_all(word.as_bytes())?;
@@ -123,27 +124,27 @@ fn keep(dir: &str, word: &str, sync: impl FnOnce(&File) -> io::Result<()>) -> St
     "kept".to_owned()
 }
 
-/// One question on a connection of its own.
-pub fn ask(address: &str, question: &str) -> Option<String> {
+/// Sends one request on a new connection.
+pub fn ask(address: &str, request: &str) -> Option<String> {
     let address: SocketAddr = address.parse().ok()?;
     let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIME).ok()?;
-    ask_on(&mut stream, question)
+    ask_on(&mut stream, request)
 }
 
-/// One question on an open connection.
-pub fn ask_on(stream: &mut TcpStream, question: &str) -> Option<String> {
-    // `dial` makes the node itself wait twice.
+/// Sends one request on an open connection.
+pub fn ask_on(stream: &mut TcpStream, request: &str) -> Option<String> {
+    // For `dial`, the node itself waits up to two timeouts.
     stream.set_read_timeout(Some(4 * ANSWER_TIME)).ok()?;
-    writeln!(stream, "{question}").ok()?;
+    writeln!(stream, "{request}").ok()?;
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer).ok()?;
     (!answer.is_empty()).then(|| answer.trim_end().to_owned())
 }
 
-/// Such nodes as a system under test.
-pub struct Askable;
+/// These nodes as a system under test.
+pub struct TestSystem;
 
-impl System for Askable {
+impl System for TestSystem {
     fn name(&self) -> String {
         "nodes that answer".to_owned()
     }
@@ -162,7 +163,7 @@ impl System for Askable {
     }
 
     fn client(&self, _setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        anyhow::bail!("these nodes keep nothing")
+        anyhow::bail!("these nodes have no client API")
     }
 
     fn view(&self, address: SocketAddr, _timeout: Duration) -> Option<NodeView> {

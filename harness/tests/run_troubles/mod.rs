@@ -1,4 +1,5 @@
-//! Runs in which something befalls the harness itself: the user interrupts it, or its disk is full. What was found by then is told.
+//! Runs in which the harness itself is interrupted or its disk fills up. Findings up to that point must be
+//! reported.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -15,27 +16,27 @@ use ordeal_harness::plan::{FaultKind, WorkloadKind};
 use ordeal_harness::run::interrupt::Interrupt;
 use ordeal_harness::store::{Event, EventLog, RunDir, Store, Summary, Word, read_events};
 
-use super::run_toy::Fault;
-use super::{act, act_in, check_stored, order, play};
+use super::run_toy::Bug;
+use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
 
-/// Words behind `ordeal cluster`.
+/// The arguments of `ordeal cluster`.
 #[derive(Parser)]
-struct ByHand {
+struct ClusterCommand {
     #[command(flatten)]
     args: ClusterArgs,
 }
 
-/// Does this in the background as soon as such an event stands in the newest run.
-fn once(
+/// Calls `then` from a background thread once the latest run has logged a matching event.
+fn on_event(
     store: &Path,
-    is_there: impl Fn(&Event) -> bool + Send + 'static,
+    matches: impl Fn(&Event) -> bool + Send + 'static,
     then: impl FnOnce(&RunDir) + Send + 'static,
 ) {
     let store = Store::at(store);
     std::thread::spawn(move || {
         loop {
             let run = store.find("latest").ok();
-            if let Some(run) = run.filter(|run| run.read_events().unwrap_or_default().iter().any(&is_there)) {
+            if let Some(run) = run.filter(|run| run.read_events().unwrap_or_default().iter().any(&matches)) {
                 return then(&run);
             }
             Latch::new().wait(Duration::from_millis(20));
@@ -47,27 +48,27 @@ fn interrupt() {
     kill(Pid::this(), Signal::SIGINT).expect("a process may signal itself");
 }
 
-/// A run that would take long, and a Ctrl-C as soon as a fault is in force.
-fn interrupted_with(fault: Fault) -> Summary {
+/// Starts a long run and sends SIGINT as soon as a fault is active.
+fn interrupted_with(bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
-    let mut order = order(dir.path(), WorkloadKind::Register);
-    order.settings.time_ms = 60_000;
-    once(dir.path(), |event| matches!(event, Event::FaultBegan { .. }), |_| interrupt());
-    let summary = play(&order, fault);
-    check_stored(&order, &summary);
+    let mut config = config(dir.path(), WorkloadKind::Register);
+    config.settings.time_ms = 60_000;
+    on_event(dir.path(), |event| matches!(event, Event::FaultBegan { .. }), |_| interrupt());
+    let summary = run_fake(&config, bug);
+    check_stored(&config, &summary);
     summary
 }
 
 pub fn interrupted() {
-    let summary = interrupted_with(Fault::None);
+    let summary = interrupted_with(Bug::None);
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 130), "{summary:#?}");
     assert!(summary.clients_ms < 30_000 && summary.recovery_ms.is_some(), "{summary:#?}");
     assert!(summary.faults.iter().all(|count| count.verified == count.undone), "{:?}", summary.faults);
 }
 
-/// n2 panics when it is asked to end: nobody has asked for that.
+/// n2 panics on SIGTERM, which is a crash even after an interruption.
 pub fn crash_after_interruption() {
-    let summary = interrupted_with(Fault::CrashesAtTheEnd);
+    let summary = interrupted_with(Bug::CrashesAtTheEnd);
     assert_eq!(summary.exit, 12, "{summary:#?}");
     assert!(
         summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),
@@ -77,13 +78,13 @@ pub fn crash_after_interruption() {
     assert!(summary.findings.iter().any(|finding| finding.code == 130), "{:?}", summary.findings);
 }
 
-/// As `systemctl stop` does it: all processes are told to end.
+/// Signals every process, as `systemctl stop` does.
 pub fn interrupted_with_its_nodes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut order = order(dir.path(), WorkloadKind::Register);
-    order.settings.time_ms = 60_000;
-    order.settings.faults = vec![FaultKind::Partition];
-    once(
+    let mut config = config(dir.path(), WorkloadKind::Register);
+    config.settings.time_ms = 60_000;
+    config.settings.faults = vec![FaultKind::Partition];
+    on_event(
         dir.path(),
         |event| matches!(event, Event::FaultBegan { .. }),
         |run| {
@@ -97,33 +98,35 @@ pub fn interrupted_with_its_nodes() {
             }
         },
     );
-    let summary = play(&order, Fault::None);
+    let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 130), "{summary:#?}");
     assert!(summary.findings.iter().all(|finding| finding.code != 12), "{:?}", summary.findings);
 }
 
-/// The directory of a cluster by hand is removed, and then it is to end.
+/// A manual cluster shuts down even if its directory has been removed.
 pub fn cluster_without_its_directory() {
     let top = tempfile::tempdir().unwrap();
     let (dir, node) = (top.path().join("cluster"), top.path().join("node"));
     // Its arguments are: node start --id n1 --cluster ID --listen ADDRESS …
     std::fs::write(&node, "#!/bin/sh\necho ready $4 $8\nexec sleep 600\n").unwrap();
     std::fs::set_permissions(&node, PermissionsExt::from_mode(0o755)).unwrap();
-    let ask = |words: &[&str]| {
-        let dir = ["--dir", dir.to_str().expect("a path of ours")];
-        byhand::run(ByHand::try_parse_from([&["cluster"], words, &dir].concat()).expect("good flags").args)
+    let cluster = |args: &[&str]| {
+        let dir = ["--dir", dir.to_str().expect("a UTF-8 path")];
+        byhand::run(
+            ClusterCommand::try_parse_from([&["cluster"], args, &dir].concat()).expect("valid flags").args,
+        )
     };
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // It answers when it listens to signals, too.
-            while ask(&["status"]).is_err() {
+            // Once the cluster answers, its signal handlers are installed.
+            while cluster(&["status"]).is_err() {
                 Latch::new().wait(Duration::from_millis(20));
             }
             std::fs::remove_dir_all(&dir).unwrap();
             interrupt();
         });
-        let node = node.to_str().expect("a path of ours");
-        assert_eq!(ask(&["up", "--net", "proxy", "--node-bin", node]).unwrap(), 0);
+        let node = node.to_str().expect("a UTF-8 path");
+        assert_eq!(cluster(&["up", "--net", "proxy", "--node-bin", node]).unwrap(), 0);
     });
 }
 
@@ -131,19 +134,19 @@ pub fn scenario_crash_after_interruption() {
     let stop = Arc::new(Latch::new());
     Interrupt::watch(Arc::clone(&stop)).expect("signals can be watched");
     interrupt();
-    assert!(stop.wait(Duration::from_secs(10)), "it is heard");
-    let summary = act("basic-agree", Fault::CrashesAtTheEnd);
+    assert!(stop.wait(Duration::from_secs(10)), "the signal is received");
+    let summary = run_scenario("basic-agree", Bug::CrashesAtTheEnd);
     assert_eq!(summary.exit, 12, "{summary:#?}");
 }
 
-/// From now on no file gets longer than this.
+/// Limits the size of the files that this process writes.
 fn limit_files(bytes: u64) {
-    // By default the signal that goes with it ends a process.
+    // By default, SIGXFSZ kills the process.
     signal_hook::flag::register(Signal::SIGXFSZ as i32, Arc::default()).expect("it can be caught");
     setrlimit(Resource::RLIMIT_FSIZE, bytes, RLIM_INFINITY).expect("a limit can be lowered");
 }
 
-/// Where there is room again after an event that did not fit, the events are as if it had never been.
+/// An event that does not fit leaves no partial line, so later events can be read.
 pub fn event_that_does_not_fit() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
@@ -151,60 +154,61 @@ pub fn event_that_does_not_fit() {
     let phase = |name: &str| log.write(&Event::Phase { at_ns: 1, phase: name.to_owned() });
     phase("start").unwrap();
     limit_files(std::fs::metadata(&path).unwrap().len() + 5);
-    phase("clients").expect_err("there is no room");
+    phase("clients").expect_err("the event does not fit");
     limit_files(RLIM_INFINITY);
     phase("heal").unwrap();
     assert_eq!(read_events(&path).unwrap().len(), 2);
 }
 
-/// No file gets longer than some hundred operations take.
-fn with_a_full_disk(fault: Fault) -> Summary {
+/// Runs with a file size limit that holds a few hundred operations.
+fn with_a_full_disk(bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
-    let mut order = order(dir.path(), WorkloadKind::Register);
-    order.settings.faults = vec![];
-    order.settings.time_ms = 20_000;
+    let mut config = config(dir.path(), WorkloadKind::Register);
+    config.settings.faults = vec![];
+    config.settings.time_ms = 20_000;
     limit_files(100_000);
-    let summary = play(&order, fault);
+    let summary = run_fake(&config, bug);
     let what = "cannot record the history: File too large";
-    let told = summary.findings.iter().filter(|finding| finding.code == 13 && finding.what.contains(what));
-    assert_eq!(told.count(), 1, "{:?}", summary.findings);
+    let reported =
+        summary.findings.iter().filter(|finding| finding.code == 13 && finding.what.contains(what));
+    assert_eq!(reported.count(), 1, "{:?}", summary.findings);
     assert!(summary.operations.completed > 100 && summary.clients_ms < 15_000, "{summary:#?}");
     summary
 }
 
-pub fn recording_breaks_off() {
-    let summary = with_a_full_disk(Fault::None);
+pub fn truncated_history() {
+    let summary = with_a_full_disk(Bug::None);
     assert_eq!((summary.verdict, summary.exit), (Word::NotJudged, 13), "{summary:#?}");
 }
 
-pub fn violation_before_recording_breaks_off() {
-    let summary = with_a_full_disk(Fault::StaleReads);
+pub fn violation_before_truncation() {
+    let summary = with_a_full_disk(Bug::StaleReads);
     assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
 }
 
-/// There is no room for anything any more as soon as clients are at work.
+/// Makes every write fail once the clients have started.
 fn fill_disk_soon(store: &Path) {
-    let is_there = |event: &Event| matches!(event, Event::Phase { phase, .. } if phase == "clients");
-    once(store, is_there, |_| limit_files(1));
+    let matches = |event: &Event| matches!(event, Event::Phase { phase, .. } if phase == "clients");
+    on_event(store, matches, |_| limit_files(1));
 }
 
-/// n2 panics when it is asked to end, and neither that nor anything before it can be written down.
+/// n2 panics on SIGTERM while the harness cannot write to disk.
 pub fn crash_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let mut order = order(dir.path(), WorkloadKind::Register);
-    order.settings.faults = vec![];
-    order.settings.time_ms = 20_000;
+    let mut config = config(dir.path(), WorkloadKind::Register);
+    config.settings.faults = vec![];
+    config.settings.time_ms = 20_000;
     fill_disk_soon(dir.path());
-    tells_both(&play(&order, Fault::CrashesAtTheEnd));
+    assert_crash_and_disk_error(&run_fake(&config, Bug::CrashesAtTheEnd));
 }
 
 pub fn scenario_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     fill_disk_soon(dir.path());
-    tells_both(&act_in(dir.path(), "lock-one-client", Fault::CrashesAtTheEnd));
+    assert_crash_and_disk_error(&run_scenario_in(dir.path(), "lock-one-client", Bug::CrashesAtTheEnd));
 }
 
-fn tells_both(summary: &Summary) {
+fn assert_crash_and_disk_error(summary: &Summary) {
     assert_eq!(summary.exit, 12, "{summary:#?}");
     assert!(
         summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),

@@ -1,7 +1,8 @@
-//! Runs cases, each in a process of its own: they watch signals, live in namespaces and end with their nodes.
+//! Runs each test case in its own process, because cases handle signals, enter namespaces and own child
+//! processes.
 //!
-//! Behaves as libtest does, as far as cargo and people need it: filters, `--list`, `--nocapture`. A case has a time limit,
-//! so that one that waits for ever is a red test and not a hung build.
+//! Supports libtest's filters, `--list` and `--nocapture`. Each case has a timeout, so a hang fails the test
+//! instead of stalling the build.
 
 use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::mpsc;
@@ -17,16 +18,16 @@ pub const SKIPPED: u8 = 77;
 /// The longest case takes 15 s on an idle machine; a busy one is ten times slower.
 const CASE_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// Runs those of the cases that `words` choose, as `<this program> case <name>`.
-pub fn run(names: &[&str], words: &[&str]) -> ExitCode {
-    let filters: Vec<&str> = words.iter().copied().filter(|word| !word.starts_with('-')).collect();
+/// Runs the cases that `args` select, each as `<this program> case <name>`.
+pub fn run(names: &[&str], args: &[&str]) -> ExitCode {
+    let filters: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();
     let chosen = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
     let wanted: Vec<&str> = names.iter().copied().filter(|name| chosen(name)).collect();
-    if words.contains(&"--list") {
+    if args.contains(&"--list") {
         wanted.iter().for_each(|name| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
-    let show = words.contains(&"--nocapture");
+    let show = args.contains(&"--nocapture");
     let failed: Vec<&str> = wanted.into_iter().filter(|name| !passes(name, show)).collect();
     if failed.is_empty() {
         return ExitCode::SUCCESS;
@@ -35,35 +36,40 @@ pub fn run(names: &[&str], words: &[&str]) -> ExitCode {
     ExitCode::from(101)
 }
 
-/// For the cases, and for what they start of this program: nobody stays when the runner ends or kills a case.
+/// Makes the calling process die with its parent, so that nothing remains when the runner exits or kills a
+/// case.
 pub fn die_with_parent() {
     prctl::set_pdeathsig(Signal::SIGKILL).expect("the kernel knows parent death signals");
 }
 
 fn passes(name: &str, show: bool) -> bool {
     let start = Instant::now();
-    let (in_time, output) = play(name, show);
+    let (in_time, output) = run_case(name, show);
     let took = start.elapsed().as_millis();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     match output.status.code() {
         Some(0) => {
             println!("test {name} ... ok ({took} ms)");
-            said.lines().filter(|line| line.starts_with("measured")).for_each(|line| println!("    {line}"));
+            stdout
+                .lines()
+                .filter(|line| line.starts_with("measured"))
+                .for_each(|line| println!("    {line}"));
             return true;
         }
         Some(code) if code == i32::from(SKIPPED) => {
-            println!("test {name} ... skipped: {}", said.trim());
+            println!("test {name} ... skipped: {}", stdout.trim());
             return true;
         }
         _ if in_time => println!("test {name} ... FAILED ({}, {took} ms)", output.status),
         _ => println!("test {name} ... FAILED (not done within {} s, killed)", CASE_TIME_MAX.as_secs()),
     }
-    println!("{said}{}", String::from_utf8_lossy(&output.stderr));
+    println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
     false
 }
 
-/// Everything that the case started dies with it, and so lets go of its output.
-fn play(name: &str, show: bool) -> (bool, Output) {
+/// Runs a case and returns whether it finished in time. Its children die with it, which closes its output
+/// pipes.
+fn run_case(name: &str, show: bool) -> (bool, Output) {
     let mut command = Command::new("/proc/self/exe");
     command.args(["case", name]).stdin(Stdio::null());
     if show {
