@@ -15,22 +15,22 @@
 //! wait for an absolute monotonic deadline changes by the clock's offset; monotonic faults are therefore
 //! small and are corrected afterwards. The patch survives `fork` but not `exec`, and needs x86-64.
 
-mod course;
+mod fault;
+mod function;
 mod page;
 mod start;
-mod wrong;
 
 #[cfg(target_arch = "x86_64")]
 mod code;
 #[cfg(target_arch = "x86_64")]
-mod graft;
+mod install;
 
-pub use course::ClockFunction;
+pub use fault::ClockFault;
+pub use function::ClockFunction;
 #[cfg(target_arch = "x86_64")]
-pub use graft::install;
+pub use install::install;
 pub use page::{ClockReading, Page};
 pub use start::{refused, spawn};
-pub use wrong::ClockFault;
 
 // Names of the first release.
 #[doc(hidden)]

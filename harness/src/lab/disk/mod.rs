@@ -7,7 +7,7 @@
 //! ```
 //!
 //! [`Disk`] mounts one. `serve` answers the kernel, `state` holds the active faults, and `tree` and `content`
-//! hold the data. [`mod@reference`] is a self-test.
+//! hold the data. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
 //! discards unsynced data and mounts it again.
@@ -17,7 +17,7 @@
 
 mod content;
 mod mount;
-pub mod reference;
+pub mod self_test;
 mod serve;
 mod state;
 mod tree;
@@ -29,9 +29,11 @@ use serde::{Deserialize, Serialize};
 
 pub use mount::{Disk, refused};
 
-// The name of the first release.
+// Names of the first release.
 #[doc(hidden)]
 pub use self::DiskFault as Trouble;
+#[doc(hidden)]
+pub use self_test as reference;
 
 /// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

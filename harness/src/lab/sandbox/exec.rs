@@ -33,7 +33,7 @@ use signal_hook::iterator::Signals;
 use super::enter::VARIABLES;
 use super::probe::Trial;
 use crate::lab::corruption;
-use crate::lab::disk::reference;
+use crate::lab::disk::self_test;
 
 /// The path of this executable, even if its file has been moved or replaced.
 pub const SELF: &str = "/proc/self/exe";
@@ -254,7 +254,7 @@ impl Options {
 
     fn disk(self) -> anyhow::Result<u8> {
         let [what, dir] = self.rest.as_slice() else { bail!("expected a step and a directory") };
-        reference::main(what.to_str().unwrap_or_default(), dir.as_ref())?;
+        self_test::main(what.to_str().unwrap_or_default(), dir.as_ref())?;
         Ok(0)
     }
 

@@ -15,7 +15,7 @@ use ordeal_client::wire::Kind;
 use ordeal_client::wire::frame::{FRAME_BYTES_MAX, HEADER_BYTES};
 
 use super::datagram;
-use super::roll::{self, RotatingFile};
+use super::rotating::{self, RotatingFile};
 use crate::lab::Link;
 
 /// About a million packets. At least the latest half is always kept.
@@ -152,7 +152,7 @@ impl Window {
     pub fn read(journal: &Path, around_ns: u64, reach_ns: u64, packets_max: usize) -> Option<Window> {
         let distance = |record: &PacketRecord| record.at_ns.abs_diff(around_ns);
         let mut packets = Vec::new();
-        for path in [roll::old(journal), journal.to_owned()] {
+        for path in [rotating::old(journal), journal.to_owned()] {
             let Ok(file) = File::open(path) else { continue };
             let lines = BufReader::new(file).lines().map_while(Result::ok);
             // Skips a torn last line.

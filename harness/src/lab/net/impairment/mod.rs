@@ -2,9 +2,9 @@
 
 pub(crate) mod datagram;
 pub(crate) mod journal;
-pub(crate) mod reading;
-pub(crate) mod road;
-pub(crate) mod roll;
+pub(crate) mod model;
+pub(crate) mod rotating;
+pub(crate) mod stats;
 mod text;
 
 use std::time::Duration;
@@ -78,8 +78,8 @@ impl Impairment {
 
     /// Returns the longest delay that a packet can get.
     pub(crate) fn wait_max(&self) -> Duration {
-        let late = if self.reorder_per_mille > 0 { road::REORDER_DELAY_MAX } else { Duration::ZERO };
-        let line = if self.rate_kbit > 0 { road::QUEUE_TIME_MAX } else { Duration::ZERO };
+        let late = if self.reorder_per_mille > 0 { model::REORDER_DELAY_MAX } else { Duration::ZERO };
+        let line = if self.rate_kbit > 0 { model::QUEUE_TIME_MAX } else { Duration::ZERO };
         Duration::from_micros(u64::from(self.delay_us) + u64::from(self.jitter_us)) + late + line
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use crate::lab::net::impairment::Impairment;
-use crate::lab::net::impairment::reading::{ProbeStats, verify_all};
+use crate::lab::net::impairment::stats::{ProbeStats, verify_all};
 use crate::lab::{Link, PATIENCE, SILENCE};
 use crate::node_id::NodeId;
 

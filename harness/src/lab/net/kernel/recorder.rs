@@ -23,7 +23,7 @@ use super::{HARNESS, METER_PORT, PROBE_PORT, node_at};
 use crate::lab::Link;
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::Journal;
-use crate::lab::net::impairment::roll::RotatingFile;
+use crate::lab::net::impairment::rotating::RotatingFile;
 
 /// The limit for the current and the rotated file together: about 300,000 packets.
 const BYTES_MAX: usize = 64 << 20;

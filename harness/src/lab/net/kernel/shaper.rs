@@ -26,7 +26,7 @@ use super::METER_PORT;
 use super::queue::{Queue, QueuedPacket};
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::{Journal, PacketOutcome, PacketRecord, carries};
-use crate::lab::net::impairment::road::{Arrival, Fate, LinkModel};
+use crate::lab::net::impairment::model::{Arrival, Fate, LinkModel};
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};

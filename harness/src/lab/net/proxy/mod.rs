@@ -7,15 +7,15 @@
 //! [`ProxyLab::framed`] also decodes the store's frames, counts them, and drops, delays or reorders them one
 //! by one.
 
-mod gauge;
-mod line;
-mod net;
+mod delay;
+mod frames;
 mod pair;
 mod pipe;
+mod profile;
 mod pump;
 mod switch;
 mod traffic;
-mod weather;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -30,15 +30,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
 
-use self::net::FrameFaults;
+use self::frames::FrameFaults;
+pub use self::profile::{CutMode, FaultProfile};
 use self::switch::{Command, Handle, Route, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
-pub use self::weather::{CutMode, FaultProfile};
 // Names of the first release.
 #[doc(hidden)]
 pub use self::{CutMode as Manner, Direction as Way, FaultProfile as Weather};
 use super::impairment::Impairment;
-use super::impairment::reading::ProbeStats;
+use super::impairment::stats::ProbeStats;
 use crate::lab::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};

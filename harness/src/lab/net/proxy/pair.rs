@@ -9,7 +9,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::net::{FrameFaults, directions_of};
+use super::frames::{FrameFaults, directions_of};
 use super::pipe::Pipe;
 use super::pump::{Flow, Pump, try_io};
 use super::switch::Route;

@@ -8,10 +8,10 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use ordeal_client::wire::{FrameBuilder, FrameReader, Message};
 
-use super::net::FrameFaults;
+use super::frames::FrameFaults;
+use super::profile::Fate;
 use super::pump::{Flow, ROUNDS_MAX, try_io};
 use super::traffic::Direction;
-use super::weather::Fate;
 
 /// The size of one read.
 const READ_BYTES: usize = 32 * 1024;

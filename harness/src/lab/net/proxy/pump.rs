@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use super::line::DelayQueue;
+use super::delay::DelayQueue;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
 /// The buffer size: a few frames. A larger one would hide a stalled receiver from the sender.

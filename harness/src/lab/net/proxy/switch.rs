@@ -11,10 +11,10 @@ use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use super::net::FrameFaults;
+use super::frames::FrameFaults;
 use super::pair::{Far, Pair, Progress, SeededImpairments};
+use super::profile::{CutMode, FaultProfile};
 use super::traffic::Traffic;
-use super::weather::{CutMode, FaultProfile};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 

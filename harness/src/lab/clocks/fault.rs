@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::course::{ClockFunction, ONE};
+use super::function::{ClockFunction, ONE};
 
 /// The half-period of a strobe, in nanoseconds: 67 ms.
 const STROBE_HALF_PERIOD_NS: i64 = 1 << 26;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 
 use super::pump::try_io;
-use crate::lab::net::impairment::road::{LinkModel, QUEUE_TIME_MAX};
+use crate::lab::net::impairment::model::{LinkModel, QUEUE_TIME_MAX};
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
 /// The size of one read. Small chunks keep a rate limit smooth.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
+use super::profile::{Class, CutMode, Fate, FaultProfile, FaultRng, class_of};
 use super::switch::Route;
 use super::traffic::{Direction, Traffic};
-use super::weather::{Class, CutMode, Fate, FaultProfile, FaultRng, class_of};
 use crate::lab::Link;
 use crate::rng::{Stream, derive};
 

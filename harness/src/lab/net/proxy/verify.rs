@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 
 use super::ProxyLab;
-use crate::lab::net::impairment::reading::ProbeStats;
+use crate::lab::net::impairment::stats::ProbeStats;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
 use crate::lab::{Link, PATIENCE, SILENCE};
 
