@@ -3,9 +3,9 @@
 //!
 //! Each case runs in its own process. A case whose capability is missing is skipped, with the reason.
 
-mod lab_cases;
-mod lab_node;
+mod fault_cases;
 mod runner;
+mod test_node;
 
 use std::process::ExitCode;
 
@@ -17,17 +17,17 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
         ["lab-exec", ..] => ExitCode::from(lab::exec::execute(std::env::args_os().skip(2))),
-        ["node", ..] => lab_node::main(&args[1..]),
+        ["node", ..] => test_node::main(&args[1..]),
         ["case", name] => {
             runner::die_with_parent();
             ExitCode::from(case(name))
         }
         ["victim", kind, dir] => {
             runner::die_with_parent();
-            ExitCode::from(lab_cases::death::victim(kind, dir))
+            ExitCode::from(fault_cases::cleanup::victim(kind, dir))
         }
         _ => {
-            let names: Vec<&str> = lab_cases::all().iter().map(|case| case.name).collect();
+            let names: Vec<&str> = fault_cases::all().iter().map(|case| case.name).collect();
             runner::run(&names, &args)
         }
     }
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
 
 /// Runs one case, inside the sandbox if it needs that.
 fn case(name: &str) -> u8 {
-    let Some(case) = lab_cases::all().into_iter().find(|case| case.name == name) else {
+    let Some(case) = fault_cases::all().into_iter().find(|case| case.name == name) else {
         eprintln!("no case {name}");
         return 2;
     };

@@ -1,8 +1,8 @@
 //! Tests whole runs with real processes, faults and checkers, the proxy backend, and a fake store. This file
 //! has its own `main`, because it is several programs: the test runner, `lab-exec` and the nodes.
 
-mod run_toy;
-mod run_troubles;
+mod fake_store;
+mod harness_failures;
 mod runner;
 
 use std::fs::OpenOptions;
@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
+use fake_store::{Bug, FakeStore};
 use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::{self, Choice, LabKind, NetChoice};
 use ordeal_harness::latch::Latch;
@@ -25,7 +26,6 @@ use ordeal_harness::scenario::{Commission, find, perform};
 use ordeal_harness::store::{Event, RunState, Stop, Store, Summary, Wait, Word, spans};
 use ordeal_harness::verdict::{Known, conclude};
 use ordeal_history::Budget;
-use run_toy::{Bug, FakeStore};
 
 /// The harness's command line.
 #[derive(Parser)]
@@ -62,16 +62,19 @@ const CASES: [(&str, fn()); 37] = [
     ("a_run_is_stopped_at_its_first_violation", stopped),
     ("a_healthy_run_is_checked_online_and_not_stopped", not_stopped),
     ("a_stop_that_the_final_check_does_not_confirm_is_an_internal_error", unconfirmed),
-    ("an_interrupted_run_heals_and_is_checked", run_troubles::interrupted),
-    ("a_crash_after_an_interruption_is_reported", run_troubles::crash_after_interruption),
-    ("a_crash_after_an_interrupted_scenario_is_reported", run_troubles::scenario_crash_after_interruption),
-    ("nodes_signalled_with_the_harness_have_not_crashed", run_troubles::interrupted_with_its_nodes),
-    ("a_crash_is_reported_on_a_full_disk", run_troubles::crash_on_a_full_disk),
-    ("a_crash_in_a_scenario_is_reported_on_a_full_disk", run_troubles::scenario_on_a_full_disk),
-    ("a_manual_cluster_stops_without_its_directory", run_troubles::cluster_without_its_directory),
-    ("an_event_that_does_not_fit_leaves_no_partial_line", run_troubles::event_that_does_not_fit),
-    ("a_truncated_history_is_not_called_valid", run_troubles::truncated_history),
-    ("a_violation_in_a_truncated_history_is_reported", run_troubles::violation_before_truncation),
+    ("an_interrupted_run_heals_and_is_checked", harness_failures::interrupted),
+    ("a_crash_after_an_interruption_is_reported", harness_failures::crash_after_interruption),
+    (
+        "a_crash_after_an_interrupted_scenario_is_reported",
+        harness_failures::scenario_crash_after_interruption,
+    ),
+    ("nodes_signalled_with_the_harness_have_not_crashed", harness_failures::interrupted_with_its_nodes),
+    ("a_crash_is_reported_on_a_full_disk", harness_failures::crash_on_a_full_disk),
+    ("a_crash_in_a_scenario_is_reported_on_a_full_disk", harness_failures::scenario_on_a_full_disk),
+    ("a_manual_cluster_stops_without_its_directory", harness_failures::cluster_without_its_directory),
+    ("an_event_that_does_not_fit_leaves_no_partial_line", harness_failures::event_that_does_not_fit),
+    ("a_truncated_history_is_not_called_valid", harness_failures::truncated_history),
+    ("a_violation_in_a_truncated_history_is_reported", harness_failures::violation_before_truncation),
     ("a_scenario_on_a_healthy_store_is_valid", scenario_healthy),
     ("a_scenario_finds_two_leaders_in_one_term", scenario_two_leaders),
     ("a_scenario_finds_replicas_that_differ", scenario_diverges),
@@ -85,7 +88,7 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
         ["lab-exec", ..] => ExitCode::from(lab::exec::execute(std::env::args_os().skip(2))),
-        ["node", ..] => run_toy::main(&args[1..]),
+        ["node", ..] => fake_store::main(&args[1..]),
         ["case", name] => {
             runner::die_with_parent();
             let (_, case) = CASES.into_iter().find(|(known, _)| *known == name).expect("a known case");

@@ -8,7 +8,7 @@ use ordeal_harness::lab::corruption::Corruption;
 use ordeal_harness::lab::{LabKind, ProxyLab};
 
 use super::{cluster, cluster_in, wait_until};
-use crate::lab_node::ask;
+use crate::test_node::ask;
 
 fn act(cluster: &Cluster, action: &Action) -> Evidence {
     let evidence = cluster.act(action).unwrap_or_else(|error| panic!("{error}"));
@@ -23,7 +23,7 @@ fn refuses(cluster: &Cluster, action: &Action, reason: &str) {
 }
 
 /// Kill, start, pause and resume work, and each is refused in the wrong state.
-pub fn processes(kind: LabKind) {
+pub fn lifecycle(kind: LabKind) {
     let (cluster, dir) = cluster(kind, 3);
     let node = NodeId(2);
     let address = cluster.address(node).unwrap().to_string();

@@ -16,7 +16,7 @@ use ordeal_harness::plan::{FaultKind, WorkloadKind};
 use ordeal_harness::run::interrupt::Interrupt;
 use ordeal_harness::store::{Event, EventLog, RunDir, Store, Summary, Word, read_events};
 
-use super::run_toy::Bug;
+use super::fake_store::Bug;
 use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
 
 /// The arguments of `ordeal cluster`.

@@ -1,13 +1,13 @@
 //! The test cases, grouped by subject.
 
+pub mod cleanup;
 mod clocks;
-pub mod death;
 mod disks;
-mod faults;
+mod ineffective;
+mod limits;
 mod network;
 mod packets;
-mod sham;
-mod strain;
+mod processes;
 mod tools;
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use ordeal_harness::cluster::{Clock, Cluster, ClusterConfig};
 use ordeal_harness::lab::disk::Disks;
 use ordeal_harness::lab::{self, Lab, LabKind, Link};
 
-use crate::lab_node::TestSystem;
+use crate::test_node::TestSystem;
 
 /// A test case.
 pub struct Case {
@@ -39,16 +39,16 @@ pub fn all() -> Vec<Case> {
     let outside = |name, run| Case { name, lab: Some(LabKind::Kernel), inside: false, run };
     let proxy = |name, run| Case { name, lab: Some(LabKind::Proxy), inside: false, run };
     vec![
-        kernel("kernel_process_faults_are_verified", || faults::processes(LabKind::Kernel)),
-        proxy("proxy_process_faults_are_verified", || faults::processes(LabKind::Proxy)),
+        kernel("kernel_process_faults_are_verified", || processes::lifecycle(LabKind::Kernel)),
+        proxy("proxy_process_faults_are_verified", || processes::lifecycle(LabKind::Proxy)),
         kernel("kernel_only_synced_data_survives_a_power_loss", disks::power),
         kernel("kernel_disk_faults_take_effect_and_clear", disks::faults),
         kernel("kernel_a_held_sync_completes_or_is_lost", disks::held),
-        kernel("kernel_a_crash_is_detected_and_described", || faults::crash(LabKind::Kernel)),
-        proxy("proxy_a_crash_is_detected_and_described", || faults::crash(LabKind::Proxy)),
-        proxy("proxy_a_panic_on_corrupt_files_is_a_crash_but_a_refusal_is_not", faults::damaged),
+        kernel("kernel_a_crash_is_detected_and_described", || processes::crash(LabKind::Kernel)),
+        proxy("proxy_a_crash_is_detected_and_described", || processes::crash(LabKind::Proxy)),
+        proxy("proxy_a_panic_on_corrupt_files_is_a_crash_but_a_refusal_is_not", processes::damaged),
         kernel("kernel_after_a_failed_sync_a_node_may_exit_but_not_panic", disks::late),
-        proxy("proxy_a_node_that_does_not_start_fails_the_cluster", faults::no_start),
+        proxy("proxy_a_node_that_does_not_start_fails_the_cluster", processes::no_start),
         kernel("kernel_every_shape_cuts_its_links", || network::shapes(LabKind::Kernel)),
         proxy("proxy_every_shape_cuts_its_links", || network::shapes(LabKind::Proxy)),
         kernel("kernel_partition_latency", || network::speed(LabKind::Kernel)),
@@ -56,32 +56,32 @@ pub fn all() -> Vec<Case> {
         kernel("kernel_two_networks_are_isolated", network::isolated),
         proxy("proxy_a_cut_stalls_open_connections", network::stalled),
         proxy("proxy_a_dead_target_is_refused", network::refused),
-        kernel("kernel_a_cut_without_effect_is_detected", || sham::cuts_nothing(LabKind::Kernel)),
-        proxy("proxy_a_cut_without_effect_is_detected", || sham::cuts_nothing(LabKind::Proxy)),
-        kernel("kernel_a_cut_of_too_many_links_is_detected", || sham::cuts_all(LabKind::Kernel)),
-        proxy("proxy_a_cut_of_too_many_links_is_detected", || sham::cuts_all(LabKind::Proxy)),
+        kernel("kernel_a_cut_without_effect_is_detected", || ineffective::cuts_nothing(LabKind::Kernel)),
+        proxy("proxy_a_cut_without_effect_is_detected", || ineffective::cuts_nothing(LabKind::Proxy)),
+        kernel("kernel_a_cut_of_too_many_links_is_detected", || ineffective::cuts_all(LabKind::Kernel)),
+        proxy("proxy_a_cut_of_too_many_links_is_detected", || ineffective::cuts_all(LabKind::Proxy)),
         kernel("kernel_packet_impairments_are_verified", packets::verified),
         proxy("proxy_stream_impairments_are_verified", packets::streams),
         kernel("kernel_held_packets_arrive_after_release", packets::held),
         kernel("kernel_packet_queue_overhead", packets::speed),
-        kernel("kernel_an_impairment_without_effect_is_detected", sham::impairs_nothing),
-        kernel("kernel_the_harness_is_in_a_pid_namespace", death::pid_namespace),
-        outside("kernel_killing_the_outer_harness_leaves_nothing", || death::outer(LabKind::Kernel)),
-        outside("kernel_killing_the_inner_harness_leaves_nothing", death::inner),
-        outside("kernel_a_signal_reaches_the_inner_harness", death::forwarded),
-        outside("kernel_pid_1_handles_signals_from_the_start", death::init_handles_signals),
+        kernel("kernel_an_impairment_without_effect_is_detected", ineffective::impairs_nothing),
+        kernel("kernel_the_harness_is_in_a_pid_namespace", cleanup::pid_namespace),
+        outside("kernel_killing_the_outer_harness_leaves_nothing", || cleanup::outer(LabKind::Kernel)),
+        outside("kernel_killing_the_inner_harness_leaves_nothing", cleanup::inner),
+        outside("kernel_a_signal_reaches_the_inner_harness", cleanup::forwarded),
+        outside("kernel_pid_1_handles_signals_from_the_start", cleanup::init_handles_signals),
         kernel("kernel_clock_faults_take_effect_and_clear", || clocks::each_fault(LabKind::Kernel)),
         proxy("proxy_clock_faults_take_effect_and_clear", || clocks::each_fault(LabKind::Proxy)),
-        kernel("kernel_a_node_is_cpu_throttled", || strain::cpu(LabKind::Kernel)),
-        proxy("proxy_a_node_is_cpu_throttled", || strain::cpu(LabKind::Proxy)),
-        proxy("proxy_a_node_runs_out_of_descriptors", strain::files),
-        proxy("proxy_a_node_runs_out_of_memory", strain::memory),
+        kernel("kernel_a_node_is_cpu_throttled", || limits::cpu(LabKind::Kernel)),
+        proxy("proxy_a_node_is_cpu_throttled", || limits::cpu(LabKind::Proxy)),
+        proxy("proxy_a_node_runs_out_of_descriptors", limits::files),
+        proxy("proxy_a_node_runs_out_of_memory", limits::memory),
         proxy("proxy_clock_faults_need_replacement_clocks", clocks::refused),
-        proxy("proxy_killing_the_harness_leaves_nothing", || death::outer(LabKind::Proxy)),
+        proxy("proxy_killing_the_harness_leaves_nothing", || cleanup::outer(LabKind::Proxy)),
         kernel("kernel_a_missing_program_is_named_with_the_command_that_installs_it", tools::missing),
         kernel("kernel_a_firewall_without_effect_is_refused", tools::without_effect),
         proxy("doctor_matches_the_probes", tools::doctor_matches_the_probes),
-        outside("the_kernel_backend_is_refused_outside_the_sandbox", death::refuses_the_host),
+        outside("the_kernel_backend_is_refused_outside_the_sandbox", cleanup::refuses_the_host),
     ]
 }
 

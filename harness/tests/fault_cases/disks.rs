@@ -10,7 +10,7 @@ use ordeal_harness::lab::{self, LabKind};
 use ordeal_harness::latch::Latch;
 
 use super::{cluster_on, nodes, wait_until};
-use crate::lab_node::ask;
+use crate::test_node::ask;
 
 /// Three nodes on disks of ours; `None`, and it says why, where there can be none.
 fn three_nodes() -> Option<(Cluster, tempfile::TempDir)> {

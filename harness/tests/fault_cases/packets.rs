@@ -13,7 +13,7 @@ use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
 use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
 
 use super::{cluster, link, nodes, set, wait_until};
-use crate::lab_node::ask;
+use crate::test_node::ask;
 
 fn treat(links: &BTreeSet<Link>, text: &str) -> Action {
     let treatment: Impairment = text.parse().expect("a valid impairment");

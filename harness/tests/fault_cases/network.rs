@@ -9,7 +9,7 @@ use ordeal_harness::cluster::{Action, Cluster};
 use ordeal_harness::lab::{self, Lab, LabKind, Link, PATIENCE, ProxyLab, Shape, all_links};
 
 use super::{cluster, link, nodes, set, wait_until};
-use crate::lab_node::{ask, ask_on};
+use crate::test_node::{ask, ask_on};
 
 /// Returns the links over which a node can connect to its peer and get a reply.
 fn reachable(cluster: &Cluster) -> BTreeSet<Link> {

@@ -8,7 +8,7 @@ use ordeal_harness::lab::LabKind;
 use ordeal_harness::lab::limits::ResourceLimit;
 
 use super::{cluster, wait_until};
-use crate::lab_node::ask;
+use crate::test_node::ask;
 
 /// A throttled node still replies, is visibly stopped at times, and can be paused, killed and restarted.
 pub fn cpu(kind: LabKind) {

@@ -10,7 +10,7 @@ use ordeal_harness::lab::disk::Disks;
 use ordeal_harness::lab::{LabKind, ProxyLab};
 
 use super::{clock, cluster, nodes, wait_until};
-use crate::lab_node::{TestSystem, ask};
+use crate::test_node::{TestSystem, ask};
 
 /// The tolerance for a slow reply on a busy machine, in milliseconds.
 const LATE_MS: i64 = 1_500;
