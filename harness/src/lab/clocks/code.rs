@@ -3,7 +3,7 @@
 //! ```text
 //!   read(clock):  retry: read the page's generation; wait while it is odd
 //!                        raw = the kernel's clock_gettime(clock), in nanoseconds
-//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, in every other half-period)
+//!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, while strobing)
 //!                        seen = max(seen, raw + least); retry if the generation has changed
 //! ```
 //!

@@ -1,11 +1,12 @@
 //! Installs the replacement clocks in a program before its first instruction.
 //!
 //! The program stops after `execve` because of `PTRACE_TRACEME`. The harness makes it perform a few system
-//! calls and one clock reading by setting its registers, then restores them and detaches.
+//! calls and clock readings by setting its registers, then restores them and detaches.
 
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use nix::libc::{self, user_regs_struct};
@@ -14,16 +15,13 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use object::{Object, ObjectSymbol};
 
-use super::code::{Addresses, assemble};
 use super::page::PAGE_BYTES;
+use super::vdso::{self, Patched};
 use super::{ClockFault, Page};
 
-/// `jmp [rip]`, followed by the target address.
-const JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
-/// `jmp rel32`.
-const NEAR_JUMP: u8 = 0xe9;
+/// The jump that tests the replacement clocks.
+const HOUR_MS: i64 = 3_600_000;
 
 /// Waits for a traced child of this thread to call `execve`, installs and tests the clocks of `page`, and
 /// detaches. A child that exits first is left for the caller to reap.
@@ -39,17 +37,11 @@ pub fn install(child: Pid, page: &Page) -> anyhow::Result<()> {
     wait_for_trap(child)?;
     let program = Program::new(child)?;
     let clocks = program.map_clocks(page)?;
-    // Only the replacement clock can be an hour ahead.
-    let fault = ClockFault::Jump { ms: 3_600_000 };
-    page.set(Some(fault))?;
+    // Only the replacement clocks can be an hour ahead.
+    page.set(Some(ClockFault::Jump { ms: HOUR_MS }))?;
     page.request(ClockId::CLOCK_REALTIME)?;
-    program.read_clock_once(&clocks)?;
-    let reading = page.answer(ClockId::CLOCK_REALTIME)?.context("it bypassed the replacement clock")?;
-    ensure!(
-        reading.ahead_ms() == 3_600_000,
-        "it read a time {} ms ahead instead of an hour",
-        reading.ahead_ms()
-    );
+    program.check_clocks(&clocks)?;
+    page.answer(ClockId::CLOCK_REALTIME)?.context("it did not report a clock reading")?;
     page.set(None)?;
     ptrace::setregs(child, program.entry).context("restore its registers")?;
     ptrace::detach(child, None).context("detach from it")
@@ -79,14 +71,6 @@ struct Program {
     syscall: u64,
 }
 
-/// Addresses in the installed code.
-struct Clocks {
-    /// The replacement `clock_gettime`.
-    clock_gettime: u64,
-    /// A breakpoint instruction.
-    trap: u64,
-}
-
 impl Program {
     fn new(pid: Pid) -> anyhow::Result<Program> {
         let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"));
@@ -107,11 +91,11 @@ impl Program {
     }
 
     /// Maps the patched vDSO copy, the code and the page.
-    fn map_clocks(&self, page: &Page) -> anyhow::Result<Clocks> {
+    fn map_clocks(&self, page: &Page) -> anyhow::Result<Patched> {
         let size = self.image.len() as u64;
         let anonymous = [libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1];
         let base = self.map(0, size + 2 * PAGE_BYTES, libc::PROT_READ | libc::PROT_WRITE, anonymous)?;
-        let (code_at, page_at) = (base + size, base + size + PAGE_BYTES);
+        let page_at = base + size + PAGE_BYTES;
         let file = self.open(page, base)?;
         self.map(
             page_at,
@@ -121,40 +105,12 @@ impl Program {
         )?;
         self.call(libc::SYS_close, [word(file), 0, 0, 0, 0, 0])?;
 
-        let vdso = object::File::parse(&*self.image).context("read its vDSO as ELF")?;
-        let functions = vdso.dynamic_symbols().filter(|symbol| symbol.kind() == object::SymbolKind::Text);
-        let functions: Vec<(&str, u64, u64)> = functions
-            .filter_map(|symbol| Some((symbol.name().ok()?, symbol.address(), symbol.size())))
-            .collect();
-        let own = |wanted: &str| {
-            let found = functions.iter().find(|(name, ..)| *name == wanted);
-            found.map(|(_, at, _)| self.vdso + at).with_context(|| format!("its vDSO has no {wanted}"))
-        };
-        let code = assemble(Addresses {
-            code: code_at,
-            page: page_at,
-            clock_gettime: own("__vdso_clock_gettime")?,
-            gettimeofday: own("__vdso_gettimeofday")?,
-        })?;
-        let mut image = self.image.clone();
-        image.extend(&code.bytes);
-        for &(name, at, size) in &functions {
-            let target = match name.trim_start_matches("__vdso_") {
-                "clock_gettime" => code.clock_gettime,
-                "gettimeofday" => code.gettimeofday,
-                "time" => code.time,
-                _ => self.vdso + at,
-            };
-            redirect(&mut image, at, size, target).with_context(|| format!("vDSO function {name}"))?;
-        }
-        ensure!(image.len() as u64 <= size + PAGE_BYTES, "the vDSO has too many functions");
-        self.write(base, &image)?;
+        let patched = vdso::patch(&self.image, self.vdso, base, page_at)?;
+        self.write(base, &patched.bytes)?;
         let executable = word(libc::PROT_READ | libc::PROT_EXEC);
         self.call(libc::SYS_mprotect, [base, size + PAGE_BYTES, executable, 0, 0, 0])?;
         self.write(self.auxv_entry_at, &base.to_le_bytes())?;
-        let clock_gettime = functions.iter().find(|(name, ..)| *name == "__vdso_clock_gettime");
-        let (_, at, _) = clock_gettime.context("found before")?;
-        Ok(Clocks { clock_gettime: base + at, trap: code.trap })
+        Ok(patched)
     }
 
     /// Returns the program's descriptor of `page`: an inherited one, or else one opened via memory at
@@ -172,30 +128,30 @@ impl Program {
         Ok(file.context("open the clock page")?.try_into()?)
     }
 
-    /// Makes the program call `clock_gettime`.
-    fn read_clock_once(&self, clocks: &Clocks) -> anyhow::Result<()> {
-        // Aligned before the return address is pushed.
+    /// Makes the program call each time function, and checks that the results are an hour ahead.
+    fn check_clocks(&self, clocks: &Patched) -> anyhow::Result<()> {
+        // Aligned before the return address is pushed. Each function stores its seconds here.
         let stack = (self.entry.rsp - 4096) & !15;
-        self.write(stack - 8, &clocks.trap.to_le_bytes())?;
-        let monotonic = ClockId::CLOCK_MONOTONIC.as_raw();
-        let registers = user_regs_struct {
-            rip: clocks.clock_gettime,
-            rsp: stack - 8,
-            rdi: word(monotonic),
-            rsi: stack,
-            orig_rax: u64::MAX,
-            ..self.entry
-        };
-        ptrace::setregs(self.pid, registers).context("set its registers")?;
-        ptrace::cont(self.pid, None).context("make it read its clock")?;
-        wait_for_trap(self.pid)?;
-        let after = ptrace::getregs(self.pid).context("read its registers")?;
-        ensure!(
-            after.rip == clocks.trap + 1,
-            "its clock call returned to the wrong address {:#x}",
-            after.rip
-        );
-        ensure!(after.rax == 0, "its clock call failed: {:#x}", after.rax);
+        for (name, rip, rdi, rsi) in [
+            ("clock_gettime", clocks.clock_gettime, word(ClockId::CLOCK_REALTIME.as_raw()), stack),
+            ("gettimeofday", clocks.gettimeofday, stack, 0),
+            ("time", clocks.time, stack, 0),
+        ] {
+            self.write(stack - 8, [clocks.trap, 0].map(u64::to_le_bytes).as_flattened())?;
+            let registers =
+                user_regs_struct { rip, rsp: stack - 8, rdi, rsi, orig_rax: u64::MAX, ..self.entry };
+            let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs().cast_signed();
+            ptrace::setregs(self.pid, registers).context("set its registers")?;
+            ptrace::cont(self.pid, None).with_context(|| format!("make it call {name}"))?;
+            wait_for_trap(self.pid)?;
+            let after = ptrace::getregs(self.pid).context("read its registers")?;
+            ensure!(after.rip == clocks.trap + 1, "its {name} returned to {:#x}", after.rip);
+            let mut seconds = [0; 8];
+            self.memory.read_exact_at(&mut seconds, stack).context("read its stack")?;
+            let ahead_ms = (i64::from_le_bytes(seconds) - now) * 1_000;
+            // The margin allows for a step of the machine's own clock.
+            ensure!(ahead_ms > HOUR_MS / 2, "its {name} is {ahead_ms} ms ahead instead of an hour");
+        }
         Ok(())
     }
 
@@ -228,18 +184,6 @@ impl Program {
     }
 }
 
-/// Makes the function of `size` bytes at offset `at` jump to the address `target`. On some kernels a function
-/// is only a five-byte jump, so it gets a near jump to a trampoline that is appended to `image`.
-fn redirect(image: &mut Vec<u8>, at: u64, size: u64, target: u64) -> anyhow::Result<()> {
-    ensure!(size >= 5, "{size} bytes are too short for a jump");
-    let at = usize::try_from(at)?;
-    let distance = image.len().checked_sub(at + 5).context("it lies outside the vDSO")?;
-    image[at] = NEAR_JUMP;
-    image[at + 1..at + 5].copy_from_slice(&i32::try_from(distance)?.to_le_bytes());
-    image.extend(JUMP.into_iter().chain(target.to_le_bytes()));
-    Ok(())
-}
-
 /// Sign-extends a number to a register.
 fn word(number: i32) -> u64 {
     i64::from(number).cast_unsigned()
@@ -265,20 +209,5 @@ fn find_vdso(memory: &File, stack: u64) -> anyhow::Result<(u64, u64)> {
             (libc::AT_SYSINFO_EHDR, vdso) => return Ok((at - 8, vdso)),
             _ => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_five_byte_function_is_redirected_and_a_shorter_one_is_refused() {
-        let mut image = vec![0x90; 8];
-        redirect(&mut image, 1, 5, 0x1122).unwrap();
-        assert_eq!(image[..8], [0x90, NEAR_JUMP, 2, 0, 0, 0, 0x90, 0x90]);
-        assert_eq!(image[8..], [&JUMP[..], &0x1122_u64.to_le_bytes()].concat());
-        assert!(redirect(&mut image, 6, 2, 0).is_err());
-        assert!(redirect(&mut image, 4096, 5, 0).is_err());
     }
 }

@@ -24,6 +24,8 @@ mod start;
 mod code;
 #[cfg(target_arch = "x86_64")]
 mod install;
+#[cfg(target_arch = "x86_64")]
+mod vdso;
 
 pub use fault::ClockFault;
 pub use function::ClockFunction;

@@ -2,11 +2,11 @@
 
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use nix::unistd::Pid;
 
 use super::{Page, install};
-use crate::lab::sandbox::exec::this_program;
+use crate::lab::sandbox::exec::{Launch, stdout_or_error};
 
 /// Spawns a traced `lab-exec` command and installs `clocks` in its program. The program may die with the
 /// calling thread.
@@ -23,18 +23,17 @@ pub fn spawn(command: &mut Command, clocks: &Page) -> anyhow::Result<Child> {
     Ok(child)
 }
 
-/// Returns why clock faults are unavailable, if they are. Tries them on a trivial program.
+/// Returns why clock faults are unavailable, if they are. Starts a trivial program exactly as a node
+/// is started, which includes a test of each replacement clock.
 #[must_use]
 pub fn refused() -> Option<String> {
     attempt().err().map(|error| format!("{error:#}"))
 }
 
 fn attempt() -> anyhow::Result<()> {
-    let mut command = this_program();
-    command.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
-    command.args(["--traced", "--", "true"]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let status = spawn(&mut command, &Page::new()?)?.wait().context("wait for a program")?;
-    ensure!(status.success(), "a program with replacement clocks exited with {status}");
-    Ok(())
+    let page = Page::new()?;
+    let mut command = Launch { clocks: Some(page.path()), ..Launch::default() }.wrap(&Command::new("true"));
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let output = spawn(&mut command, &page)?.wait_with_output().context("wait for the test program")?;
+    stdout_or_error(output).map(drop)
 }

@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Child, Command, ExitCode, Output, Stdio};
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
@@ -130,9 +130,15 @@ pub(in crate::lab) fn output(words: impl IntoIterator<Item = OsString>) -> anyho
 
 /// Runs a `lab-exec` command and returns its stdout, or its error message.
 pub(in crate::lab) fn stdout_of(command: &mut Command) -> anyhow::Result<Vec<u8>> {
-    let output = command.stdin(Stdio::null()).output().context("start lab-exec")?;
+    stdout_or_error(command.stdin(Stdio::null()).output().context("start lab-exec")?)
+}
+
+/// Returns the stdout of a finished `lab-exec` command, or its error message.
+pub(in crate::lab) fn stdout_or_error(output: Output) -> anyhow::Result<Vec<u8>> {
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}", stderr.trim().trim_start_matches("ordeal lab-exec: "));
+    let message = stderr.trim().trim_start_matches("ordeal lab-exec: ");
+    ensure!(output.status.success() || !message.is_empty(), "a child process failed with {}", output.status);
+    ensure!(output.status.success(), "{message}");
     Ok(output.stdout)
 }
 
@@ -281,7 +287,7 @@ impl Options {
         }
         let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
         if self.traced || clocks.is_some() {
-            ptrace::traceme().context("be traced by the parent")?;
+            ptrace::traceme().context("enable tracing with ptrace")?;
         }
         let error = Command::new(program).args(arguments).exec();
         Err(error).with_context(|| format!("start {}", program.display()))
