@@ -25,6 +25,8 @@ use crate::system::{ExternalSystem, System};
 const DISK_BYTES_MIN: u64 = 256 << 20;
 /// About twice what five nodes and a few hundred clients need with the proxy backend.
 const OPEN_FILES_MIN: u64 = 1024;
+/// The name of the NFQUEUE check, which is part of the JSON output.
+const PACKETS_CHECK: &str = "treat packets";
 
 /// Flags of `ordeal doctor`.
 #[derive(Debug, Args)]
@@ -122,12 +124,12 @@ pub fn doctor() -> Report {
     ];
     checks.extend(namespaces());
     checks.push(check("clocks", State::Missing, clocks()));
-    checks.push(check("fuse", State::Missing, fuse()));
-    let can_run = checks.iter().all(|check| check.state != State::Broken);
     let (net, why) = match choose(NetChoice::Auto) {
         Ok(choice) => (choice.kind, choice.why),
         Err(error) => (LabKind::Proxy, format!("{error:#}")),
     };
+    checks.push(check("fuse", State::Missing, fuse(net)));
+    let can_run = checks.iter().all(|check| check.state != State::Broken);
     Report { version: 1, checks, net, why, can_run }
 }
 
@@ -233,7 +235,13 @@ fn namespaces() -> Vec<Check> {
         Ok(trial) => (trial, Ok("user, network, mount and pid namespaces with a fresh /proc")),
         Err(refused) => match Trial::in_child(false) {
             Ok(trial) => (trial, Err(refused)),
-            Err(_) => return vec![check(what, State::Missing, Err(with_sysctl_hint(refused)))],
+            Err(_) => {
+                let packets = anyhow::anyhow!("needs namespaces; runs leave `packets` out of their faults");
+                return vec![
+                    check(what, State::Missing, Err(with_sysctl_hint(refused))),
+                    check(PACKETS_CHECK, State::Missing, Err(packets)),
+                ];
+            }
         },
     };
     let root = if nix::unistd::geteuid().is_root() { "as root" } else { "without root" };
@@ -253,11 +261,13 @@ fn namespaces() -> Vec<Check> {
         checks.push(check(&step.what, State::Missing, found));
     }
     let packets = match trial.untreated {
-        None if !is_complete => Err(anyhow::anyhow!("not tried, because an earlier step failed")),
+        None if !is_complete => {
+            Err(anyhow::anyhow!("an earlier step failed; runs leave `packets` out of their faults"))
+        }
         None => Ok("NFQUEUE has an effect: `--faults packets`".to_owned()),
         Some(why) => Err(anyhow::anyhow!("{why}; runs leave `packets` out of their faults")),
     };
-    checks.push(check("treat packets", State::Missing, packets));
+    checks.push(check(PACKETS_CHECK, State::Missing, packets));
     checks
 }
 
@@ -294,12 +304,14 @@ fn tracing_hint() -> &'static str {
     if scope.trim() >= "2" { "\nhint: as root: sysctl -w kernel.yama.ptrace_scope=1" } else { "" }
 }
 
-fn fuse() -> anyhow::Result<String> {
-    if let Some(why) = crate::lab::disk::refused(LabKind::Kernel) {
-        anyhow::bail!(
-            "{why}; runs leave out `power` and `disk`\n\
-             hint: apt install fuse3, or start the container with --device /dev/fuse"
-        );
+/// Checks that runs with this backend can mount simulated disks.
+fn fuse(net: LabKind) -> anyhow::Result<String> {
+    if let Some(why) = crate::lab::disk::refused(net) {
+        let hint = match net {
+            LabKind::Kernel => "apt install fuse3, or start the container with --device /dev/fuse",
+            LabKind::Proxy => "they need the kernel backend; see the checks above",
+        };
+        anyhow::bail!("{why}; runs leave out `power` and `disk`\nhint: {hint}");
     }
     Ok("a file system was mounted: `--faults power,disk`".to_owned())
 }
