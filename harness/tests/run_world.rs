@@ -164,7 +164,10 @@ fn refuses_changes() {
     config.settings.faults.push(FaultKind::Members);
     let fake = Arc::new(FakeStore::new(Bug::None));
     let error = execute_in(&config, proxy(), fake).expect_err("it is refused").to_string();
-    assert!(error.contains("fault `members` cannot be had: toy") && error.contains("hint:"), "{error}");
+    assert!(
+        error.contains("`members`") && error.contains("fake store") && error.contains("hint:"),
+        "{error}"
+    );
 }
 
 fn healthy(workload: WorkloadKind) {

@@ -1,6 +1,8 @@
 //! Power loss on real nodes: synced data survives, and the loss of unsynced data is detected.
 
-use super::{Done, done, ordeal};
+use std::process::Command;
+
+use super::{Done, ORDEAL, done, json, ordeal};
 
 fn run(faults: &str, seed: &str, more: &[&str]) -> Done {
     let dir = tempfile::tempdir().expect("a directory");
@@ -26,6 +28,28 @@ fn unsynced_writes_are_lost_by_a_power_loss_but_not_by_a_kill() {
     let found = run("power", "1", &never).exits(10);
     assert!(found.stdout.contains("verified: power"), "{}", found.stdout);
     run("kill", "1", &never).exits(0);
+}
+
+/// With /dev/null in its place, the FUSE device can be opened but not mounted.
+#[test]
+fn disk_faults_are_left_out_if_fuse_cannot_be_mounted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let without_fuse = |args: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(["-r", "-m", "sh", "-c", "mount --bind /dev/null /dev/fuse && exec \"$@\"", "sh"]);
+        command.args(args).current_dir(dir.path());
+        command
+    };
+    if !without_fuse(&["true"]).status().is_ok_and(|status| status.success()) {
+        return println!("skipped: hiding /dev/fuse needs that device and user namespaces");
+    }
+    let report = json(&done(&mut without_fuse(&[ORDEAL, "doctor", "--json"])).exits(0).stdout);
+    let fuse = report["checks"].as_array().expect("checks").iter().find(|check| check["what"] == "fuse");
+    assert_eq!(fuse.expect("a FUSE check")["state"], "missing", "{report}");
+    let plan = json(&done(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--json"])).exits(0).stdout);
+    let kinds = plan["settings"]["faults"].as_array().expect("fault kinds");
+    assert!(kinds.contains(&"kill".into()) && !kinds.contains(&"power".into()), "{kinds:?}");
+    done(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--faults", "power"])).exits(2).explains("power");
 }
 
 #[test]

@@ -177,7 +177,9 @@ fn episodes_reach_their_situations_and_are_stored_for_replay() {
 #[test]
 fn doctor_reports_the_network_backend() {
     let result = done(&mut ordeal(["doctor"])).exits(0);
-    assert!(result.stdout.contains("iptables"), "{}", result.stdout);
+    let verdict = result.stdout.lines().last().unwrap_or_default();
+    let is_kernel = verdict.contains("with the kernel backend") && verdict.contains("iptables");
+    assert!(is_kernel || verdict.contains("with the proxy backend"), "{}", result.stdout);
 }
 
 /// One run meets a generous requirement and breaks an impossible one: a success on every shard each

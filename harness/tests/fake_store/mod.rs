@@ -140,7 +140,7 @@ impl FakeStore {
 
 impl System for FakeStore {
     fn name(&self) -> String {
-        format!("toy ({:?})", self.bug)
+        format!("fake store ({:?})", self.bug)
     }
 
     fn command(&self, place: &Place) -> Command {

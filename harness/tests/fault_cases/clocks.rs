@@ -1,15 +1,21 @@
 //! Clock faults, checked against the time that the node itself reports.
 
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
+use object::{Object, ObjectSection};
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster, ClusterConfig};
-use ordeal_harness::lab::clocks::ClockFault;
+use ordeal_harness::lab::clocks::{self, ClockFault, Page};
 use ordeal_harness::lab::disk::Disks;
 use ordeal_harness::lab::{LabKind, ProxyLab};
 
-use super::{clock, cluster, nodes, wait_until};
+use super::{clock, cluster, nodes, skip_if, wait_until};
 use crate::test_node::{TestSystem, ask};
 
 /// The tolerance for a slow reply on a busy machine, in milliseconds.
@@ -31,6 +37,7 @@ fn near(found: i64, expected: i64) -> bool {
 
 /// Injects and clears each kind of clock fault on n2. The clocks of n1 stay correct.
 pub fn each_fault(kind: LabKind) {
+    skip_if(clocks::refused());
     let (cluster, _dir) = cluster(kind, 2);
     let (healthy, faulty) = (NodeId(1), NodeId(2));
     let act = |action: &Action| cluster.act(action).unwrap_or_else(|error| panic!("{error}")).proof;
@@ -81,6 +88,61 @@ pub fn each_fault(kind: LabKind) {
     assert!(near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     assert!(node_clocks(&cluster, faulty).1 < 60_000, "{:?}", node_clocks(&cluster, faulty));
     assert_eq!(cluster.crashed(), [], "no clock went backwards");
+}
+
+/// Clock faults work in a process whose vDSO exports only five-byte jumps, as on some Ubuntu kernels.
+///
+/// This case does not rely on the probe, so it fails if a bug makes clock faults unavailable.
+pub fn five_byte_jumps() {
+    skip_if((!cfg!(target_arch = "x86_64")).then(|| "clock faults need x86-64".to_owned()));
+    let mut command = Command::new("/proc/self/exe");
+    command.args(["lab-exec", "--traced", "--die-with-parent", &std::process::id().to_string(), "--"]);
+    command.args(["/proc/self/exe", "node", "n1", "127.0.0.1:0", "/nonexistent"]).stdout(Stdio::null());
+    let mut node = command.spawn().unwrap();
+    let pid = Pid::from_raw(node.id().cast_signed());
+    let status = waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT);
+    skip_if(matches!(status, Ok(WaitStatus::Exited(..))).then(|| "ptrace is not permitted".to_owned()));
+    skip_if(export_jumps(pid).err().map(|error| format!("the vDSO cannot be rewritten: {error}")));
+
+    let page = Page::new().unwrap();
+    clocks::install(pid, &page).unwrap();
+    let fault = Some(ClockFault::Jump { ms: -86_400_000 });
+    page.set(fault).unwrap();
+    page.prove(fault, Duration::from_secs(10)).unwrap();
+    node.kill().unwrap();
+    node.wait().unwrap();
+}
+
+/// Rewrites the vDSO of a stopped process, so that each exported function is a jump to the original one.
+fn export_jumps(pid: Pid) -> anyhow::Result<()> {
+    const SYMBOL_BYTES: usize = 24;
+    const STT_FUNC: u8 = 2;
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
+    let Some(line) = maps.lines().find(|line| line.ends_with("[vdso]")) else {
+        anyhow::bail!("there is none")
+    };
+    let mut bounds = line.split([' ', '-']).map(|text| u64::from_str_radix(text, 16).unwrap());
+    let (start, end) = (bounds.next().unwrap(), bounds.next().unwrap());
+    let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
+    let mut image = vec![0; usize::try_from(end - start)?];
+    memory.read_exact_at(&mut image, start)?;
+    let elf = object::File::parse(&*image).unwrap();
+    let table = elf.section_by_name(".dynsym").unwrap();
+    let mut symbols = table.data().unwrap().to_vec();
+    // The jumps are packed into the padding at the end of the image.
+    let mut jump_at = end - start;
+    for symbol in symbols.as_chunks_mut::<SYMBOL_BYTES>().0.iter_mut().filter(|it| it[4] & 0xf == STT_FUNC) {
+        let function = i64::from_le_bytes(symbol[8..16].try_into()?);
+        let distance = i32::try_from(function - jump_at.cast_signed())?;
+        jump_at -= 5;
+        anyhow::ensure!(
+            image[usize::try_from(jump_at)?..].iter().all(|&byte| byte == 0),
+            "it has no padding"
+        );
+        memory.write_all_at(&[&[0xe9][..], &distance.to_le_bytes()].concat(), start + jump_at)?;
+        symbol[8..].copy_from_slice([jump_at, 5].map(u64::to_le_bytes).as_flattened());
+    }
+    Ok(memory.write_all_at(&symbols, start + table.address())?)
 }
 
 /// A cluster that was started without replacement clocks refuses clock faults.

@@ -9,19 +9,16 @@ use ordeal_harness::lab::disk::{self, DiskFault, Disks, Loss};
 use ordeal_harness::lab::{self, LabKind};
 use ordeal_harness::latch::Latch;
 
-use super::{cluster_on, nodes, wait_until};
+use super::{cluster_on, nodes, skip_if, wait_until};
 use crate::test_node::ask;
 
-/// Three nodes on disks of ours; `None`, and it says why, where there can be none.
-fn three_nodes() -> Option<(Cluster, tempfile::TempDir)> {
-    if let Some(why) = disk::refused(LabKind::Kernel) {
-        println!("skipped: {why}");
-        return None;
-    }
+/// Starts three nodes on simulated disks, or skips the case.
+fn three_nodes() -> (Cluster, tempfile::TempDir) {
+    skip_if(disk::refused(LabKind::Kernel));
     let dir = tempfile::tempdir().expect("a directory for the cluster");
     let lab = lab::open(LabKind::Kernel, &nodes(3)).expect("the network opens");
     let cluster = cluster_on(Disks::Forgetting, lab, nodes(3), dir.path()).expect("the cluster starts");
-    Some((cluster, dir))
+    (cluster, dir)
 }
 
 fn request(cluster: &Cluster, node: NodeId, line: &str) -> Option<String> {
@@ -35,7 +32,7 @@ fn has_word(cluster: &Cluster, node: NodeId, word: &str) -> bool {
 /// Synced data survives a power loss, and unsynced data survives only a kill. Afterwards the disk is saved as
 /// plain files.
 pub fn power() {
-    let Some((cluster, dir)) = three_nodes() else { return };
+    let (cluster, dir) = three_nodes();
     let act = |action: Action| cluster.act(&action).unwrap_or_else(|error| panic!("{error}")).proof;
     for node in nodes(3) {
         assert_eq!(request(&cluster, node, "sync durable").as_deref(), Some("kept"));
@@ -62,7 +59,7 @@ pub fn power() {
 
 /// Each disk fault takes effect and can be cleared. Sync errors miss a node that never syncs.
 pub fn faults() {
-    let Some((cluster, _dir)) = three_nodes() else { return };
+    let (cluster, _dir) = three_nodes();
     let node = NodeId(1);
     let act = |action: Action| cluster.act(&action).unwrap_or_else(|error| panic!("{error}")).proof;
     let inject = |trouble| act(Action::SpoilDisk { node, trouble });
@@ -96,7 +93,7 @@ pub fn faults() {
 /// A node that survives a failed sync may notice it later and exit cleanly; it is then restarted. A panic
 /// still counts as a crash.
 pub fn late() {
-    let Some((cluster, _dir)) = three_nodes() else { return };
+    let (cluster, _dir) = three_nodes();
     let (cluster, node) = (Arc::new(cluster), NodeId(1));
     let fail_a_sync = || {
         let stop = Arc::new(Latch::new());
@@ -130,7 +127,7 @@ pub fn late() {
 /// A held sync completes when it is released, including before a fault that could not be verified otherwise.
 /// If the node is killed first, the sync never happens and a power loss discards the word.
 pub fn held() {
-    let Some((cluster, _dir)) = three_nodes() else { return };
+    let (cluster, _dir) = three_nodes();
     let (cluster, node) = (Arc::new(cluster), NodeId(1));
     let sync = |word: &'static str| {
         let cluster = Arc::clone(&cluster);

@@ -76,6 +76,7 @@ pub fn all() -> Vec<Case> {
         proxy("proxy_a_node_is_cpu_throttled", || limits::cpu(LabKind::Proxy)),
         proxy("proxy_a_node_runs_out_of_descriptors", limits::files),
         proxy("proxy_a_node_runs_out_of_memory", limits::memory),
+        proxy("clock_faults_work_on_a_vdso_of_five_byte_jumps", clocks::five_byte_jumps),
         proxy("proxy_clock_faults_need_replacement_clocks", clocks::refused),
         proxy("proxy_killing_the_harness_leaves_nothing", || cleanup::outer(LabKind::Proxy)),
         kernel("kernel_a_missing_program_is_named_with_the_command_that_installs_it", tools::missing),
@@ -83,6 +84,14 @@ pub fn all() -> Vec<Case> {
         proxy("doctor_matches_the_probes", tools::doctor_matches_the_probes),
         outside("the_kernel_backend_is_refused_outside_the_sandbox", cleanup::refuses_the_host),
     ]
+}
+
+/// Skips the case if there is a `reason` why this machine cannot run it.
+fn skip_if(reason: Option<String>) {
+    if let Some(reason) = reason {
+        println!("{reason}");
+        std::process::exit(crate::runner::SKIPPED.into());
+    }
 }
 
 /// `n1` to `n{count}`.
@@ -110,7 +119,7 @@ fn cluster_on(disks: Disks, lab: Arc<dyn Lab>, nodes: Vec<NodeId>, dir: &Path) -
         dir: dir.to_owned(),
         ready_timeout: Duration::from_secs(10),
         disks,
-        clocks: true,
+        clocks: lab::clocks::refused().is_none(),
     };
     Cluster::start(config, lab, Arc::new(TestSystem), clock())
 }

@@ -10,10 +10,14 @@ use nix::sched::{CloneFlags, setns};
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster};
 use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
-use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
+use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, NetChoice, all_links};
 
-use super::{cluster, link, nodes, set, wait_until};
+use super::{cluster, link, nodes, set, skip_if, wait_until};
 use crate::test_node::ask;
+
+fn require_nfqueue() {
+    skip_if(lab::choose(NetChoice::Kernel).expect("the outer harness has chosen").untreated);
+}
 
 fn treat(links: &BTreeSet<Link>, text: &str) -> Action {
     let treatment: Impairment = text.parse().expect("a valid impairment");
@@ -29,6 +33,7 @@ fn dial_time(cluster: &Cluster, from: u32, to: u32) -> Option<Duration> {
 
 /// Each impairment takes effect and ends, even on a link that is also cut.
 pub fn verified() {
+    require_nfqueue();
     let (cluster, dir) = cluster(LabKind::Kernel, 3);
     cluster.lab().keep(&Keep { dir: dir.path().to_owned(), origin: Instant::now(), pcap: true }).unwrap();
     let (one, all) = (set(&[link(1, 2)]), all_links(cluster.nodes()));
@@ -92,6 +97,7 @@ pub fn streams() {
 
 /// Held packets arrive in order when the impairment ends.
 pub fn held() {
+    require_nfqueue();
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
     two.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
@@ -139,6 +145,7 @@ fn round_trips(one: &UdpSocket, two: &UdpSocket, count: usize) -> Vec<Duration> 
 
 /// Measures the overhead of NFQUEUE. The bounds allow for a busy machine; the typical figures are printed.
 pub fn speed() {
+    require_nfqueue();
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
     let links = set(&[link(1, 2)]);

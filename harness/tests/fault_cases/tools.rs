@@ -52,5 +52,7 @@ pub fn doctor_matches_the_probes() {
     assert_eq!(kernel, works("cut and heal a link"), "{text}");
     assert!(works("loopback"), "{text}");
     assert!(works("child"), "{text}");
-    assert_eq!(works("clocks"), cfg!(target_arch = "x86_64"), "{text}");
+    assert_eq!(works("clocks"), lab::clocks::refused().is_none(), "{text}");
+    assert_eq!(works("fuse"), lab::disk::refused(report.net).is_none(), "{text}");
+    assert_eq!(works("treat packets"), lab::choose(NetChoice::Auto).unwrap().untreated.is_none(), "{text}");
 }
