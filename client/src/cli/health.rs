@@ -16,7 +16,7 @@ Exit codes: 0 healthy, 1 a shard is unavailable or its leader has an alarm, 2 us
 
 const HINT: &str = "`ordeal kv status` with the same endpoints shows each node";
 
-pub(super) fn health(client: &mut Client, printer: &mut Printer<'_>) -> Exit {
+pub(crate) fn health(client: &mut Client, printer: &mut Printer<'_>) -> Exit {
     let health = match client.health() {
         Ok(health) => health,
         Err(error) => return printer.not_done("health", &error.to_string(), HINT),

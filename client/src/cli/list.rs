@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::Exit;
-use super::outcome::{Printer, bytes_into, line};
+use super::outcome::{Printer, bytes_into, line_without_key};
 use crate::client::Client;
 use crate::list::ListOptions;
 use crate::wire::KeyValue;
@@ -52,12 +52,20 @@ pub(super) fn list(client: &mut Client, args: ListArgs, printer: &mut Printer<'_
 }
 
 fn as_json(entry: &KeyValue, values: bool) -> String {
-    let mut line = line("list", "done", &entry.key);
-    if values {
-        bytes_into(&mut line, "value", &entry.value);
-    }
-    line.insert("version".into(), json!(entry.version.to_string()));
+    let mut line = line_without_key("list", "done");
+    line.extend(fields(entry, values));
     Value::Object(line).to_string()
+}
+
+/// The JSON fields of one entry.
+pub(crate) fn fields(entry: &KeyValue, values: bool) -> Map<String, Value> {
+    let mut fields = Map::new();
+    bytes_into(&mut fields, "key", &entry.key);
+    if values {
+        bytes_into(&mut fields, "value", &entry.value);
+    }
+    fields.insert("version".into(), json!(entry.version.to_string()));
+    fields
 }
 
 fn as_text(entry: &KeyValue, values: bool) -> String {

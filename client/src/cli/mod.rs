@@ -6,13 +6,13 @@ mod bar;
 mod bench;
 mod configuration;
 mod connect;
-mod health;
+pub(crate) mod health;
 mod joining;
-mod list;
+pub(crate) mod list;
 mod member;
 pub(crate) mod outcome;
 mod shards;
-mod status;
+pub(crate) mod status;
 mod txn;
 mod watch;
 

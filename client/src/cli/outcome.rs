@@ -109,7 +109,7 @@ impl<'a> Printer<'a> {
     }
 
     /// One line of JSON on stdout.
-    pub(super) fn line(&mut self, line: &Map<String, Value>, exit: Exit) -> Exit {
+    pub(crate) fn line(&mut self, line: &Map<String, Value>, exit: Exit) -> Exit {
         let mut text = Value::Object(line.clone()).to_string();
         text.push('\n');
         self.result(text.as_bytes(), exit)
@@ -157,7 +157,7 @@ impl<'a> Printer<'a> {
         exit
     }
 
-    pub(super) fn failed(&mut self, command: &str, key: &[u8], error: &ClientError) -> Exit {
+    pub(crate) fn failed(&mut self, command: &str, key: &[u8], error: &ClientError) -> Exit {
         let (name, exit) = outcome_of(error);
         if self.json {
             let mut line = line(command, name, key);

@@ -1,8 +1,8 @@
 //! `ordeal kv status`: queries all endpoints concurrently and lists those that do not answer. `--watch`
 //! repeats until it is interrupted or stdout closes.
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -42,7 +42,7 @@ const INTERVAL_MS_MIN: u64 = 100;
 /// The longest `--interval`.
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
-pub(super) type Asked<'a> = (&'a str, Result<NodeStatus, ClientError>);
+pub(crate) type Asked<'a> = (&'a str, Result<NodeStatus, ClientError>);
 
 /// Flags of `ordeal kv status`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -115,18 +115,21 @@ fn ask_and_tell(
 }
 
 /// The resource use of a node that has answered, unless it predates that request.
-fn usage_of((endpoint, answer): &Asked<'_>, timeout: Duration) -> Option<Usage> {
+pub(crate) fn usage_of((endpoint, answer): &Asked<'_>, timeout: Duration) -> Option<Usage> {
     let node = answer.as_ref().ok()?.node;
     let dial = [(node, (*endpoint).to_owned())].into();
     Caller::new(ClientConfig { dial, ..ClientConfig::new([*endpoint]) }).usage(node, timeout)
 }
 
-pub(super) fn ask_all(endpoints: &[String], timeout: Duration) -> Vec<Asked<'_>> {
+pub(crate) fn ask_all(endpoints: &[String], timeout: Duration) -> Vec<Asked<'_>> {
     thread::scope(|scope| {
-        let ask = |endpoint| scope.spawn(move || client::status(endpoint, timeout));
+        let ask =
+            |endpoint| thread::Builder::new().spawn_scoped(scope, move || client::status(endpoint, timeout));
         let threads: Vec<_> = endpoints.iter().map(|endpoint| (endpoint.as_str(), ask(endpoint))).collect();
-        let join = |(endpoint, thread): (_, thread::ScopedJoinHandle<'_, _>)| {
-            (endpoint, thread.join().expect("asking for a status does not panic"))
+        // The gateway calls this inside a node, which must survive a lack of threads.
+        let join = |(endpoint, thread): (_, io::Result<thread::ScopedJoinHandle<'_, _>>)| match thread {
+            Ok(thread) => (endpoint, thread.join().expect("asking for a status does not panic")),
+            Err(_) => (endpoint, client::status(endpoint, timeout)),
         };
         threads.into_iter().map(join).collect()
     })

@@ -1,19 +1,25 @@
 //! Routes HTTP requests to client calls. JSON bodies are those of `ordeal kv --json`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io;
+use std::num::NonZeroU32;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 use percent_encoding::percent_decode_str;
 
 use super::metrics;
 use super::protocol::{Request, Response};
-use crate::cli::outcome::Printer;
+use crate::cli::health::health;
+use crate::cli::list::fields;
+use crate::cli::outcome::{Printer, line_without_key};
+use crate::cli::status::{ask_all, usage_of};
 use crate::cli::{Exit, parse_timeout};
-use crate::client::{Client, Got, status};
+use crate::client::{Client, Got};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
+use crate::list::{ListCursor, ListOptions};
 use crate::wire::{ReadLevel, RefusalReason};
 
 /// Idle clients that keep their connections and sessions.
@@ -56,6 +62,16 @@ impl Api {
             ("DELETE", Some(key), _) => self.with_client(request, &[], |client| {
                 Ok(report(client.delete(&key), |printer, outcome| printer.written("delete", &key, outcome)))
             }),
+            ("GET", None, "/v1/kv" | "/v1/kv/") => {
+                self.with_client(request, &["prefix", "limit", "values", "cursor"], |client| {
+                    list(client, request)
+                })
+            }
+            ("GET", None, "/health") => self.with_client(request, &[], |client| {
+                let mut body = Vec::new();
+                let exit = health(client, &mut Printer::new(true, &mut body, &mut io::sink()));
+                Ok(Response::json(if exit == Exit::Done { 200 } else { 503 }, body))
+            }),
             ("GET", None, "/metrics") => Ok(self.metrics()),
             (_, Some(_), _) => Err(method_not_allowed("GET, HEAD, PUT, DELETE")),
             (_, None, "/v1/kv" | "/v1/kv/" | "/health" | "/metrics") => Err(method_not_allowed("GET, HEAD")),
@@ -79,8 +95,7 @@ impl Api {
                 )));
             }
         }
-        let timeout = request.parameter("timeout").map(|text| parse_timeout(&String::from_utf8_lossy(text)));
-        let timeout = timeout.transpose().map_err(|error| bad_request(&format!("timeout: {error}")))?;
+        let timeout = parse(request, "timeout", parse_timeout)?;
         let idle = lock(&self.idle).pop();
         let client = idle.map_or_else(|| Client::new(self.config.clone()), Ok);
         let mut client = client.map_err(|error| Response::rejected(503, &error.to_string()))?;
@@ -94,20 +109,11 @@ impl Api {
     }
 
     fn metrics(&self) -> Response {
-        // In parallel, so that paused nodes cost one timeout in all.
-        let nodes: Vec<_> = thread::scope(|scope| {
-            let ask = |address| {
-                let asking =
-                    thread::Builder::new().spawn_scoped(scope, move || status(address, STATUS_TIMEOUT));
-                asking.ok()
-            };
-            let asked: Vec<_> = self.config.endpoints.iter().map(|address| ask(address.as_str())).collect();
-            self.config
-                .endpoints
-                .iter()
-                .zip(asked.into_iter().map(|asking| asking?.join().ok()?.ok()))
-                .collect()
+        let nodes = ask_all(&self.config.endpoints, STATUS_TIMEOUT).into_iter().map(|asked| {
+            let usage = usage_of(&asked, STATUS_TIMEOUT);
+            metrics::Endpoint { address: asked.0, status: asked.1.ok(), usage }
         });
+        let nodes: Vec<_> = nodes.collect();
         let text = metrics::render(&nodes, &lock(&self.responses));
         Response::new(200, "text/plain; version=0.0.4; charset=utf-8", text.into_bytes())
     }
@@ -137,13 +143,8 @@ fn put(client: &mut Client, key: &[u8], request: &Request) -> Handled {
     if ["if-match", "if-none-match"].iter().any(|name| request.header(name).is_some()) {
         return Err(bad_request("conditional headers are not supported; use ?expect=VALUE or ?absent"));
     }
-    let flag = |name: &str| match request.parameter(name) {
-        None | Some(b"false") => Ok(false),
-        Some(b"" | b"true") => Ok(true),
-        Some(_) => Err(bad_request(&format!("{name} must be true or false"))),
-    };
     let value = &request.body;
-    Ok(match (request.parameter("expect"), flag("absent")?, flag("append")?) {
+    Ok(match (request.parameter("expect"), flag(request, "absent")?, flag(request, "append")?) {
         (None, false, false) => report(client.put(key, value), |printer, it| printer.written("put", key, it)),
         (None, false, true) => {
             report(client.append(key, value), |printer, it| printer.written("append", key, it))
@@ -155,6 +156,37 @@ fn put(client: &mut Client, key: &[u8], request: &Request) -> Handled {
     })
 }
 
+fn list(client: &mut Client, request: &Request) -> Handled {
+    let mut options = ListOptions { values: flag(request, "values")?, ..ListOptions::default() };
+    options.prefix = request.parameter("prefix").unwrap_or_default().to_vec();
+    options.limit = parse(request, "limit", str::parse::<NonZeroU32>)?.map_or(options.limit, NonZeroU32::get);
+    let cursor = parse(request, "cursor", str::parse::<ListCursor>)?;
+    Ok(report(client.list(&options, cursor.as_ref()), |printer, page| match page {
+        Ok(page) => {
+            let mut line = line_without_key("list", "done");
+            let items = page.entries.iter().map(|entry| fields(entry, options.values));
+            line.insert("items".into(), items.collect());
+            line.insert("next".into(), page.next.map(|cursor| cursor.to_string()).into());
+            printer.line(&line, Exit::Done)
+        }
+        Err(error) => printer.failed("list", &options.prefix, &error),
+    }))
+}
+
+fn parse<T, E: Display>(
+    request: &Request,
+    name: &str,
+    parse: fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, Response> {
+    let parsed = request.parameter(name).map(|text| parse(&String::from_utf8_lossy(text)));
+    parsed.transpose().map_err(|error| bad_request(&format!("{name}: {error}")))
+}
+
+/// A parameter without a value is true.
+fn flag(request: &Request, name: &str) -> Result<bool, Response> {
+    Ok(parse(request, name, |text| if text.is_empty() { Ok(true) } else { text.parse() })?.unwrap_or(false))
+}
+
 /// Formats an outcome as `ordeal kv --json` does. Only status 504 means that a write may have happened.
 fn report<T>(
     outcome: Result<T, ClientError>,
@@ -162,6 +194,7 @@ fn report<T>(
 ) -> Response {
     let error_status = outcome.as_ref().err().map(|error| match error {
         _ if error.may_have_happened() => 504,
+        _ if error.is_over_quota() => 507,
         ClientError::TooLong { .. } => 413,
         ClientError::Refused { reason: RefusalReason::DiskFull, .. } => 507,
         ClientError::Config(_) | ClientError::Refused { reason: RefusalReason::Unfit(_), .. } => 400,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::wire::{GroupStatus, NodeStatus, RoleName};
+use crate::wire::{Alarm, GroupStatus, NodeStatus, RoleName, Usage};
 
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
 
@@ -30,16 +30,39 @@ const GROUP_GAUGES: &[Gauge<GroupStatus>] = &[
     ("sessions", "Open client sessions.", |group| group.sessions),
 ];
 
-/// Renders each endpoint's status, if it answered, and the number of HTTP responses by status code.
-pub(super) fn render(endpoints: &[(&String, Option<NodeStatus>)], responses: &BTreeMap<u16, u64>) -> String {
+const USAGE_GAUGES: &[Gauge<Usage>] = &[
+    ("data_size_bytes", "Size of the data that counts towards the quota.", |usage| usage.data_bytes),
+    ("quota_bytes", "The limit on the size of the data.", |usage| usage.quota_bytes),
+    ("quota_alarm", "Whether the quota is reached.", |usage| usage.alarms.contains(&Alarm::Quota).into()),
+    ("disk_full_alarm", "Whether the disk is full.", |usage| usage.alarms.contains(&Alarm::DiskFull).into()),
+];
+
+/// An endpoint and its answers, if any.
+pub(super) struct Endpoint<'a> {
+    pub(super) address: &'a str,
+    pub(super) status: Option<NodeStatus>,
+    pub(super) usage: Option<Usage>,
+}
+
+/// Renders the endpoints' metrics, and the number of HTTP responses by status code.
+pub(super) fn render(endpoints: &[Endpoint<'_>], responses: &BTreeMap<u16, u64>) -> String {
     let mut text = String::new();
     let mut family = |name: &str, kind: &str, help: &str, samples: Vec<(String, u64)>| {
         let _infallible = writeln!(text, "# HELP ordeal_{name} {help}\n# TYPE ordeal_{name} {kind}");
         text.extend(samples.iter().map(|(labels, value)| format!("ordeal_{name}{{{labels}}} {value}\n")));
     };
-    let up = endpoints.iter().map(|(address, node)| (format!("endpoint={address:?}"), node.is_some().into()));
+    let up = endpoints.iter().map(|it| (format!("endpoint={:?}", it.address), it.status.is_some().into()));
     family("up", "gauge", "Whether the node answers.", up.collect());
-    let nodes = || endpoints.iter().filter_map(|(_, node)| node.as_ref());
+    let nodes = || endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref());
+    for (name, help, value) in USAGE_GAUGES {
+        let usages = endpoints.iter().filter_map(|it| Some((it.status.as_ref()?.node, it.usage.as_ref()?)));
+        family(
+            name,
+            "gauge",
+            help,
+            usages.map(|(node, it)| (format!("node=\"{node}\""), value(it))).collect(),
+        );
+    }
     for (name, help, value) in NODE_GAUGES {
         let samples = nodes().map(|node| (format!("node=\"{}\"", node.node), value(node)));
         family(name, "gauge", help, samples.collect());

@@ -78,9 +78,8 @@ fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
     if control::ask(dir, &Request::Status).is_err() {
         return false;
     }
-    let is_healthy = || {
-        Client::new(ClientConfig::new(&cluster.endpoints))
-            .is_ok_and(|mut client| client.get(b"k", ordeal_client::wire::ReadLevel::Linearizable).is_ok())
-    };
-    dir.join(FILE_NAME).exists() || (cluster.tls.install().is_ok() && is_healthy())
+    // Alarms are ignored, since clearing them takes a running cluster.
+    let health = || Client::new(ClientConfig::new(&cluster.endpoints))?.health();
+    let is_available = || health().is_ok_and(|health| health.unavailable.is_empty());
+    dir.join(FILE_NAME).exists() || (cluster.tls.install().is_ok() && is_available())
 }

@@ -49,6 +49,22 @@ fn curl_reads_and_writes_keys() {
     assert_eq!(call("/v1/kv/lock", &["-X", "DELETE"]).0, 200);
     assert_eq!(call("/v1/kv/lock", &[]).0, 404);
 
+    for key in ["page/1", "page/2", "page/3"] {
+        assert_eq!(put(&format!("/v1/kv/{key}"), key).0, 200);
+    }
+    let (mut listed, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(parameter) = cursor {
+        let page = json(&call(&format!("/v1/kv?prefix=page/&limit=2&values{parameter}"), &[]).1);
+        listed.extend(
+            page["items"].as_array().unwrap().iter().map(|it| it["value"].as_str().unwrap().to_owned()),
+        );
+        cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
+    }
+    listed.sort();
+    assert_eq!(listed, ["page/1", "page/2", "page/3"]);
+    assert_eq!(call("/v1/kv?cursor=nonsense", &[]).0, 400);
+    assert_eq!(call("/health?timeout=30s", &[]).0, 200);
+
     let file = cluster.cwd.path().join("value");
     for (bytes, expected) in [(1 << 20, 200), ((1 << 20) + 1, 413)] {
         std::fs::write(&file, "v".repeat(bytes)).unwrap();
@@ -60,7 +76,7 @@ fn curl_reads_and_writes_keys() {
     assert_eq!(call("/v1/kv/large?timeout=30s", &[]).1.len(), 1 << 20);
 
     let (status, metrics) = call("/metrics", &[]);
-    assert!(status == 200 && metrics.contains("ordeal_keys{node=\"n1\",group=\"g1\"} 2\n"), "{metrics}");
+    assert!(status == 200 && metrics.contains("ordeal_keys{node=\"n1\",group=\"g1\"} 5\n"), "{metrics}");
     if has("promtool") {
         std::fs::write(&file, metrics).unwrap();
         let input = std::fs::File::open(&file).unwrap();
@@ -75,6 +91,7 @@ fn curl_reads_and_writes_keys() {
     cluster.run(&["cluster", "kill", "n1"]).exits(0);
     let (status, body) = put("/v1/kv/k?timeout=200ms", "v");
     assert_eq!((status, json(&body)["outcome"].as_str()), (503, Some("not_done")));
+    assert_eq!(call("/health?timeout=200ms", &[]).0, 503);
     cluster.run(&["cluster", "start", "n1"]).exits(0);
     soon("it serves again", || put("/v1/kv/k", "v").0 == 200);
 }
@@ -112,7 +129,7 @@ fn malformed_requests_are_rejected_and_write_nothing() {
 fn the_harness_finds_it_linearizable_and_stale_reads_not() {
     let system = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/http/system.toml");
     let bin = format!("bin={ORDEAL}");
-    if done(&mut ordeal(["system", "check", system, "--set", &bin])).stderr.contains("kernel backend") {
+    if done(&mut ordeal(["run", "--net", "kernel", "--faults", "packets", "--dry-run"])).code != Some(0) {
         return eprintln!("skipped: system files need the kernel network backend");
     }
     let store = tempfile::tempdir().unwrap();

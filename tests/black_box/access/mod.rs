@@ -59,14 +59,14 @@ impl Drop for Detached {
     }
 }
 
-fn kill_all(marker: &Path) {
+pub(super) fn kill_all(marker: &Path) {
     for (pid, _) in processes_of(marker) {
         let _gone = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
 
 /// Whether a program is installed. Says so if it is not.
-fn has(program: &str) -> bool {
+pub(super) fn has(program: &str) -> bool {
     let is_installed = Command::new(program).arg("--help").output().is_ok();
     if !is_installed {
         eprintln!("skipped: {program} is not installed");
