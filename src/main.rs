@@ -1,5 +1,6 @@
-//! `ordeal`: one binary for the cluster and for its ordeal. This file only finds the room that a command belongs to.
+//! `ordeal`: parses the command line and dispatches to the crate that implements the command.
 
+mod manuals;
 #[cfg(feature = "mutants")]
 mod mutants;
 
@@ -13,14 +14,14 @@ use ordeal_harness::lab::exec::LabExecArgs;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
 
-/// A node takes and gives back a dozen small pieces of memory for each put (docs/performance.md).
+/// A node makes a dozen small allocations per put, and often frees them on another thread.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// A linearizable key-value cluster, and the ordeal it must survive.
+/// A fault-injection harness for distributed systems, and a linearizable key-value store.
 ///
-/// `ordeal run` starts a cluster of real processes on this machine, kills, pauses and partitions it and changes its members
-/// while clients write, and judges what they saw. No root, no containers, nothing to configure.
+/// `ordeal run` starts a cluster of real processes on this machine, injects faults while clients read and
+/// write, and checks the history. It needs no root, containers or configuration.
 #[derive(Debug, Parser)]
 #[command(name = "ordeal", version, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = EXAMPLES)]
@@ -42,20 +43,25 @@ enum Command {
     /// Measure how many injected bugs `ordeal run` finds.
     #[cfg(feature = "mutants")]
     Mutants(mutants::MutantsArgs),
-    /// Enter a namespace, then become another program (what the harness starts its children with).
+    /// Print a shell's completion script.
+    Completions(manuals::CompletionsArgs),
+    /// Write the man pages.
+    Man(manuals::ManArgs),
+    /// Enter a namespace and execute another program. The harness starts its children with it.
     #[command(hide = true)]
     LabExec(LabExecArgs),
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  ordeal run                              # 30 s, all faults, a verdict
-  ordeal run --workload append --seed 7   # the same plan again and again
-  ordeal doctor                           # what this machine can do
-  ordeal cluster up                       # a cluster by hand";
+  ordeal run                  # test the built-in store for 30 s
+  ordeal run --system etcd    # test etcd
+  ordeal doctor               # show what this machine supports
+  ordeal cluster up --detach  # start a local cluster";
 
 fn main() -> ExitCode {
-    let matches = with_whole_paragraphs(Ordeal::command()).get_matches();
+    let cli = || with_whole_paragraphs(Ordeal::command());
+    let matches = cli().get_matches();
     let command = Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     if let Err(error) = check_mutant() {
         eprintln!("error: {error}");
@@ -68,6 +74,8 @@ fn main() -> ExitCode {
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Mr(args) => ordeal_mapreduce::cli::run(args),
         Command::Node(args) => ordeal_node::cli::run(args),
+        Command::Completions(args) => manuals::completions(&args, cli()),
+        Command::Man(args) => manuals::man(&args, cli()),
         Command::LabExec(args) => ordeal_harness::lab::exec::run(args),
     }
 }
@@ -87,7 +95,7 @@ fn check_mutant() -> Result<(), String> {
     }
 }
 
-/// What follows the flags in a help is broken into lines as the terminal is wide, and not as the source is.
+/// Lets clap wrap the text after the flags at the terminal's width rather than at the source's.
 fn with_whole_paragraphs(command: clap::Command) -> clap::Command {
     let command = match command.get_after_help().map(|help| joined(&help.to_string())) {
         Some(help) => command.after_help(help),
@@ -96,14 +104,14 @@ fn with_whole_paragraphs(command: clap::Command) -> clap::Command {
     command.mut_subcommands(with_whole_paragraphs)
 }
 
-/// The lines of each paragraph in one. Those that are indented stay: commands, and tables.
+/// Joins the lines of each paragraph. Indented lines, which are commands and tables, stay as they are.
 fn joined(help: &str) -> String {
     let mut text = String::new();
     let mut is_prose = false;
     for line in help.lines() {
-        let goes_on = is_prose && !line.is_empty() && !line.starts_with(' ');
+        let continues = is_prose && !line.is_empty() && !line.starts_with(' ');
         if !text.is_empty() {
-            text.push(if goes_on { ' ' } else { '\n' });
+            text.push(if continues { ' ' } else { '\n' });
         }
         text += line;
         is_prose = !line.is_empty() && !line.starts_with(' ');
