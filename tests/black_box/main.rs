@@ -12,6 +12,7 @@ mod imports;
 mod inspect;
 mod isolation;
 mod maelstrom;
+mod manual;
 mod mapreduce;
 mod members;
 mod mutants;

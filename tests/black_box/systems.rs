@@ -1,12 +1,11 @@
-//! Other systems: the presets, the tutorial, process trees, external clients and mistakes in a system file.
+//! Other systems: the presets, process trees, external clients and mistakes in a system file.
 
 use std::fs;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
+use super::{Done, Guarded, done, json, ordeal, processes_of, soon};
 
 /// A directory that holds the example system.
 struct Example(TempDir);
@@ -48,23 +47,6 @@ impl Example {
         assert!(text.contains(from), "{file} lacks {from}");
         fs::write(self.0.path().join(file), text.replacen(from, to, 1)).expect(file);
     }
-}
-
-#[test]
-fn the_tutorial_works_as_written() {
-    let Some(example) = Example::needing("system.toml") else { return };
-    let bin = Path::new(ORDEAL).parent().expect("a directory").display();
-    let path = format!("{bin}:{}", std::env::var("PATH").expect("PATH"));
-    let blocks = include_str!("../../docs/tutorial.md").split("```sh\n").skip(1);
-    let mut violations = 0;
-    for line in blocks.flat_map(|block| block.lines().take_while(|line| *line != "```")) {
-        let code = line.split_once("# exits with ").map_or(0, |(_, code)| code.parse().expect("a code"));
-        let mut shell = Command::new("sh");
-        shell.args(["-c", line]).env("PATH", &path).env_remove("ORDEAL_STORE");
-        done(shell.current_dir(example.0.path())).exits(code);
-        violations += usize::from(code == 10);
-    }
-    assert!(violations > 0);
 }
 
 #[test]

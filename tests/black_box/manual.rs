@@ -1,0 +1,104 @@
+//! The commands in the README and the docs, run as written, and the generated manuals.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::access::{has, kill_all};
+use super::{Guarded, ORDEAL, done, ordeal};
+
+/// Runs the `sh` blocks of a page in one shell, in an empty directory, except the lines that `skips` selects.
+/// A line must succeed unless it ends in `# exits with CODE`. Returns the number of lines that found a violation.
+fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
+    struct Cleanup(tempfile::TempDir);
+    impl Drop for Cleanup {
+        fn drop(&mut self) {
+            kill_all(self.0.path());
+        }
+    }
+    let dir = Cleanup(tempfile::tempdir().unwrap());
+    // Detached processes are recognized by this path in their command lines.
+    let bin = dir.0.path().join("bin");
+    std::fs::create_dir(&bin).unwrap();
+    done(Command::new("cp").arg(ORDEAL).arg(&bin)).exits(0);
+    let mut command = Command::new("sh");
+    command.env_clear().env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    let mut shell =
+        Guarded(command.current_dir(&dir.0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let (mut input, mut codes) =
+        (shell.0.stdin.take().unwrap(), BufReader::new(shell.0.stdout.take().unwrap()).lines());
+
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page))
+        .unwrap()
+        .replace("\\\n", "");
+    let lines =
+        text.split("```sh\n").skip(1).flat_map(|block| block.lines().take_while(|line| *line != "```"));
+    let (mut count, mut violations) = (0, 0);
+    for line in lines.filter(|line| !line.is_empty() && !skips(line)) {
+        writeln!(input, "{{ {line}\n}} </dev/null >output 2>&1; echo $?").unwrap();
+        let code = codes.next().unwrap().unwrap();
+        let expected = line.split_once("# exits with ").map_or("0", |(_, code)| code);
+        // Some etcd releases have a real bug that a run can find.
+        let is_known_bug = code == "10" && line.contains("--system etcd");
+        let output = std::fs::read_to_string(dir.0.path().join("output")).unwrap();
+        assert!(code == expected || is_known_bug, "{page}: `{line}` exited with {code}:\n{output}");
+        (count, violations) = (count + 1, violations + usize::from(code == "10"));
+    }
+    assert!(count >= 4, "{page} has {count} commands");
+    violations
+}
+
+fn can_run(system: &str) -> bool {
+    let doctor = done(&mut ordeal(["doctor", "--system", system]));
+    if doctor.code != Some(0) {
+        eprintln!("skipped: {}", doctor.stdout);
+    }
+    doctor.code == Some(0)
+}
+
+#[test]
+fn the_readme_works_as_written() {
+    let has_etcd = can_run("etcd");
+    // CI runs the cargo commands.
+    let skips = |line: &str| line.starts_with("cargo ") || (line.contains("--system etcd") && !has_etcd);
+    assert!(follow("README.md", skips) >= 2);
+}
+
+#[test]
+fn the_tutorial_works_as_written() {
+    let dir = tempfile::tempdir().unwrap();
+    done(ordeal(["system", "init"]).arg(dir.path())).exits(0);
+    if can_run(dir.path().join("system.toml").to_str().unwrap()) {
+        assert_eq!(follow("docs/tutorial.md", |_| false), 1);
+    }
+}
+
+#[test]
+fn the_cluster_pages_work_as_written() {
+    follow("docs/cluster.md", |_| false);
+    if has("curl") {
+        follow("docs/http.md", |_| false);
+        follow("docs/security.md", |_| false);
+    }
+}
+
+#[test]
+fn bash_completes_commands_and_flags() {
+    let script = done(&mut ordeal(["completions", "bash"])).exits(0).stdout;
+    let complete =
+        "COMP_WORDS=(ordeal cluster up --det); COMP_CWORD=3; _ordeal ordeal --det up; echo $COMPREPLY";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, script + complete).unwrap();
+    assert_eq!(done(Command::new("bash").arg(file.path())).exits(0).stdout, "--detach\n");
+}
+
+#[test]
+fn every_command_has_a_man_page() {
+    let dir = tempfile::tempdir().unwrap();
+    done(ordeal(["man"]).arg(dir.path().join("man1"))).exits(0);
+    for (page, text) in [("ordeal", "nightly"), ("ordeal-run", "faults"), ("ordeal-kv-get", "Exit codes")] {
+        let roff = std::fs::read_to_string(dir.path().join(format!("man1/{page}.1"))).unwrap();
+        assert!(roff.contains(&format!(".TH {page} 1")) && roff.contains(text), "{roff}");
+    }
+    done(&mut ordeal(["man", "/dev/null/man1"])).exits(13).explains("/dev/null/man1");
+}
