@@ -54,9 +54,11 @@ pub fn lifecycle(kind: LabKind) {
     assert_eq!(ask(&address, "who").as_deref(), Some("n2"), "the address stays the same");
     assert_eq!(cluster.crashed(), [], "a requested kill is not a crash");
 
-    let log = std::fs::read_to_string(dir.path().join("n2/log")).unwrap();
+    let read_log = || std::fs::read_to_string(dir.path().join("n2/log")).unwrap();
+    // A node's stderr is copied asynchronously.
+    wait_until("both starts have logged", || read_log().matches("n2: my directory is").count() == 2);
+    let log = read_log();
     assert_eq!(log.matches("n2 starts as pid").count(), 2, "{log}");
-    assert_eq!(log.matches("n2: my directory is").count(), 2, "{log}");
     assert!(log.contains("n2 has ended: signal 9 (SIGKILL)"), "{log}");
     act(&cluster, &Action::Pause { node });
     cluster.stop();
