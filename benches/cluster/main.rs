@@ -8,6 +8,7 @@
 //! cargo bench -p ordeal --bench cluster -- groups    # writes a second with 1, 2 and 4 groups
 //! cargo bench -p ordeal --bench cluster -- others    # writes a second of other shards while one of 100 MB moves
 //! cargo bench -p ordeal --bench cluster -- restart   # a million entries of 100 bytes, kill -9 of all, until they serve
+//! cargo bench -p ordeal --bench cluster -- scans     # listing and backing up a million keys: time and client memory
 //! ```
 //!
 //! `ORDEAL_BENCH_DIR` says where the data lies; without it, it is the directory of temporary files.
@@ -17,6 +18,7 @@ mod load;
 mod moves;
 mod nodes;
 mod others;
+mod scans;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -64,6 +66,9 @@ fn main() {
     }
     if wants("others") {
         others::others();
+    }
+    if wants("scans") {
+        scans::scans();
     }
     if wants("restart") {
         restart();

@@ -51,6 +51,8 @@ pub(super) struct Capacity {
     /// Recently admitted bytes, which the last measurement of the disk may not reflect. Decays each tick.
     recent: u64,
     disk_available: Option<u64>,
+    /// Whether writes wait for disk space, which a snapshot in progress may be occupying.
+    pub(super) lacks_disk: bool,
     /// The tick at which the disk alarm was raised.
     low_since: Option<u64>,
 }
@@ -135,7 +137,7 @@ impl Engine {
         }
         let footprint = self.footprint();
         let Some(disk_spare) = self.check_disk(budget, footprint) else {
-            return Err(RefusalReason::DiskFull);
+            return Err(if self.has_disk_alarm() { RefusalReason::DiskFull } else { RefusalReason::Busy });
         };
         let unapplied: u64 = self.groups.iter().map(Group::unapplied_bytes).sum();
         let member = &self.groups[group];
@@ -160,6 +162,7 @@ impl Engine {
     fn check_disk(&mut self, budget: Budget, footprint: Footprint) -> Option<u64> {
         let available = self.capacity.disk_available.unwrap_or(u64::MAX);
         let spare = available.checked_sub(footprint.snapshot_bytes + budget.disk_margin_bytes);
+        self.capacity.lacks_disk = spare.is_none();
         if spare.is_some() {
             self.capacity.low_since = None;
         } else if !self.groups.iter().any(|group| group.taking) {

@@ -181,10 +181,11 @@ impl Engine {
         self.has_more
     }
 
-    /// Whether a group's next snapshot is due before its current one has finished.
+    /// Whether a group's next snapshot is due before its current one has finished, or writes wait for the
+    /// space that it occupies.
     #[must_use]
     pub fn hurries_snapshots(&self) -> bool {
-        self.groups.iter().any(|group| group.is_late)
+        self.capacity.lacks_disk || self.groups.iter().any(|group| group.is_late)
     }
 
     /// The handshake reply for new connections.

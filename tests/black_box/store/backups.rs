@@ -1,0 +1,197 @@
+//! Online and offline backups, and restoring them into a new cluster.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use ordeal_client::wire::txn::{Txn, TxnOp};
+use ordeal_client::wire::{ReadLevel, shard_of};
+
+use super::{Contents, SetOnDrop, client, contents, fill, kv, migrate, serve, single, spawn_until};
+use crate::shards::{Six, json};
+use crate::{Done, done, ordeal, processes_of, soon};
+
+const NEW_CLUSTER: &str = "00c0ffee00c0ff02";
+
+fn restore_node(file: &Path, dir: &Path, cluster: &str) -> Done {
+    let mut command = ordeal(["node", "restore", "--id=n1", "--member=n1=127.0.0.1:0", "--shards=64"]);
+    done(command.args(["--cluster", cluster, "--dir"]).arg(dir).arg(file))
+}
+
+fn restore_cluster(file: &Path, dir: &Path, flags: &[&str]) -> Done {
+    done(ordeal(["cluster", "restore"]).args(flags).arg("--dir").arg(dir).arg(file))
+}
+
+/// The keys of a backup, as a restored node serves them.
+fn restored(file: &Path) -> Contents {
+    let dir = tempfile::tempdir().unwrap();
+    restore_node(file, dir.path(), NEW_CLUSTER).exits(0);
+    let (_node, endpoint) = serve(&mut single(dir.path(), NEW_CLUSTER));
+    contents(&endpoint)
+}
+
+/// A transaction that sets 40 keys of the `{t}` shard to `number`.
+fn set_all(number: u64) -> Txn {
+    let put = |key| TxnOp::Put { key: format!("{{t}}all{key}").into(), value: number.to_string().into() };
+    Txn { then: (0..40).map(put).collect(), ..Txn::default() }
+}
+
+/// Removes the keys of [`set_all`], checks that they agree, and returns their value.
+fn take_number(contents: &mut Contents) -> u64 {
+    let values: Vec<Vec<u8>> = set_all(0).keys().map(|key| contents.remove(key).unwrap()).collect();
+    assert!(values.iter().all(|value| *value == values[0]), "a transaction is torn: {values:?}");
+    String::from_utf8_lossy(&values[0]).parse().unwrap()
+}
+
+#[test]
+fn a_backup_under_load_and_migration_holds_every_acknowledged_write() {
+    let six = Six::with_groups(2);
+    let (cluster, endpoints) = (&six.cluster, &six.cluster.endpoints);
+    let mut expected = fill(endpoints, "{t}", 1_000, 1_000);
+    expected.extend(fill(endpoints, "spread", 300, 10));
+    let (stop, acknowledged, moves) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let file = cluster.dir.path().join("backup");
+    std::thread::scope(|scope| {
+        let _stop = SetOnDrop(&stop);
+        scope.spawn(|| {
+            let mut client = client(endpoints);
+            for number in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                client.txn(&set_all(number)).unwrap();
+                acknowledged.store(number, Ordering::Relaxed);
+            }
+        });
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                migrate(cluster, shard_of(b"t", 8).0);
+                moves.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        soon("the load has started", || acknowledged.load(Ordering::Relaxed) > 0);
+        while moves.load(Ordering::Relaxed) < 3 {
+            let before = acknowledged.load(Ordering::Relaxed);
+            let saved =
+                cluster.kv(&["backup", file.to_str().unwrap(), "--json", "--timeout", "30s"]).exits(0);
+            assert_eq!(json(&saved.stdout)["keys"], expected.len() + 40);
+            let mut found = restored(&file);
+            assert!(take_number(&mut found) >= before, "an acknowledged write is missing");
+            assert!(found == expected, "other keys differ");
+        }
+    });
+}
+
+/// An output that runs a function after the first large page, which is in the middle of a shard.
+struct Interrupted<F>(Vec<u8>, Option<F>);
+
+impl<F: FnOnce()> Write for Interrupted<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(interrupt) = self.1.take_if(|_| bytes.len() > 200_000) {
+            interrupt();
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_shard_is_one_snapshot_whether_it_moves_or_its_nodes_restart_during_the_backup() {
+    let mut six = Six::with_groups(2);
+    let (endpoints, file) = (six.cluster.endpoints.clone(), six.cluster.dir.path().join("backup"));
+    let expected = fill(&endpoints, "{t}", 1_000, 1_000);
+    for restarts in [false, true] {
+        client(&endpoints).txn(&set_all(1)).unwrap();
+        let interrupt = || {
+            client(&endpoints).txn(&set_all(2)).unwrap();
+            if restarts {
+                six.die_and_start(&[1, 2, 3, 4, 5, 6]);
+            } else {
+                migrate(&six.cluster, shard_of(b"t", 8).0);
+            }
+        };
+        let mut out = Interrupted(Vec::new(), Some(interrupt));
+        assert_eq!(client(&endpoints).backup(&mut out).unwrap().keys, 1_040);
+        assert!(out.1.is_none(), "the backup was not interrupted");
+        fs::write(&file, out.0).unwrap();
+        let mut found = restored(&file);
+        let number = take_number(&mut found);
+        assert!(number == 2 || !restarts, "a lost snapshot is taken again");
+        assert!(found == expected, "other keys differ");
+    }
+}
+
+#[test]
+fn survivors_of_a_lost_majority_are_restored_into_a_cluster_of_another_size() {
+    let mut six = Six::with_groups(2);
+    let (endpoints, dir) = (six.cluster.endpoints.clone(), six.cluster.dir.path().to_owned());
+    let mut expected = fill(&endpoints, "k", 200, 10);
+    migrate(&six.cluster, 0);
+    client(&endpoints).delete(&expected.pop_first().unwrap().0).unwrap();
+    let old = client(&endpoints).get(b"k1", ReadLevel::Linearizable).unwrap().version.unwrap();
+    six.cluster.nodes.clear();
+    let file = dir.join("backup");
+    let save = |ids: &[&str], flags: &[&str]| {
+        done(ordeal(["node", "backup"]).args(flags).arg(&file).args(ids.iter().map(|id| dir.join(id))))
+    };
+    save(&["1"], &[]).exits(13).explains("none of the directories holds");
+    assert!(!file.exists());
+    save(&["1"], &["--allow-missing"]).exits(0).says("warning: none of the directories holds");
+    // Two of three intersect every majority, so nothing acknowledged may be missing.
+    save(&["1", "2", "4", "6"], &[]).exits(0);
+
+    let new = dir.join("new cluster");
+    restore_cluster(&file, &new, &["--nodes=4", "--groups=2", "--replicas=3"]).exits(0);
+    let mut up = ordeal(["cluster", "up", "--net", "proxy", "--dir"]);
+    let (_up, endpoints) = spawn_until(up.arg(&new), "export ORDEAL_ENDPOINTS=");
+    assert_eq!(contents(&endpoints), expected);
+    let replaced = client(&endpoints).put(b"k1", b"new").unwrap().replaced.unwrap();
+    assert!(replaced.index > old.index + 1_000_000, "an old version could match: {replaced}");
+    kv(&endpoints, &["watch", "k1", "--from", &old.to_string(), "--timeout", "20s"]).exits(5);
+    kv(&endpoints, &["groups", "leave", "g1"]).exits(0);
+    assert_eq!(contents(&endpoints).len(), expected.len());
+    done(ordeal(["cluster", "down", "--dir"]).arg(&new)).exits(0);
+    soon("the nodes have stopped", || processes_of(&new).is_empty());
+}
+
+#[test]
+fn a_released_backup_restores_and_damaged_ones_and_occupied_directories_are_refused() {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/format-1.backup");
+    let pair = |number| (format!("k{number:03}").into_bytes(), format!("v{number:03}").into_bytes());
+    assert_eq!(restored(&released), (0..200).map(pair).collect());
+
+    let dir = tempfile::tempdir().unwrap();
+    let (file, new, bytes) = (dir.path().join("file"), dir.path().join("new"), fs::read(&released).unwrap());
+    let mut flipped = bytes.clone();
+    flipped[bytes.len() / 2] ^= 1;
+    let cases =
+        [(&bytes[..bytes.len() - 9], "truncated"), (&flipped, "backup is"), (b"some text", "not an Ordeal")];
+    for (bytes, reason) in cases {
+        fs::write(&file, bytes).unwrap();
+        restore_cluster(&file, &new, &[]).exits(13).explains(reason);
+        restore_node(&file, &new, NEW_CLUSTER).exits(13).explains(reason);
+        assert!(!new.exists());
+    }
+    let original = ordeal_client::wire::backup::Reader::open(&released).unwrap().header().cluster;
+    restore_node(&released, &new, &original.to_string()).exits(2).explains("the backup's cluster");
+    restore_cluster(&released, dir.path(), &[]).exits(13).explains("not empty");
+    restore_node(&released, dir.path(), NEW_CLUSTER).exits(13).explains("not empty");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_failed_backup_leaves_the_earlier_one_and_no_other_file_is_replaced() {
+    let (data, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, endpoint) = serve(&mut single(data.path(), "00c0ffee00c0ffee"));
+    let file = dir.path().join("backup");
+    let backup = |timeout| kv(&endpoint, &["backup", file.to_str().unwrap(), "--timeout", timeout]);
+    fs::write(&file, "my notes").unwrap();
+    backup("20s").exits(5).explains("is not a backup");
+    fs::remove_file(&file).unwrap();
+    backup("20s").exits(0);
+    let earlier = fs::read(&file).unwrap();
+    drop(node);
+    backup("100ms").exits(5);
+    assert_eq!((fs::read(&file).unwrap(), fs::read_dir(dir.path()).unwrap().count()), (earlier, 1));
+}

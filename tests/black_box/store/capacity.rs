@@ -1,0 +1,131 @@
+//! A node that runs out of memory or disk refuses growth, serves reads and deletes, restarts and recovers.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use ordeal_client::ClientError;
+use ordeal_client::wire::ReadLevel;
+use ordeal_client::wire::txn::{Txn, TxnOp};
+use serde_json::{Value, json as literal};
+
+use super::{client, kv, serve, single};
+use crate::shards::json;
+use crate::{Guarded, soon};
+
+const CLUSTER: &str = "00c0ffee00c0ffee";
+const VALUE_BYTES: usize = 1_000_000;
+
+fn alarms(endpoint: &str) -> Value {
+    json(&kv(endpoint, &["status", "--json", "--timeout", "20s"]).exits(0).stdout)["usage"]["alarms"].clone()
+}
+
+/// Writes large values until the node raises an alarm, and returns their keys.
+fn fill_until_alarm(endpoint: &str) -> Vec<Vec<u8>> {
+    let (mut client, mut keys) = (client(endpoint), Vec::new());
+    client.put(b"small", b"value").unwrap();
+    client.set_deadline(std::time::Duration::from_secs(2));
+    loop {
+        let key = format!("k{}", keys.len()).into_bytes();
+        assert!(keys.len() < 400, "nothing is refused");
+        match client.put(&key, &vec![7; VALUE_BYTES]) {
+            Ok(_) => keys.push(key),
+            Err(error) if error.may_have_happened() || alarms(endpoint) == literal!([]) => {}
+            Err(_) => return keys,
+        }
+    }
+}
+
+/// Checks a node under an alarm, then deletes `keys` and checks that it takes large values again.
+fn serves_and_recovers(endpoint: &str, alarm: &str, keys: &[Vec<u8>]) {
+    let mut client = client(endpoint);
+    assert_eq!(client.get(&keys[0], ReadLevel::Linearizable).unwrap().value.unwrap().len(), VALUE_BYTES);
+    soon("the alarm is raised", || alarms(endpoint) == literal!([alarm]));
+    assert!(kv(endpoint, &["status", "--timeout", "20s"]).stdout.contains("ALARM"));
+    let health = json(&kv(endpoint, &["health", "--json", "--timeout", "20s"]).exits(1).stdout);
+    assert_eq!((&health["unavailable"], &health["alarms"][0]["alarm"]), (&literal!([]), &literal!(alarm)));
+    kv(endpoint, &["put", "new", "value", "--timeout", "1s"]).exits(5);
+    let delete = Txn { then: vec![TxnOp::Delete { key: keys[0].clone() }], ..Txn::default() };
+    client.txn(&delete).unwrap();
+    for key in &keys[1..] {
+        assert!(client.delete(key).unwrap().replaced.is_some());
+    }
+    soon("the alarm clears", || alarms(endpoint) == literal!([]));
+    for key in &keys[..4] {
+        client.put(key, &vec![8; VALUE_BYTES]).unwrap();
+    }
+    assert_eq!(client.get(b"small", ReadLevel::Linearizable).unwrap().value.unwrap(), b"value");
+}
+
+#[test]
+fn the_default_quota_keeps_a_node_within_its_memory_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = single(dir.path(), CLUSTER);
+    let mut limited = Command::new("prlimit");
+    limited.arg("--data=300000000").arg(node.get_program()).args(node.get_args());
+    let (node, endpoint) = serve(&mut limited);
+    let mut keys = fill_until_alarm(&endpoint);
+    // The watch history would retain 128 MB of these deleted values.
+    let mut writer = client(&endpoint);
+    for round in 0..150 {
+        writer.delete(&keys.remove(0)).unwrap();
+        keys.push(format!("n{round}").into_bytes());
+        writer.put(&keys[keys.len() - 1], &vec![7; VALUE_BYTES]).unwrap();
+    }
+    drop(node);
+    let (_node, endpoint) = serve(&mut limited);
+    serves_and_recovers(&endpoint, "quota", &keys);
+}
+
+#[test]
+fn at_the_quota_only_growth_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, endpoint) = serve(single(dir.path(), CLUSTER).args(["--quota-bytes", "1000"]));
+    let mut client = client(&endpoint);
+    client.put(b"{t}big", &[1; 2_000]).unwrap();
+    let put = |key: &str, bytes| TxnOp::Put { key: key.into(), value: vec![2; bytes] };
+    let txn = |then| Txn { then, ..Txn::default() };
+    let refusals: [Result<(), ClientError>; 5] = [
+        client.put(b"new", b"").map(drop),
+        client.put(b"{t}big", &[1; 2_001]).map(drop),
+        client.append(b"{t}big", b"x").map(drop),
+        client.cas(b"new", None, b"x").map(drop),
+        client.txn(&txn(vec![put("{t}new", 1)])).map(drop),
+    ];
+    for refusal in refusals {
+        assert!(refusal.as_ref().is_err_and(ClientError::is_over_quota), "{refusal:?}");
+    }
+    kv(&endpoint, &["put", "new", "x"]).exits(5).explains("quota exceeded");
+    client.put(b"{t}big", &[3; 2_000]).unwrap();
+    client.txn(&txn(vec![TxnOp::Delete { key: b"{t}big".into() }, put("{t}new", 10)])).unwrap();
+    client.put(b"new", b"x").unwrap();
+}
+
+/// Mounts a 96 MiB tmpfs in a new namespace, and returns its holder and a path to it.
+fn small_disk(at: &Path) -> Option<(Guarded, PathBuf)> {
+    let script = r#"mount -t tmpfs -o size=96m ordeal "$0" && echo mounted && exec cat"#;
+    let mut command = Command::new("unshare");
+    command.args(["-Urm", "sh", "-c", script]).arg(at).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut holder = Guarded(command.spawn().ok()?);
+    BufReader::new(holder.0.stdout.take()?).lines().next()?.ok()?;
+    let path = PathBuf::from(format!("/proc/{}/root{}", holder.0.id(), at.display()));
+    path.is_dir().then_some((holder, path))
+}
+
+#[test]
+fn deleting_keys_frees_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((_holder, disk)) = small_disk(dir.path()) else {
+        return eprintln!("skipped: mounting a small file system needs user namespaces");
+    };
+    let mut command = single(&disk.join("data"), CLUSTER);
+    let (node, endpoint) = serve(&mut command);
+    let keys = fill_until_alarm(&endpoint);
+    assert!(keys.len() >= 20, "only {} MB fit", keys.len());
+    drop(node);
+    // Another program takes every byte that the node left free.
+    let mut filler = std::fs::File::create(disk.join("filler")).unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
+    let (_node, endpoint) = serve(&mut command);
+    serves_and_recovers(&endpoint, "disk_full", &keys);
+}
