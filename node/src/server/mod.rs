@@ -54,7 +54,7 @@ pub use error::ServerError;
 use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};
 use crate::raft::Recovered;
-use crate::storage::{Identity, Origin, SpaceMonitor, Storage, StorageError};
+use crate::storage::{Identity, Origin, Placement, SpaceMonitor, Storage, StorageError};
 use admission::{Admission, unfit};
 use clock::Clock;
 use disk::{Disk, Store};
@@ -158,7 +158,7 @@ impl Server {
         let resources = Resources::of(&config.dir);
         let (storage, recovered) =
             Storage::open(&config.dir, &us, resources.storage(tuning.storage(config.storage())))?;
-        let origin = Origin::open(&config.dir, us.cluster, config.join && recovered.is_empty())?;
+
         let flags = config.first_members();
         let first = storage.first_members(&flags)?;
         if !first.keys().eq(flags.keys()) {
@@ -176,6 +176,7 @@ impl Server {
         engine.set_budget(resources.budget(tuning.quota_bytes));
         let space =
             SpaceMonitor::start(&storage, resources.reserve_bytes()).map_err(loop_error("space thread"))?;
+        let origin = Origin::open(&config.dir, us.cluster, placement(config, &engine))?;
         let losses = Losses::found(&engine.status(0, 0), now);
 
         let poll = Poll::new().map_err(loop_error("poll"))?;
@@ -549,6 +550,24 @@ fn start_engine(
         }
     }
     Ok(engine)
+}
+
+/// Compares the flags with the addresses in the log.
+fn placement(config: &NodeConfig, engine: &Engine) -> Placement {
+    let logged = engine.membership(CONTROLLER).expect("every node has this group").addresses();
+    let listens_at = |own: SocketAddr| {
+        own == config.listen || (config.listen.ip().is_unspecified() && own.port() == config.listen.port())
+    };
+    let is_in_place = logged.get(&config.node).and_then(|own| own.parse().ok()).is_some_and(listens_at);
+    let has_moved =
+        |(node, old): (_, &String)| config.members.get(node).is_some_and(|new| new.to_string() != *old);
+    if logged.is_empty() {
+        Placement::Joining
+    } else if is_in_place || logged.iter().all(has_moved) {
+        Placement::Exclusive
+    } else {
+        Placement::Overlapping
+    }
 }
 
 /// Whether an address can be given to clients, unlike `0.0.0.0` or port 0.

@@ -60,7 +60,7 @@ pub use identity::{FORMAT, Identity};
 pub use journal::Journal;
 pub use known_peers::KnownPeers;
 pub(crate) use offline::{Replica, create_restored, read_replicas};
-pub(crate) use origin::Origin;
+pub(crate) use origin::{Origin, Placement};
 pub use snapshots::{SnapshotFiles, Snapshots};
 pub(crate) use space::{SpaceMonitor, disk_bytes};
 

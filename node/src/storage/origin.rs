@@ -5,6 +5,9 @@
 //! the generation, so copies connect only to each other. Generation 0 keeps the plain id, and so works with
 //! nodes that predate this file.
 //!
+//! A directory from such a node has no record. It counts as a copy if its `identity` is older than its inode,
+//! as after `cp -a`, `rsync -a` or `tar`, and its flags could lead it to the original.
+//!
 //! ```text
 //! ordeal origin
 //! generation 0                     `any` until a joining node meets its cluster
@@ -14,7 +17,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use ordeal_client::wire::ClusterId;
@@ -27,6 +30,8 @@ use super::{StorageError, identity};
 const FILE: &str = "origin";
 const TITLE: &str = "ordeal origin";
 const ANY: &str = "any";
+/// The coarsest resolution of file times.
+const TIME_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The generation of a data directory.
 #[derive(Debug)]
@@ -34,6 +39,17 @@ pub(crate) struct Origin {
     dir: PathBuf,
     cluster: ClusterId,
     generation: Option<u8>,
+}
+
+/// How a node is being started, which decides the generation of a directory that has none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placement {
+    /// It is empty and waits to join a cluster, whose generation it takes.
+    Joining,
+    /// It listens at its logged address, or every member has a new one. It cannot meet its original.
+    Exclusive,
+    /// It listens elsewhere, but would dial addresses in its log.
+    Overlapping,
 }
 
 /// Identifies one file, as opposed to its contents.
@@ -44,14 +60,18 @@ struct Fingerprint {
 }
 
 impl Origin {
-    /// Reads the generation of a locked directory, and advances it if the directory is a copy. A new one that
-    /// `joins` takes the generation of its first peer.
-    pub(crate) fn open(dir: &Path, cluster: ClusterId, joins: bool) -> Result<Origin, StorageError> {
+    /// Reads the generation of a locked directory, and advances it if the directory is a copy.
+    pub(crate) fn open(dir: &Path, cluster: ClusterId, placement: Placement) -> Result<Origin, StorageError> {
         let (stored, found) = (read(dir)?, Fingerprint::of(dir)?);
         let origin = |generation| Origin { dir: dir.to_owned(), cluster, generation };
-        let origin = match stored {
+        let (before, is_copy) = match stored {
             Some((generation, recorded)) if recorded.matches(found) => return Ok(origin(generation)),
-            Some((Some(before), _)) => {
+            Some((generation, _)) => (generation, true),
+            None if placement == Placement::Joining => (None, false),
+            None => (Some(0), placement == Placement::Overlapping && looks_copied(dir)),
+        };
+        let origin = match before {
+            Some(before) if is_copy => {
                 warn!(
                     "this data directory is a copy, and connects only to peers that were copied too; hint: if \
                      it replaces the original of one node: ordeal node adopt {} --generation {before}",
@@ -59,8 +79,7 @@ impl Origin {
                 );
                 origin(Some(before.wrapping_add(1)))
             }
-            Some((None, _)) => origin(None),
-            None => origin((!joins).then_some(0)),
+            Some(_) | None => origin(before),
         };
         // Without space, the next start comes to the same result.
         unless_full(origin.write())?;
@@ -123,6 +142,14 @@ impl Fingerprint {
         let is_timed = self.created_ns > 0 && other.created_ns > 0;
         self.inode == other.inode && (!is_timed || self.created_ns == other.created_ns)
     }
+}
+
+/// Whether the identity, which is written only once, was last modified before it was created.
+fn looks_copied(dir: &Path) -> bool {
+    let times = dir.join(identity::FILE).metadata().and_then(|file| Ok((file.created()?, file.modified()?)));
+    times.is_ok_and(|(created, modified)| {
+        created.duration_since(modified).is_ok_and(|gap| gap > TIME_RESOLUTION)
+    })
 }
 
 fn read(dir: &Path) -> Result<Option<(Option<u8>, Fingerprint)>, StorageError> {

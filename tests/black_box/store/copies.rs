@@ -44,6 +44,14 @@ fn copy(from: &Path, to: &Path) {
     done(Command::new("cp").arg("-a").arg(from).arg(to)).exits(0);
 }
 
+/// Makes a copy look like an old backup from a release that wrote no `origin` file.
+fn predate_origin(copy: &Path) {
+    for node in ["1", "2", "3"].map(|id| copy.join(id)) {
+        drop(std::fs::remove_file(node.join("origin")));
+        done(Command::new("touch").args(["-d", "1 hour ago"]).arg(node.join("identity"))).exits(0);
+    }
+}
+
 fn value(at: &[u16], key: &str) -> Option<Vec<u8>> {
     client(&endpoints(at)).get(key.as_bytes(), ReadLevel::Linearizable).unwrap().value
 }
@@ -56,14 +64,13 @@ fn advertised(port: u16) -> String {
 
 #[test]
 fn a_copy_beside_the_original_is_a_separate_cluster_at_its_own_addresses() {
-    // Directories of releases without an `origin` file are kept apart by their flags alone.
     for has_origin in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let (live, copied, a, b) = (dir.path().join("live"), dir.path().join("copy"), ports(), ports());
         grown(&live, a);
         copy(&live, &copied);
-        for id in ["1", "2", "3"].iter().filter(|_| !has_origin) {
-            drop(std::fs::remove_file(copied.join(id).join("origin")));
+        if !has_origin {
+            predate_origin(&copied);
         }
         let _nodes = (three(&live, a, a), three(&copied, b, b));
         assert_eq!(b.map(advertised), [(); 3].map(|()| endpoints(&b)));
@@ -77,17 +84,25 @@ fn a_copy_beside_the_original_is_a_separate_cluster_at_its_own_addresses() {
 
 #[test]
 fn a_copy_whose_flags_name_the_original_reaches_neither_its_nodes_nor_its_data() {
-    let dir = tempfile::tempdir().unwrap();
-    let (live, copied, a, b) = (dir.path().join("live"), dir.path().join("copy"), ports(), ports());
-    grown(&live, a);
-    copy(&live, &copied);
-    let _nodes = (three(&copied, b, a), three(&live, a, a));
-    client(&endpoints(&a)).put(b"later", b"original").unwrap();
-    kv(&endpoints(&b), &["put", "k", "rehearsal", "--timeout", "1s"]).exits(5);
-    assert_eq!(value(&a, "k").unwrap(), b"original");
-    soon("the original reports the copy", || {
-        std::fs::read_to_string(live.join("1.log")).unwrap().contains("is of generation 1")
-    });
+    for has_origin in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (live, copied, a, b) = (dir.path().join("live"), dir.path().join("copy"), ports(), ports());
+        grown(&live, a);
+        copy(&live, &copied);
+        if !has_origin {
+            if live.metadata().unwrap().created().is_err() {
+                return eprintln!("skipped: the file system records no creation times");
+            }
+            predate_origin(&copied);
+        }
+        let _nodes = (three(&copied, b, a), three(&live, a, a));
+        client(&endpoints(&a)).put(b"later", b"original").unwrap();
+        kv(&endpoints(&b), &["put", "k", "rehearsal", "--timeout", "1s"]).exits(5);
+        assert_eq!(value(&a, "k").unwrap(), b"original");
+        soon("the original reports the copy", || {
+            std::fs::read_to_string(live.join("1.log")).unwrap().contains("is of generation 1")
+        });
+    }
 }
 
 #[test]
