@@ -15,6 +15,7 @@ use ordeal_client::{ClientConfig, duration};
 
 use crate::error::{Error, Result};
 use crate::job::{Input, Job, Output, Spec};
+use crate::merge::{DESCRIPTORS_RESERVED, descriptor_limit};
 use crate::state::{Outcome, State};
 use crate::store::{Embedded, Store};
 use crate::worker::{Worker, await_job};
@@ -22,6 +23,8 @@ use crate::{coordinator, log, printable};
 
 /// The least memory for one worker.
 const MEMORY_MIN: u64 = 64 << 10;
+/// The embedded node inherits the limit on open files, and admits clients only beyond about this many.
+const NODE_DESCRIPTORS: usize = 64;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Version of the JSON output.
@@ -166,7 +169,8 @@ struct StoreArgs {
 pub fn run(args: MrArgs) -> ExitCode {
     let result = match args.command {
         Command::Run { job, workers, memory, store } => {
-            divide(memory, workers).and_then(|workers| supervise(&job, &store, workers, memory))
+            count_workers(workers, memory, store.endpoints.is_empty())
+                .and_then(|workers| supervise(&job, &store, workers, memory))
         }
         Command::Coordinator { job, store } => supervise(&job, &store, 0, 0),
         Command::Worker { output, memory, store } => work(&output, memory, &store),
@@ -181,16 +185,21 @@ pub fn run(args: MrArgs) -> ExitCode {
     ))
 }
 
-/// Returns how many workers share `memory`.
-fn divide(memory: u64, workers: Option<u16>) -> Result<usize> {
-    let affordable = usize::try_from(memory / MEMORY_MIN).unwrap_or(usize::MAX);
-    match workers.map(usize::from) {
-        None => Ok(thread::available_parallelism().map_or(1, usize::from).min(affordable)),
-        Some(workers) if workers <= affordable => Ok(workers),
-        Some(workers) => Err(Error::Usage(format!(
-            "--memory is too small for {workers} workers\nhint: each needs at least {}K",
-            MEMORY_MIN >> 10
-        ))),
+/// Returns the number of workers, which the memory and the limit on open files must allow.
+fn count_workers(requested: Option<u16>, memory: u64, is_embedded: bool) -> Result<usize> {
+    let by_memory = usize::try_from(memory / MEMORY_MIN).unwrap_or(usize::MAX);
+    let reserved = if is_embedded { NODE_DESCRIPTORS } else { 0 };
+    let by_files = descriptor_limit().saturating_sub(reserved) / DESCRIPTORS_RESERVED;
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    let workers = requested.map_or(cpus.min(by_memory).min(by_files).max(1), usize::from);
+    if workers > by_memory {
+        let each = MEMORY_MIN >> 10;
+        Err(Error::Usage(format!("--memory is too small for {workers} workers\nhint: each needs {each}K")))
+    } else if workers > by_files {
+        let needed = reserved + workers * DESCRIPTORS_RESERVED;
+        Err(Error::Usage(format!("the limit on open files is too low\nhint: run `ulimit -n {needed}`")))
+    } else {
+        Ok(workers)
     }
 }
 
@@ -255,19 +264,23 @@ fn work(output: &Path, memory: u64, store_args: &StoreArgs) -> Result<()> {
 
 fn status(output: &Path, json: bool, store_args: &StoreArgs) -> Result<()> {
     let output = Output::new(output)?;
-    let no_job = || Error::NoJob(output.0.clone());
-    let state = match Embedded::find(&output).or_else(|| store_args.config()) {
-        Some(config) => {
-            Store::connect(&config, store_args.timeout.unwrap_or(STATUS_TIMEOUT), &output)?.state()?
-        }
+    let read =
+        |config| Store::connect(&config, store_args.timeout.unwrap_or(STATUS_TIMEOUT), &output)?.state();
+    let state = if let Some(config) = store_args.config() {
+        read(config)?
+    } else if let Some(config) = Embedded::find(&output) {
+        read(config).map_err(|error| match error {
+            Error::Store(_) => Error::Interrupted(output.0.clone()),
+            other => other,
+        })?
+    } else if output.is_complete() {
         // An embedded store is deleted with the job's other temporary files.
-        None if output.is_complete() => {
-            let line = serde_json::json!({ "version": JSON_VERSION, "phase": "succeeded" }).to_string();
-            return print(if json { &line } else { "succeeded" });
-        }
-        None => None,
+        let line = serde_json::json!({ "version": JSON_VERSION, "phase": "succeeded" }).to_string();
+        return print(if json { &line } else { "succeeded" });
+    } else {
+        None
     };
-    report(&state.ok_or_else(no_job)?, &output, json)
+    report(&state.ok_or_else(|| Error::NoJob(output.0.clone()))?, &output, json)
 }
 
 /// Prints a job's state, and turns a failed job into an error.

@@ -27,6 +27,8 @@ pub(crate) enum Error {
     Format { what: &'static str, reason: String },
     #[error("cannot use the store: {0}\nhint: check --endpoints; repeat this command to resume the job")]
     Store(#[from] ClientError),
+    #[error("the job in {} is not running\nhint: repeat its `ordeal mr run` command to resume it", .0.display())]
+    Interrupted(PathBuf),
     #[error(
         "the embedded store did not start: {0}\nhint: check that no other `ordeal mr run` has this --output"
     )]
@@ -44,7 +46,7 @@ impl Error {
             | Error::OtherJob { .. }
             | Error::Store(ClientError::Config(_)) => 2,
             Error::Input { .. } | Error::NoJob(_) | Error::Format { .. } => 3,
-            Error::Store(_) => 5,
+            Error::Store(_) | Error::Interrupted(_) => 5,
             Error::Embedded(_) | Error::Io { .. } => 13,
         }
     }

@@ -25,7 +25,7 @@ const FAN_IN_MAX: usize = 64;
 const BUFFER_BYTES_MIN: usize = 4 << 10;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Descriptors that a worker needs besides those of a merge: pipes, connections, and its output.
-const DESCRIPTORS_RESERVED: usize = 24;
+pub(crate) const DESCRIPTORS_RESERVED: usize = 24;
 
 /// Receives a line without its newline, and its number of copies.
 type Emit<'a> = &'a mut dyn FnMut(&[u8], u32) -> io::Result<()>;
@@ -63,8 +63,7 @@ pub(crate) struct RunWriter<'a> {
 impl<'a> Resources<'a> {
     /// Returns the limits of one of `workers` workers in this process.
     pub fn new(memory: usize, workers: usize, dir: &'a Path, cancelled: &'a AtomicBool) -> Resources<'a> {
-        let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-        let descriptors = (limit.unwrap_or(usize::MAX) / workers).saturating_sub(DESCRIPTORS_RESERVED);
+        let descriptors = (descriptor_limit() / workers).saturating_sub(DESCRIPTORS_RESERVED);
         Resources { memory, descriptors, dir, cancelled }
     }
 
@@ -128,6 +127,11 @@ pub(crate) fn merge(
         segments.push_back(Segment::Spilled(file, start..end));
     }
     merge_once(segments.into(), buffer_bytes, resources.cancelled, emit)
+}
+
+/// Returns this process's limit on open files.
+pub(crate) fn descriptor_limit() -> usize {
+    getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
 }
 
 /// Returns the first 8 of the `length` bytes at the start of `bytes`, padded with zeros. Lines with different

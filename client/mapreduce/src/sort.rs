@@ -8,12 +8,16 @@ use std::fs::File;
 use std::io;
 use std::rc::Rc;
 
+use memmap2::{Advice, MmapMut};
+
+use crate::error::about;
 use crate::merge::{LINE_BYTES_MAX, Resources, RunWriter, Segment, merge, prefix};
 
-/// Offsets into the buffer must fit 32 bits, even after one more line of the maximum length.
+/// Offsets into the buffer must fit 32 bits.
 const BUFFER_BYTES_MAX: usize = 2 << 30;
 /// Small enough to stay in the processor's cache.
 const CACHE_SLOTS_MAX: usize = 1 << 17;
+const ENTRY_BYTES: usize = 24;
 
 /// Receives a partition, a line without its newline, and the line's number of copies.
 type Emit<'a> = &'a mut dyn FnMut(u32, &[u8], u32) -> io::Result<()>;
@@ -21,11 +25,12 @@ type Emit<'a> = &'a mut dyn FnMut(u32, &[u8], u32) -> io::Result<()>;
 pub(crate) struct Sorter<'a> {
     partitions: u32,
     resources: Resources<'a>,
-    /// The limit for `bytes` and `entries` together.
-    capacity: usize,
-    bytes: Vec<u8>,
-    entries: Vec<Entry>,
-    /// A direct-mapped cache from a line's hash to its index in `entries`. Every hit is verified.
+    /// Entries grow from the front and lines from the back, so any mix of lengths can fill it. It is mapped
+    /// directly, because an allocator would keep freed buffers and exceed the memory limit.
+    buffer: MmapMut,
+    entries: usize,
+    lines_start: usize,
+    /// A direct-mapped cache from a line's hash to its entry's index. Every hit is verified.
     recent: Vec<u32>,
     /// The start of a line whose end has not arrived yet.
     partial: Vec<u8>,
@@ -35,24 +40,33 @@ pub(crate) struct Sorter<'a> {
     runs: Vec<Vec<u64>>,
 }
 
+/// A line in the buffer.
 #[derive(Clone, Copy)]
 struct Entry {
-    prefix: u64,
     partition: u32,
+    prefix: u64,
     start: u32,
     length: u32,
     count: u32,
 }
 
 impl<'a> Sorter<'a> {
-    pub fn new(partitions: u32, resources: Resources<'a>) -> Sorter<'a> {
+    pub fn new(partitions: u32, resources: Resources<'a>) -> io::Result<Sorter<'a>> {
         let recent = vec![0; (resources.memory / 64).next_power_of_two().min(CACHE_SLOTS_MAX)];
         let capacity = (resources.memory - size_of_val(&recent[..])).min(BUFFER_BYTES_MAX);
-        // Reserved pages cost nothing until they are used, whereas growing would briefly need two copies.
-        let (mut bytes, mut entries) = (Vec::new(), Vec::new());
-        let _ = (bytes.try_reserve_exact(capacity), entries.try_reserve_exact(capacity / size_of::<Entry>()));
-        let (partial, runs) = (Vec::new(), Vec::new());
-        Sorter { partitions, resources, capacity, bytes, entries, recent, partial, spill: None, runs }
+        let buffer = MmapMut::map_anon(capacity).map_err(about("cannot allocate --memory"))?;
+        let _optional = buffer.advise(Advice::HugePage);
+        Ok(Sorter {
+            partitions,
+            resources,
+            buffer,
+            entries: 0,
+            lines_start: capacity,
+            recent,
+            partial: Vec::new(),
+            spill: None,
+            runs: Vec::new(),
+        })
     }
 
     /// Adds a chunk of text.
@@ -78,9 +92,9 @@ impl<'a> Sorter<'a> {
         if self.runs.is_empty() {
             return self.drain_buffer(emit);
         }
-        let file = self.spill()?;
+        let file = self.spill(None)?;
         // The merge gets the buffer's memory.
-        (self.bytes, self.entries) = (Vec::new(), Vec::new());
+        self.buffer = MmapMut::map_anon(0)?;
         for partition in 0..self.partitions {
             let ranges = self.runs.iter().map(|run| run[partition as usize]..run[partition as usize + 1]);
             let segments = ranges.map(|range| Segment::Spilled(Rc::clone(&file), range)).collect();
@@ -107,64 +121,100 @@ impl<'a> Sorter<'a> {
         let suffix = line.last_chunk().map_or(0, |last| u64::from_le_bytes(*last));
         let hash = (prefix ^ (prefix >> 29) ^ suffix.rotate_left(17)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let slot = (hash >> 40) as usize & (self.recent.len() - 1);
-        if let Some(entry) = self.entries.get_mut(self.recent[slot] as usize)
-            && entry.prefix == prefix
-            && entry.length as usize == line.len()
-            && (line.len() <= 8 || entry.line(&self.bytes) == line)
-            && entry.count < u32::MAX
-        {
-            entry.count += 1;
-            return Ok(());
+        let index = self.recent[slot] as usize;
+        if index < self.entries {
+            let entry = Entry::decode(&self.buffer.as_chunks().0[index]);
+            if entry.prefix == prefix
+                && entry.length as usize == line.len()
+                && (line.len() <= 8 || entry.line(&self.buffer, 0) == line)
+                && let Some(count) = entry.count.checked_add(1)
+            {
+                self.buffer.as_chunks_mut().0[index] = Entry { count, ..entry }.encode();
+                return Ok(());
+            }
         }
-        let needed = self.bytes.len() + line.len() + (self.entries.len() + 1) * size_of::<Entry>();
-        if needed > self.capacity && !self.entries.is_empty() {
-            self.spill()?;
+        self.insert(line, prefix, slot)
+    }
+
+    fn insert(&mut self, line: &[u8], prefix: u64, slot: usize) -> io::Result<()> {
+        if ENTRY_BYTES + line.len() > self.buffer.len() {
+            return self.spill(Some(line)).map(drop);
         }
+        if (self.entries + 1) * ENTRY_BYTES + line.len() > self.lines_start {
+            self.spill(None)?;
+        }
+        self.lines_start -= line.len();
+        self.buffer[self.lines_start..][..line.len()].copy_from_slice(line);
         let narrow = |value: usize| u32::try_from(value).expect("the buffer is smaller than 4 GiB");
-        self.recent[slot] = narrow(self.entries.len());
-        let (start, length) = (narrow(self.bytes.len()), narrow(line.len()));
-        self.entries.push(Entry {
-            prefix,
-            partition: partition(line, self.partitions),
-            start,
-            length,
-            count: 1,
-        });
-        self.bytes.extend_from_slice(line);
+        let (start, length) = (narrow(self.lines_start), narrow(line.len()));
+        let entry = Entry { partition: partition(line, self.partitions), prefix, start, length, count: 1 };
+        self.buffer.as_chunks_mut().0[self.entries] = entry.encode();
+        self.recent[slot] = narrow(self.entries);
+        self.entries += 1;
         Ok(())
     }
 
-    /// Writes the buffer as one more run, and returns the spill file.
-    fn spill(&mut self) -> io::Result<Rc<File>> {
+    /// Writes one more run, of a line too long for the buffer or else of the buffer. Returns the spill file.
+    fn spill(&mut self, oversized: Option<&[u8]>) -> io::Result<Rc<File>> {
         let file = self.resources.scratch(&mut self.spill)?;
         let end = self.runs.last().and_then(|run| run.last()).copied().unwrap_or(0);
         let mut writer = RunWriter::new(&file, end);
-        self.drain_buffer(&mut |partition, line, count| writer.write(partition, line, count))?;
+        match oversized {
+            Some(line) => writer.write(partition(line, self.partitions), line, 1)?,
+            None => self.drain_buffer(&mut |partition, line, count| writer.write(partition, line, count))?,
+        }
         self.runs.push(writer.finish(self.partitions)?);
         Ok(file)
     }
 
     fn drain_buffer(&mut self, emit: Emit<'_>) -> io::Result<()> {
-        let bytes = &self.bytes[..];
-        let head = |entry: &Entry| u128::from(entry.partition) << 64 | u128::from(entry.prefix);
-        self.entries.sort_unstable_by_key(head);
-        for tied in self.entries.chunk_by_mut(|a, b| head(a) == head(b)) {
-            tied.sort_unstable_by(|a, b| a.line(bytes).cmp(b.line(bytes)));
+        let base = std::mem::replace(&mut self.lines_start, self.buffer.len());
+        let (front, lines) = self.buffer.split_at_mut(base);
+        let entries = &mut front.as_chunks_mut().0[..std::mem::take(&mut self.entries)];
+        let line = |entry: &[u8; ENTRY_BYTES]| Entry::decode(entry).line(lines, base);
+        entries.sort_unstable_by_key(Entry::sort_key);
+        for tied in entries.chunk_by_mut(|a, b| Entry::sort_key(a) == Entry::sort_key(b)) {
+            tied.sort_unstable_by_key(line);
+            // The cache misses some repetitions.
+            for equal in tied.chunk_by(|a, b| line(a) == line(b)) {
+                let mut total: u64 = equal.iter().map(|entry| u64::from(Entry::decode(entry).count)).sum();
+                while total > 0 {
+                    let count = u32::try_from(total).unwrap_or(u32::MAX);
+                    emit(Entry::decode(&equal[0]).partition, line(&equal[0]), count)?;
+                    total -= u64::from(count);
+                }
+            }
         }
-        // The cache misses some repetitions.
-        self.entries.dedup_by(|next, kept| {
-            let is_same = next.prefix == kept.prefix && next.line(bytes) == kept.line(bytes);
-            is_same && kept.count.checked_add(next.count).map(|sum| kept.count = sum).is_some()
-        });
-        self.entries.drain(..).try_for_each(|entry| emit(entry.partition, entry.line(bytes), entry.count))?;
-        self.bytes.clear();
         Ok(())
     }
 }
 
 impl Entry {
-    fn line<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
-        &bytes[self.start as usize..][..self.length as usize]
+    fn encode(self) -> [u8; ENTRY_BYTES] {
+        let mut bytes = [0; ENTRY_BYTES];
+        bytes[..8].copy_from_slice(&self.prefix.to_le_bytes());
+        bytes[8..12].copy_from_slice(&self.partition.to_le_bytes());
+        bytes[12..16].copy_from_slice(&self.start.to_le_bytes());
+        bytes[16..20].copy_from_slice(&self.length.to_le_bytes());
+        bytes[20..].copy_from_slice(&self.count.to_le_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8; ENTRY_BYTES]) -> Entry {
+        let field = |index: usize| u32::from_le_bytes(bytes.as_chunks().0[index]);
+        let prefix = u64::from_le_bytes(bytes.as_chunks().0[0]);
+        Entry { prefix, partition: field(2), start: field(3), length: field(4), count: field(5) }
+    }
+
+    /// The partition and prefix as one number, which compares without branches.
+    fn sort_key(bytes: &[u8; ENTRY_BYTES]) -> u128 {
+        let entry = Entry::decode(bytes);
+        u128::from(entry.partition) << 64 | u128::from(entry.prefix)
+    }
+
+    /// Returns the line from `buffer`, which starts at offset `base` of the whole.
+    fn line(self, buffer: &[u8], base: usize) -> &[u8] {
+        &buffer[self.start as usize - base..][..self.length as usize]
     }
 }
 
@@ -199,7 +249,8 @@ mod tests {
         for (memory, partitions, chunk_bytes) in
             [(2 << 10, 3, 7), (32 << 10, 1, 4_096), (4 << 20, 50, 1 << 20)]
         {
-            let mut sorter = Sorter::new(partitions, Resources::new(memory, 1, dir.path(), &cancelled));
+            let mut sorter =
+                Sorter::new(partitions, Resources::new(memory, 1, dir.path(), &cancelled)).unwrap();
             text.chunks(chunk_bytes).for_each(|chunk| sorter.write(chunk).unwrap());
             assert_eq!(sorter.runs.is_empty(), memory > text.len());
             let mut sorted = Vec::new();

@@ -59,7 +59,7 @@ impl Task<'_> {
             Some(_) => (Resources { memory: self.resources.memory / 2, ..self.resources }, 1),
             None => (self.resources, spec.reducers),
         };
-        let mut sorter = Sorter::new(partitions, resources);
+        let mut sorter = Sorter::new(partitions, resources)?;
         self.pipe("mapper", &spec.mapper, Some(&split), &mut |bytes| sorter.write(bytes), &mut |mapper| {
             let (mut chunk, mut last) = (vec![0; CHUNK_BYTES], b'\n');
             while let count @ 1.. = source.read(&mut chunk)? {
@@ -70,7 +70,7 @@ impl Task<'_> {
         })?;
         input.check_unchanged()?;
         if let Some(combiner) = &spec.combiner {
-            let mut mapped = std::mem::replace(&mut sorter, Sorter::new(spec.reducers, resources));
+            let mut mapped = std::mem::replace(&mut sorter, Sorter::new(spec.reducers, resources)?);
             self.pipe(
                 "combiner",
                 combiner,

@@ -133,12 +133,15 @@ fn any_bytes_pass_through_splits_spills_and_merges_as_through_sort() {
 fn a_reducer_merges_more_maps_than_it_may_open_files() {
     let input: String = (100..160).map(|n| format!("{n}\n")).collect();
     let sandbox = Sandbox::new(&[input.as_bytes()]);
-    let script = r#"ulimit -n 48; "$0" mr run --input in --output out --mapper cat --reducer cat "$@""#;
-    let mut shell = Command::new("sh");
-    shell
-        .args(["-c", script, ORDEAL, "--split-size=4", "--workers=1", "--json"])
-        .env_remove("ORDEAL_ENDPOINTS");
-    assert_eq!(json(&done(shell.current_dir(sandbox.0.path())).exits(0).stdout)["maps"], 60);
+    let run = |flag: &str| {
+        let script = r#"ulimit -n 48; "$0" mr run --input in --output out --mapper cat --reducer cat "$@""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, ORDEAL, "--split-size=4", "--json", flag]);
+        done(shell.env_remove("ORDEAL_ENDPOINTS").current_dir(sandbox.0.path()))
+    };
+    run("--workers=1").exits(2).explains("open files");
+    let (_node, store) = start_store(&sandbox.path("store"));
+    assert_eq!(json(&run(&store).exits(0).stdout)["maps"], 60);
     assert_eq!(sandbox.take_output(), [input.as_bytes()]);
 }
 
@@ -225,6 +228,7 @@ fn a_killed_run_leaves_no_process_and_resumes_without_repeating_work() {
     drop(first);
     soon("no process is left", || processes_of(sandbox.0.path()).is_empty());
 
+    done(&mut sandbox.mr("status --timeout=100ms")).exits(5).explains("not running");
     fs::write(sandbox.path("go"), "").unwrap();
     sandbox.run(&mapper, "sort", flags).exits(2).explains("unfinished job");
     sandbox.run(&mapper, "cat", flags).exits(0);
@@ -248,7 +252,10 @@ fn separate_processes_share_a_store_and_refuse_another_version() {
     sandbox.run("false", "cat", &format!("--attempts=1 {store}")).exits(1);
     done(&mut mr("status --timeout=30s")).exits(1).explains("mapper failed");
 
-    let coordinator = mr("coordinator --input=in --mapper=cat --reducer=cat").stdout(Stdio::null()).spawn();
+    let coordinator = mr("coordinator --input=in --mapper=cat --reducer=cat")
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
     let mut coordinator = Guarded(coordinator.unwrap());
     soon("the job is submitted", || done(&mut mr("status --json")).stdout.contains(r#""phase":"map""#));
     let manifest = sandbox.read("out/_temporary/job.json");

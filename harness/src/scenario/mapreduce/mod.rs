@@ -227,7 +227,7 @@ fn late_attempt(stage: &mut Stage<'_>, phase: char) -> Step {
 /// Three rounds of three overlapping faults. One task is released with each fault and each recovery, so the job
 /// spans them all, and workers try to commit during each.
 fn faults(stage: &mut Stage<'_>) -> Step {
-    let options = Options { maps: 9, reducers: 9, lease: "800ms", backup_after: "1s", ..WORD_COUNT };
+    let options = Options { maps: 9, reducers: 9, lease: "400ms", backup_after: "1s", ..WORD_COUNT };
     let mut job = Job::new(stage, options)?;
     let tasks = [tasks('m', options.maps), tasks('r', options.reducers)].concat();
     tasks.iter().try_for_each(|task| job.hold(task))?;
