@@ -213,7 +213,7 @@ fn supervise(args: &JobArgs, store_args: &StoreArgs, workers: usize, memory: u64
         None if workers == 0 => return Err(no_endpoints()),
         None => {}
     }
-    let (output, job) = Output::submit(&args.output, job)?;
+    let (output, job) = Output::submit(&args.output, &job)?;
     let (config, embedded) = match external {
         Some(config) => (config, None),
         None => {

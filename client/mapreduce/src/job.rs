@@ -179,7 +179,7 @@ impl Output {
     }
 
     /// Writes the manifest of a new job to an empty directory, or returns the equal job that is already there.
-    pub fn submit(path: &Path, new: Job) -> Result<(Output, Job)> {
+    pub fn submit(path: &Path, new: &Job) -> Result<(Output, Job)> {
         if path.exists() && !path.is_dir() {
             return Err(Error::OutputExists(path.to_owned()));
         }
@@ -190,7 +190,7 @@ impl Output {
             if entries.any(|entry| entry.file_name() != TEMPORARY) {
                 return Err(Error::OutputExists(path.to_owned()));
             }
-            output.create(&new).map_err(Error::at(path))?;
+            output.create(new).map_err(Error::at(path))?;
         }
         match output.job()? {
             Some(job) if job.spec == new.spec => Ok((output, job)),
