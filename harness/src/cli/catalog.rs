@@ -12,12 +12,12 @@ use crate::scenario::{Scenario, catalog};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal catalog\n      \
-        all scenarios: name, time, nodes, what happens, and the tests of the MIT suite that it stands for\n  \
+        each scenario's name, duration, nodes, description and corresponding MIT 6.5840 tests\n  \
     ordeal catalog --json\n      \
-        the same, one JSON object a line\n\n\
-    `ordeal run --scenario NAME` plays one.")]
+        the same as one JSON object per line\n\n\
+    `ordeal run --scenario NAME` runs one.")]
 pub struct CatalogArgs {
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -36,8 +36,8 @@ struct Row {
 }
 
 impl From<&'static Scenario> for Row {
-    fn from(of: &'static Scenario) -> Row {
-        let Scenario { name, what, source, seconds, nodes, node_args, layout, script: _ } = *of;
+    fn from(scenario: &'static Scenario) -> Row {
+        let Scenario { name, what, source, seconds, nodes, node_args, layout, script: _ } = *scenario;
         Row {
             version: 1,
             name,
@@ -62,7 +62,7 @@ pub(super) fn execute(args: &CatalogArgs) -> Done {
     print(&catalog().map(line).collect::<String>(), 0)
 }
 
-/// One line of the catalog, also of a dry run.
+/// Formats a scenario for the catalogue and for `--dry-run`.
 pub(super) fn line(scenario: &Scenario) -> String {
     let Scenario { name, what, source, seconds, nodes, .. } = scenario;
     let width = catalog().map(|scenario| scenario.name.len()).max().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! `ordeal run --scenario …`: several scenarios one after the other, and one exit code for all.
+//! `ordeal run --scenario`: runs scenarios in sequence and combines their exit codes.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -18,14 +18,16 @@ use crate::report::text;
 use crate::rng::{Stream, derive};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
-use crate::scenario::{Commission, Scenario, catalog, find, perform};
+use crate::scenario::{Scenario, ScenarioContext, catalog, find, perform};
 use crate::system::{OrdealOptions, OrdealSystem};
 
-/// The name that stands for all of them.
+pub(super) use self::{ScenarioOptions as Bill, dry_run as rehearse, run as play};
+
+/// The name that selects every scenario.
 const ALL: &str = "all";
 
-/// What scenarios are played with.
-pub(super) struct Bill {
+/// The scenarios to run, and their settings.
+pub(super) struct ScenarioOptions {
     pub(super) scenarios: Vec<&'static Scenario>,
     pub(super) seed: u64,
     pub(super) store: PathBuf,
@@ -35,7 +37,7 @@ pub(super) struct Bill {
     pub(super) json: bool,
 }
 
-/// The scenarios of these names.
+/// Resolves scenario names.
 pub(super) fn named(names: &[String]) -> Result<Vec<&'static Scenario>, Failure> {
     let mut found = Vec::new();
     for name in names {
@@ -52,38 +54,38 @@ pub(super) fn named(names: &[String]) -> Result<Vec<&'static Scenario>, Failure>
     Ok(found)
 }
 
-/// What would be played.
-pub(super) fn rehearse(bill: &Bill) -> Done {
-    print(&bill.scenarios.iter().map(|scenario| line(scenario)).collect::<String>(), 0)
+/// Prints the scenarios for `--dry-run`.
+pub(super) fn dry_run(options: &ScenarioOptions) -> Done {
+    print(&options.scenarios.iter().map(|scenario| line(scenario)).collect::<String>(), 0)
 }
 
-/// Plays them. Each is a run of its own; the exit code is that of the worst, or says that some were not played.
-pub(super) fn play(bill: &Bill) -> Done {
+/// Runs each scenario in its own run directory, and exits with the most severe code.
+pub(super) fn run(options: &ScenarioOptions) -> Done {
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).map_err(Failure::of(Cause::SetUp))?;
     let screen = Screen::new();
     let (mut summaries, mut broken) = (Vec::new(), 0);
-    for scenario in &bill.scenarios {
+    for scenario in &options.scenarios {
         if stop.is_set() {
             break;
         }
         screen.say(&format!("scenario {}: {}", scenario.name, scenario.what));
-        let commission = Commission {
-            seed: bill.seed,
-            store: &bill.store,
-            system: Arc::new(system(bill, scenario)),
-            budget: bill.budget,
+        let context = ScenarioContext {
+            seed: options.seed,
+            store: &options.store,
+            system: Arc::new(system(options, scenario)),
+            budget: options.budget,
             interrupt: &interrupt,
             stop: &stop,
             screen: &screen,
         };
-        match perform(scenario, &commission) {
+        match perform(scenario, &context) {
             Ok(summary) => {
                 screen.say(&outcome(&summary));
                 summaries.push(summary);
             }
-            Err(error) if bill.scenarios.len() == 1 => return Err(Failure { cause: Cause::SetUp, error }),
-            // What the others found, or will find, is told all the same.
+            Err(error) if options.scenarios.len() == 1 => return Err(Failure { cause: Cause::SetUp, error }),
+            // The other scenarios still run and are reported.
             Err(error) => {
                 screen.say(&format!("  {}: exit code {}: {error:#}", scenario.name, Cause::SetUp.code()));
                 broken += 1;
@@ -91,32 +93,32 @@ pub(super) fn play(bill: &Bill) -> Done {
         }
     }
     screen.clear();
-    let mut exits: Vec<u8> = summaries.iter().map(|of| of.exit).collect();
+    let mut exits: Vec<u8> = summaries.iter().map(|summary| summary.exit).collect();
     exits.extend(std::iter::repeat_n(Cause::SetUp.code(), broken));
-    let unplayed = bill.scenarios.len() - exits.len();
-    let exit = worst(&exits, unplayed);
-    if bill.json {
+    let skipped = options.scenarios.len() - exits.len();
+    let exit = worst(&exits, skipped);
+    if options.json {
         for summary in &summaries {
             print_json(summary, exit)?;
         }
         return print("", exit);
     }
     match &summaries[..] {
-        [one] if bill.scenarios.len() == 1 => print(&text::result(one), exit),
-        several => print(&(table(several) + &total(&exits, unplayed)), exit),
+        [one] if options.scenarios.len() == 1 => print(&text::result(one), exit),
+        several => print(&(table(several) + &total(&exits, skipped)), exit),
     }
 }
 
-fn system(bill: &Bill, scenario: &Scenario) -> OrdealSystem {
-    let seed = derive(bill.seed, Stream::Script);
+fn system(options: &ScenarioOptions, scenario: &Scenario) -> OrdealSystem {
+    let seed = derive(options.seed, Stream::Script);
     let own = scenario.node_args.iter().map(|&arg| arg.to_owned());
     OrdealSystem::new(OrdealOptions {
-        exe: bill.node_bin.clone(),
-        cluster: ClusterId(derive(bill.seed, Stream::Cluster)),
+        exe: options.node_bin.clone(),
+        cluster: ClusterId(derive(options.seed, Stream::Cluster)),
         node_args: ["--seed".to_owned(), seed.to_string()]
             .into_iter()
             .chain(own)
-            .chain(bill.node_args.iter().cloned())
+            .chain(options.node_args.iter().cloned())
             .collect(),
         groups: scenario.layout.groups,
         replicas: scenario.layout.replicas,
@@ -124,20 +126,20 @@ fn system(bill: &Bill, scenario: &Scenario) -> OrdealSystem {
     })
 }
 
-/// Exit codes by rank, as of several causes of one run. Some are not played only when the user interrupts, perhaps while the last one is
-/// judged, which then knows nothing of it.
-fn worst(exits: &[u8], unplayed: usize) -> u8 {
+/// Returns the most severe exit code. A skipped scenario implies an interrupt, which the last summary misses
+/// if it arrived during the final check.
+fn worst(exits: &[u8], skipped: usize) -> u8 {
     let holds =
-        |cause: &Cause| exits.contains(&cause.code()) || (*cause == Cause::Interrupted && unplayed > 0);
+        |cause: &Cause| exits.contains(&cause.code()) || (*cause == Cause::Interrupted && skipped > 0);
     Cause::BY_RANK.into_iter().find(holds).map_or(0, Cause::code)
 }
 
-/// The last line of several.
-fn total(exits: &[u8], unplayed: usize) -> String {
+/// The summary line after several scenarios.
+fn total(exits: &[u8], skipped: usize) -> String {
     let failed = exits.iter().filter(|exit| **exit != 0).count();
-    let rest = match unplayed {
+    let rest = match skipped {
         0 => String::new(),
-        _ => format!(", {unplayed} not played: interrupted"),
+        _ => format!(", {skipped} skipped: interrupted"),
     };
     format!("{} scenarios, {failed} failed{rest}\n", exits.len())
 }
@@ -151,19 +153,22 @@ fn outcome(summary: &Summary) -> String {
 }
 
 fn table(summaries: &[Summary]) -> String {
-    let width =
-        summaries.iter().map(|of| of.scenario.as_deref().unwrap_or_default().len()).max().unwrap_or(0);
+    let width = summaries
+        .iter()
+        .map(|summary| summary.scenario.as_deref().unwrap_or_default().len())
+        .max()
+        .unwrap_or(0);
     let mut text = String::new();
-    for of in summaries {
-        let name = of.scenario.as_deref().unwrap_or_default();
-        let finding = of.findings.first().map(|first| format!("  {}", first.what)).unwrap_or_default();
+    for summary in summaries {
+        let name = summary.scenario.as_deref().unwrap_or_default();
+        let finding = summary.findings.first().map(|first| format!("  {}", first.what)).unwrap_or_default();
         let _ = writeln!(
             text,
             "{name:<width$}  {:>10}  {:>7} operations  {:>3}  {}{finding}",
-            seconds(of.clients_ms),
-            of.operations.completed,
-            of.exit,
-            of.verdict,
+            seconds(summary.clients_ms),
+            summary.operations.completed,
+            summary.exit,
+            summary.verdict,
         );
     }
     text
@@ -174,14 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scenarios_that_were_not_played_are_told() {
-        let check = |exits: &[u8], unplayed: usize, exit: u8, line: &str| {
-            assert_eq!((worst(exits, unplayed), &*total(exits, unplayed)), (exit, line));
+    fn skipped_scenarios_are_reported() {
+        let check = |exits: &[u8], skipped: usize, exit: u8, line: &str| {
+            assert_eq!((worst(exits, skipped), &*total(exits, skipped)), (exit, line));
         };
         check(&[0, 0], 0, 0, "2 scenarios, 0 failed\n");
-        check(&[0, 0], 3, 130, "2 scenarios, 0 failed, 3 not played: interrupted\n");
-        check(&[], 1, 130, "0 scenarios, 0 failed, 1 not played: interrupted\n");
-        check(&[0, 14, 13], 1, 130, "3 scenarios, 2 failed, 1 not played: interrupted\n");
-        check(&[12, 0], 1, 12, "2 scenarios, 1 failed, 1 not played: interrupted\n");
+        check(&[0, 0], 3, 130, "2 scenarios, 0 failed, 3 skipped: interrupted\n");
+        check(&[], 1, 130, "0 scenarios, 0 failed, 1 skipped: interrupted\n");
+        check(&[0, 14, 13], 1, 130, "3 scenarios, 2 failed, 1 skipped: interrupted\n");
+        check(&[12, 0], 1, 12, "2 scenarios, 1 failed, 1 skipped: interrupted\n");
     }
 }

@@ -1,5 +1,5 @@
-//! Scripted tests of the built-in store: the Raft, KVRaft and ShardKV tests of MIT 6.5840, with real
-//! processes and limits measured on the wire.
+//! Scripted tests of the built-in store: the MapReduce, Raft, KVRaft and ShardKV tests of MIT 6.5840 ("the
+//! suite"), with real processes and limits measured on the wire.
 //!
 //! Every scenario also checks linearizability, one leader per term, equal replicas, unexpected exits, and
 //! that each requested fault happened. Comments that start with `suite:` explain where a script differs from
@@ -14,65 +14,73 @@ mod shard;
 
 use crate::exit::Cause;
 
-pub use context::Stage;
-pub use perform::{Commission, perform};
+pub use context::Testbed;
+pub use perform::{ScenarioContext, perform};
+
+// Names of the first release.
+#[doc(hidden)]
+pub use ScenarioContext as Commission;
+#[doc(hidden)]
+pub use Testbed as Stage;
 
 /// A scenario.
 #[derive(Clone, Copy)]
 pub struct Scenario {
-    /// Its name, in kebab-case.
+    /// The name, in kebab-case.
     pub name: &'static str,
-    /// What it does, in a sentence.
+    /// A one-sentence description.
     pub what: &'static str,
-    /// The tests of the suite that it stands for.
+    /// The corresponding tests of the 6.5840 suite.
     pub source: &'static str,
-    /// About how long it takes, in seconds.
+    /// The approximate duration, in seconds.
     pub seconds: u32,
-    /// Nodes of its cluster.
+    /// The number of nodes.
     pub nodes: u32,
     /// Arguments for every node.
     pub node_args: &'static [&'static str],
-    /// Its groups and shards.
+    /// The groups and shards.
     pub layout: Layout,
-    /// What happens.
-    pub script: fn(&mut Stage<'_>) -> Step,
+    /// The script.
+    pub script: fn(&mut Testbed<'_>) -> Step,
 }
 
 /// How keys are spread over a scenario's cluster.
 #[derive(Clone, Copy)]
 pub struct Layout {
-    /// Data groups.
+    /// The number of data groups.
     pub groups: u32,
-    /// Nodes of each; `None`: all.
+    /// Replicas per group; `None` means all nodes.
     pub replicas: Option<u32>,
-    /// Shards.
+    /// The number of shards.
     pub shards: u32,
 }
 
 impl Layout {
-    /// One group on all nodes, and one session a client: what is counted on the wire is the operations.
+    /// One group on all nodes. With a single shard a client opens one session, which keeps message counts
+    /// simple.
     pub const ONE: Layout = Layout { groups: 1, replicas: None, shards: 1 };
 
-    /// Whether there is anything to move from one group to another.
+    /// Whether shards can migrate.
     pub(super) const fn is_sharded(self) -> bool {
         self.groups > 1
     }
 }
 
-/// As with a `maxraftstate` of 1000 bytes: a snapshot every few dozen entries, and hardly anything in it for those who watch keys.
+/// Like the suite's `maxraftstate` of 1000 bytes: a snapshot every few dozen entries, with minimal watch
+/// history.
 const SHORT: &[&str] = &["--snapshot-entries", "50", "--snapshot-bytes", "1000", "--kept-changes", "1"];
 
-/// What a step of a script comes to.
+/// The result of a script's step.
 pub type Step<T = ()> = Result<T, Halt>;
 
 /// Why a script ends early.
 #[derive(Debug)]
 pub enum Halt {
-    /// The cluster did not do what it must.
+    /// The system under test failed a check.
     Fails(Cause, String),
-    /// The harness could not do what it must.
+    /// The harness itself failed.
     World(anyhow::Error),
-    /// The user interrupted, or somebody else has noted why it ends.
+    /// The user interrupted, or the reason has already been reported.
     Stopped,
 }
 
@@ -83,13 +91,13 @@ impl<E: Into<anyhow::Error>> From<E> for Halt {
 }
 
 impl Halt {
-    /// A promise of safety is broken.
-    fn is_unsafe<T>(what: impl Into<String>) -> Step<T> {
+    /// Ends the script with a safety violation.
+    fn violation<T>(what: impl Into<String>) -> Step<T> {
         Err(Halt::Fails(Cause::NotLinearizable, what.into()))
     }
 
-    /// A limit is missed, and nothing that follows would make sense.
-    fn is_late<T>(what: impl Into<String>) -> Step<T> {
+    /// Ends the script because a limit was missed and later steps would be meaningless.
+    fn limit_missed<T>(what: impl Into<String>) -> Step<T> {
         Err(Halt::Fails(Cause::Requirement, what.into()))
     }
 }
@@ -120,7 +128,7 @@ pub fn catalog() -> impl Iterator<Item = &'static Scenario> {
     families.into_iter().flatten()
 }
 
-/// The scenario of this name.
+/// Looks up a scenario by name.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Scenario> {
     catalog().find(|scenario| scenario.name == name)
@@ -133,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kebab_case_and_nobody_shares_one() {
+    fn names_are_unique_and_kebab_case() {
         let names: BTreeSet<&str> = catalog().map(|scenario| scenario.name).collect();
         assert_eq!(names.len(), catalog().count());
         for scenario in catalog() {
@@ -145,7 +153,7 @@ mod tests {
         }
     }
 
-    /// The tests of the suite's Raft lab, of its store on Raft, of its shard controller and of its sharded store.
+    /// The suite's tests of MapReduce, Raft, KVRaft, the shard controller and ShardKV.
     const SUITE: [&str; 101] = [
         "wc",
         "indexer",

@@ -9,9 +9,9 @@ use std::time::Instant;
 use anyhow::Context;
 use ordeal_history::Budget;
 
-use super::context::client::{Kit, Shared};
-use super::context::monitor::Watch;
-use super::context::{Asked, Faults, Stage};
+use super::context::client::{ClientFactory, Shared};
+use super::context::monitor::Monitor;
+use super::context::{ActiveFaults, RequestedFaults, Testbed};
 use super::{Halt, Scenario, Step};
 use crate::artifacts::{Summary, WireCounts};
 use crate::cluster::Cluster;
@@ -26,26 +26,26 @@ use crate::run::session::Session;
 use crate::system::System;
 use crate::verdict::Known;
 
-/// Clients that read all keys at the end, each with the patience of an agreement.
+/// The number of clients for the final reads.
 const READERS: usize = 4;
-/// How often the last read of a key is tried.
+/// Attempts at each key's final read.
 const READ_TRIES: u32 = 3;
 
-/// What a scenario needs from outside.
-pub struct Commission<'a> {
-    /// Where all chance comes from.
+/// The environment in which a scenario runs.
+pub struct ScenarioContext<'a> {
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Where runs are kept.
+    /// The directory that holds runs.
     pub store: &'a Path,
-    /// What is tested.
+    /// The system under test.
     pub system: Arc<dyn System>,
-    /// What judging may cost.
+    /// The checker's time and memory limits.
     pub budget: Budget,
-    /// The user's wish to end, and the latch that it sets.
+    /// Sets `stop` when a signal arrives.
     pub interrupt: &'a Interrupt,
-    /// Set when the user wants it to end.
+    /// Set when the scenario must stop.
     pub stop: &'a Latch,
-    /// What is said meanwhile.
+    /// Progress output.
     pub screen: &'a Screen,
 }
 
@@ -59,10 +59,17 @@ struct Driver<'a> {
 ///
 /// # Errors
 /// If the run directory cannot be created. Later failures are part of the summary.
-pub fn perform(scenario: &Scenario, of: &Commission<'_>) -> anyhow::Result<Summary> {
-    let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, of.seed));
+pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Result<Summary> {
+    let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, context.seed));
     let plan = Plan { version: PLAN_VERSION, scenario: name, settings, faults: Vec::new() };
-    let session = Session::create(of.store, plan, Arc::clone(&of.system), of.screen, of.interrupt, of.stop)?;
+    let session = Session::create(
+        context.store,
+        plan,
+        Arc::clone(&context.system),
+        context.screen,
+        context.interrupt,
+        context.stop,
+    )?;
     let driver = Driver { scenario, session };
     let mut known = Known {
         lab: Some(LabKind::Proxy),
@@ -72,10 +79,10 @@ pub fn perform(scenario: &Scenario, of: &Commission<'_>) -> anyhow::Result<Summa
     driver.session.report_error(driver.drive(&mut known));
     let missed = known.measures.iter().filter(|measure| !measure.holds());
     known.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
-    driver.session.conclude(known, None, &of.budget)
+    driver.session.conclude(known, None, &context.budget)
 }
 
-/// What stands in `plan.json`. A script says for itself what clients do, and for how long.
+/// The settings for `plan.json`. The script decides on the actual workload and duration.
 fn settings(scenario: &Scenario, seed: u64) -> Settings {
     Settings {
         seed,
@@ -104,11 +111,11 @@ impl Driver<'_> {
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
         self.session.with_cluster(Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
-            let (watch, over) = (Watch::new(cluster, Arc::clone(&lab)), Latch::new());
+            let (monitor, stop) = (Monitor::new(cluster, Arc::clone(&lab)), Latch::new());
             let result = std::thread::scope(|scope| {
-                scope.spawn(|| watch.run(&over));
-                let result = self.run_script(cluster, &lab, &watch, known);
-                over.set();
+                scope.spawn(|| monitor.run(&stop));
+                let result = self.run_script(cluster, &lab, &monitor, known);
+                stop.set();
                 result
             });
             match result {
@@ -125,10 +132,10 @@ impl Driver<'_> {
         &self,
         cluster: &Cluster,
         lab: &Arc<ProxyLab>,
-        watch: &Watch<'_>,
+        monitor: &Monitor<'_>,
         known: &mut Known,
     ) -> Step {
-        let kit = Kit {
+        let factory = ClientFactory {
             system: Arc::clone(&self.session.system),
             recorder: Arc::clone(&self.session.recorder),
             members: lab.members(),
@@ -137,16 +144,16 @@ impl Driver<'_> {
             shared: Arc::new(Shared::default()),
         };
         let now_ns = || self.session.now_ns();
-        let mut stage = Stage {
+        let mut testbed = Testbed {
             name: self.scenario.name,
             layout: self.scenario.layout,
             dir: self.session.dir.path(),
-            desk: None,
+            admin: None,
             cluster,
             lab: Arc::clone(lab),
-            clerk: kit.hand(super::context::expect::AGREE_TIME_MAX)?,
-            kit,
-            watch,
+            client: factory.client(super::context::expect::AGREE_TIME_MAX)?,
+            factory,
+            monitor,
             events: &self.session.events,
             screen: self.session.screen,
             stop: self.session.stop,
@@ -154,34 +161,34 @@ impl Driver<'_> {
             began: Instant::now(),
             rng: generator(self.session.plan.settings.seed, Stream::Script),
             words: 0,
-            peeks: BTreeMap::new(),
-            away: BTreeSet::new(),
+            local_readers: BTreeMap::new(),
+            isolated: BTreeSet::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
-            asked: Asked::default(),
-            faults: Faults::default(),
+            requested: RequestedFaults::default(),
+            faults: ActiveFaults::default(),
             measures: Vec::new(),
             findings: Vec::new(),
         };
-        let result = self.phase("clients").and_then(|()| (self.scenario.script)(&mut stage));
+        let result = self.phase("clients").and_then(|()| (self.scenario.script)(&mut testbed));
         let ended = match result {
-            Ok(()) => self.final_checks(&mut stage, known),
+            Ok(()) => self.final_checks(&mut testbed, known),
             Err(halt) => {
                 if let Halt::Fails(..) = halt {
-                    // What was acknowledged is read all the same, so that the judge can say what became of it.
-                    let _ = stage.heal().and_then(|()| read_all(&stage.kit));
+                    // Read the keys anyway, so that the checker can detect lost writes.
+                    let _ = testbed.heal().and_then(|()| read_all(&testbed.factory));
                 }
                 Err(halt)
             }
         };
-        known.measures = std::mem::take(&mut stage.measures);
-        known.causes.append(&mut stage.findings);
-        watch.ledger().broken.iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
+        known.measures = std::mem::take(&mut testbed.measures);
+        known.causes.append(&mut testbed.findings);
+        monitor.invariants().broken.iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
         match lab.traffic() {
             Ok(traffic) => {
                 known.wire = Some(WireCounts::of(&traffic));
                 if ended.is_ok() {
-                    known.causes.extend(without_effect(stage.asked, &traffic));
+                    known.causes.extend(without_effect(testbed.requested, &traffic));
                 }
             }
             Err(error) => self.session.report_error(Err(error)),
@@ -189,65 +196,65 @@ impl Driver<'_> {
         ended
     }
 
-    /// After every script: the cluster is whole, serves, holds the same everywhere, and every key is read.
-    fn final_checks(&self, stage: &mut Stage<'_>, known: &mut Known) -> Step {
+    /// Heals the cluster, checks that it serves and that its replicas agree, and reads every key.
+    fn final_checks(&self, testbed: &mut Testbed<'_>, known: &mut Known) -> Step {
         self.phase("heal")?;
-        stage.heal()?;
-        let all = stage.nodes().len();
+        testbed.heal()?;
+        let all = testbed.nodes().len();
         if self.scenario.layout.is_sharded() {
-            stage.shards_are_whole()?;
+            testbed.check_shards()?;
         } else {
-            stage.one_leader()?;
-            stage.agree(all)?;
+            testbed.one_leader()?;
+            testbed.agree(all)?;
         }
-        stage.converge()?;
-        let stall = stage.watch.ledger().stall_max;
-        // Not the cluster's doing: a limit of time that is missed beside it means little.
-        stage.note("longest that a look was late", super::context::ms(stall), "ms");
+        testbed.converge()?;
+        let stall = testbed.monitor.invariants().stall_max;
+        // A large delay means that the machine was overloaded, which may explain a missed time limit.
+        testbed.note("longest monitor delay", super::context::ms(stall), "ms");
         self.phase("final reads")?;
-        known.course.keys_unread = read_all(&stage.kit)?;
+        known.course.keys_unread = read_all(&testbed.factory)?;
         if known.course.keys_unread > 0 {
-            stage.find(
+            testbed.report(
                 Cause::Cluster,
                 format!("{} keys could not be read at the end", known.course.keys_unread),
             );
         }
         if all > 1 {
-            let compared = stage.watch.ledger().compared as f64;
-            stage.at_least("replicas compared and equal", compared, 1.0, "times");
+            let compared = testbed.monitor.invariants().compared as f64;
+            testbed.at_least("replica digests compared", compared, 1.0, "times");
         }
-        stage.check()
+        testbed.check()
     }
 }
 
-/// Faults that were asked for and did not happen: an error of the scenario, however well everything went.
-fn without_effect(asked: Asked, traffic: &Traffic) -> Vec<(Cause, String)> {
+/// Reports each requested fault that had no effect, even if the scenario otherwise passed.
+fn without_effect(requested: RequestedFaults, traffic: &Traffic) -> Vec<(Cause, String)> {
     let frames = traffic.frames();
     let checks = [
-        (asked.unreliable, frames.lost, "an unreliable network lost no frame"),
-        (asked.unreliable, frames.delayed, "an unreliable network delayed no frame"),
-        (asked.long_reordering, frames.overtaken, "under long reordering no frame was overtaken"),
-        (asked.quick_cuts && !asked.resets, frames.swallowed, "cut links lost no frame"),
-        (asked.resets, traffic.resets, "cut links reset no connection"),
-        (asked.late_letters, frames.delayed, "no letter between groups was late"),
-        (asked.mute, frames.lost, "nodes that are mute lost no answer"),
+        (requested.unreliable, frames.lost, "an unreliable network lost no frame"),
+        (requested.unreliable, frames.delayed, "an unreliable network delayed no frame"),
+        (requested.long_reordering, frames.overtaken, "under long reordering no frame was overtaken"),
+        (requested.quick_cuts && !requested.resets, frames.swallowed, "cut links dropped no frame"),
+        (requested.resets, traffic.resets, "cut links reset no connection"),
+        (requested.delayed_migration, frames.delayed, "no migration message was delayed"),
+        (requested.dropped_replies, frames.lost, "no reply to a client was dropped"),
     ];
-    let vain = checks.into_iter().filter(|(was_asked, count, _)| *was_asked && *count == 0);
-    vain.map(|(_, _, what)| (Cause::SetUp, what.to_owned())).collect()
+    let ineffective = checks.into_iter().filter(|(was_requested, count, _)| *was_requested && *count == 0);
+    ineffective.map(|(_, _, what)| (Cause::SetUp, what.to_owned())).collect()
 }
 
-/// Reads every key that was written; how many could not be read.
-fn read_all(kit: &Kit) -> Step<usize> {
-    let keys = kit.touched();
+/// Reads every written key, and returns how many could not be read.
+fn read_all(factory: &ClientFactory) -> Step<usize> {
+    let keys = factory.written();
     let (next, read) = (AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..READERS)
             .map(|_| {
                 scope.spawn(|| -> Step {
-                    let mut hand = kit.hand(super::context::expect::AGREE_TIME_MAX)?;
+                    let mut client = factory.client(super::context::expect::AGREE_TIME_MAX)?;
                     while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                         for _ in 0..READ_TRIES {
-                            if hand.get(key)?.is_some() {
+                            if client.get(key)?.is_some() {
                                 read.fetch_add(1, Ordering::Relaxed);
                                 break;
                             }

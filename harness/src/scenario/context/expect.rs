@@ -7,48 +7,51 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::{Answer, Call, Outcome, Value};
 
-use super::client::Hand;
-use super::{Stage, ms};
+use super::client::RecordingClient;
+use super::{Testbed, ms};
 use crate::cluster::NodeState;
 use crate::node_id::NodeId;
 use crate::scenario::{Halt, Step};
 use crate::system::NodeView;
 
-/// A leader must be there after so long.
+/// The time limit for electing a leader.
 const LEADER_TIME_MAX: Duration = Duration::from_secs(5);
-/// An agreement must be reached after so long.
+/// The time limit for committing an operation.
 pub(crate) const AGREE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long it is watched that something does not happen.
+/// How long to check that something does not happen.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(10);
-/// Words to a key: far below what the judge decides in milliseconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Words per key: few enough for the checker to decide each key in milliseconds.
 const WORDS_PER_KEY: u64 = 50;
-/// A leader without a majority gives up within two election timeouts (CheckQuorum); doubled for a busy machine.
+/// A leader without a quorum steps down within two election timeouts (CheckQuorum). Doubled for busy
+/// machines.
 const STEP_DOWN_TIME_MAX: Duration = Duration::from_secs(1);
 
-impl Stage<'_> {
-    /// What the nodes with links say of themselves.
+impl Testbed<'_> {
+    /// The status of the connected nodes.
     fn connected_views(&self) -> BTreeMap<NodeId, NodeView> {
-        let mut views = self.watch.look();
-        views.retain(|node, _| !self.away.contains(node));
+        let mut views = self.monitor.poll();
+        views.retain(|node, _| !self.isolated.contains(node));
         views
     }
 
-    /// Who leads among the nodes with links, now: of several the one of the newest term.
+    /// The connected leader with the highest term, if there is one.
     pub(crate) fn leader_now(&self) -> Option<NodeId> {
         let views = self.connected_views();
-        let groups = views.values().flat_map(|view| view.data().map(|of| (view.node, of)));
-        groups.filter(|(_, of)| of.leads).max_by_key(|(_, of)| of.term).map(|(node, _)| node)
+        let groups = views.values().flat_map(|view| view.data().map(|replica| (view.node, replica)));
+        groups
+            .filter(|(_, replica)| replica.leads)
+            .max_by_key(|(_, replica)| replica.term)
+            .map(|(node, _)| node)
     }
 
-    /// How many nodes with links lead any group, the controller's too.
+    /// The number of connected nodes that lead any group, including the controller.
     pub(crate) fn leading_now(&self) -> usize {
         let views = self.connected_views();
-        views.values().filter(|view| view.groups.iter().any(|of| of.leads)).count()
+        views.values().filter(|view| view.groups.iter().any(|replica| replica.leads)).count()
     }
 
-    /// The one leader of the nodes with links, within 5 s.
+    /// Waits up to 5 s for a leader among the connected nodes.
     pub(crate) fn one_leader(&mut self) -> Step<NodeId> {
         let since = Instant::now();
         loop {
@@ -59,85 +62,90 @@ impl Stage<'_> {
                 return Ok(leader);
             }
             if since.elapsed() >= LEADER_TIME_MAX {
-                return Halt::is_late(format!("no leader within {} s", LEADER_TIME_MAX.as_secs()));
+                return Halt::limit_missed(format!("no leader within {} s", LEADER_TIME_MAX.as_secs()));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 
-    /// The leader that these nodes have chosen among themselves, within 5 s.
+    /// Waits up to 5 s for a leader among `nodes`.
     pub(crate) fn one_leader_of(&mut self, nodes: &[NodeId]) -> Step<NodeId> {
         let since = Instant::now();
         while since.elapsed() < LEADER_TIME_MAX {
-            let views = self.watch.look();
-            let leads = |node: &&NodeId| views.get(node).is_some_and(|view| view.data().any(|of| of.leads));
+            let views = self.monitor.poll();
+            let leads =
+                |node: &&NodeId| views.get(node).is_some_and(|view| view.data().any(|replica| replica.leads));
             if let Some(&leader) = nodes.iter().find(leads) {
                 self.at_most("leader elected", ms(since.elapsed()), ms(LEADER_TIME_MAX), "ms");
                 return Ok(leader);
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
-        Halt::is_late(format!("no leader within {} s", LEADER_TIME_MAX.as_secs()))
+        Halt::limit_missed(format!("no leader within {} s", LEADER_TIME_MAX.as_secs()))
     }
 
-    /// No node with links leads.
+    /// Checks that no connected node leads.
     pub(crate) fn no_leader(&mut self) -> Step {
         match self.leader_now() {
-            Some(leader) => Halt::is_late(format!("{leader} leads without a majority")),
+            Some(leader) => Halt::limit_missed(format!("{leader} leads without a majority")),
             None => Ok(()),
         }
     }
 
-    /// The node that was cut off gives up to lead. The suite cannot ask this of a disconnected server.
+    /// Waits for an isolated leader to step down. The suite cannot observe this on a disconnected server.
     pub(crate) fn steps_down(&mut self, node: NodeId) -> Step {
         let since = Instant::now();
         loop {
-            let views = self.watch.look();
-            let leads = views.get(&node).is_some_and(|view| view.data().any(|of| of.leads));
+            let views = self.monitor.poll();
+            let leads = views.get(&node).is_some_and(|view| view.data().any(|replica| replica.leads));
             if !leads {
                 break;
             }
             if since.elapsed() > LEADER_TIME_MAX {
-                return Halt::is_late(format!("{node} still leads {} s after it was cut off", 5));
+                return Halt::limit_missed(format!("{node} still leads {} s after it was cut off", 5));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
         self.at_most("cut-off leader steps down", ms(since.elapsed()), ms(STEP_DOWN_TIME_MAX), "ms");
         Ok(())
     }
 
-    /// The term of all nodes with links, when it is the same.
+    /// Waits until all connected nodes are in the same term, and returns it.
     pub(crate) fn one_term(&mut self) -> Step<u64> {
         let since = Instant::now();
         loop {
             let views = self.connected_views();
-            let mut terms: Vec<u64> = views.values().flat_map(|view| view.data().map(|of| of.term)).collect();
+            let mut terms: Vec<u64> =
+                views.values().flat_map(|view| view.data().map(|replica| replica.term)).collect();
             terms.dedup();
-            if let ([term], true) = (&terms[..], views.len() + self.away.len() == self.nodes().len()) {
+            if let ([term], true) = (&terms[..], views.len() + self.isolated.len() == self.nodes().len()) {
                 return Ok(*term);
             }
-            if since.elapsed() >= ELECTED_MAX {
-                return Halt::is_late(format!("the nodes do not agree on a term: {terms:?}"));
+            if since.elapsed() >= SLACK {
+                return Halt::limit_missed(format!("the nodes do not agree on a term: {terms:?}"));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 
-    /// One operation that so many nodes apply: 10 s for all of it. Its index in the log.
+    /// Appends a word and waits until `nodes` nodes have applied it, all within 10 s. Returns its log index.
     pub(crate) fn agree(&mut self, nodes: usize) -> Step<u64> {
         self.agree_on_bytes(nodes, 0)
     }
 
-    /// The same with a word of so many bytes.
+    /// Like [`Testbed::agree`], with a word of `bytes` bytes.
     pub(crate) fn agree_on_bytes(&mut self, nodes: usize, bytes: usize) -> Step<u64> {
         let (key, word) = self.next_word(bytes);
         let since = Instant::now();
-        let outcome = self.clerk.ask(&key, &Call::Append(Value::from(word.clone())))?;
+        let outcome = self.client.request(&key, &Call::Append(Value::from(word.clone())))?;
         let index = match &outcome {
             Outcome::Ok(_, claim) => claim.made.map_or(0, |made| made.index),
             Outcome::Failed(why) | Outcome::Unknown(why) => {
                 self.check()?;
-                return Halt::is_late(format!("no agreement within {} s: {why}", AGREE_TIME_MAX.as_secs()));
+                return Halt::limit_missed(format!(
+                    "no agreement within {} s: {why}",
+                    AGREE_TIME_MAX.as_secs()
+                ));
             }
         };
         self.applied_by(nodes, &key, &word, since)?;
@@ -146,49 +154,49 @@ impl Stage<'_> {
         Ok(index)
     }
 
-    /// A key and a word that nobody has said before.
+    /// Returns a key and a new unique word.
     pub(crate) fn next_word(&mut self, bytes: usize) -> (String, String) {
         self.words += 1;
         let word = format!("w{}", self.words);
-        let filling = "x".repeat(bytes.saturating_sub(word.len() + 1));
-        (format!("log{}", self.words / WORDS_PER_KEY), format!("{word}{filling},"))
+        let padding = "x".repeat(bytes.saturating_sub(word.len() + 1));
+        (format!("log{}", self.words / WORDS_PER_KEY), format!("{word}{padding},"))
     }
 
-    /// So many nodes have this word in their own state.
+    /// Waits until `nodes` nodes have applied the word.
     pub(crate) fn applied_by(&mut self, nodes: usize, key: &str, word: &str, since: Instant) -> Step {
         loop {
-            let have = self.having(key, word)?;
+            let have = self.count_applied(key, word)?;
             if have >= nodes {
                 return Ok(());
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
             if since.elapsed() >= AGREE_TIME_MAX {
                 let limit = AGREE_TIME_MAX.as_secs();
-                return Halt::is_late(format!("{have} of {nodes} nodes have `{word}` after {limit} s"));
+                return Halt::limit_missed(format!("{have} of {nodes} nodes have `{word}` after {limit} s"));
             }
         }
     }
 
-    /// How many nodes have this word.
-    pub(crate) fn having(&mut self, key: &str, word: &str) -> Step<usize> {
+    /// Counts the running nodes that have applied the word.
+    pub(crate) fn count_applied(&mut self, key: &str, word: &str) -> Step<usize> {
         let mut have = 0;
         for node in self.nodes() {
             let is_up = matches!(self.cluster.state(node), NodeState::Up { .. });
-            if is_up && self.peek(node, key)?.is_some_and(|value| value.contains(word)) {
+            if is_up && self.read_local(node, key)?.is_some_and(|value| value.contains(word)) {
                 have += 1;
             }
         }
         Ok(have)
     }
 
-    /// What a node's own state holds; `None` also when it does not answer.
-    fn peek(&mut self, node: NodeId, key: &str) -> Step<Option<String>> {
+    /// Reads a node's local state. Returns `None` if the key is absent or the node does not reply.
+    fn read_local(&mut self, node: NodeId, key: &str) -> Step<Option<String>> {
         let Some(address) = self.lab.direct(node) else { return Ok(None) };
-        if self.peeks.get(&node).is_none_or(|(known, _)| *known != address) {
-            let client = self.kit.peek(node, address.to_string())?;
-            self.peeks.insert(node, (address, client));
+        if self.local_readers.get(&node).is_none_or(|(known, _)| *known != address) {
+            let client = self.factory.local_reader(node, address.to_string())?;
+            self.local_readers.insert(node, (address, client));
         }
-        let Some((_, client)) = self.peeks.get_mut(&node) else { return Ok(None) };
+        let Some((_, client)) = self.local_readers.get_mut(&node) else { return Ok(None) };
         Ok(match client.call(key, &Call::Read) {
             (Outcome::Ok(Answer::Value(value), _), Some(from)) if from == node => {
                 value.map(|value| value.as_str().to_owned())
@@ -197,84 +205,85 @@ impl Stage<'_> {
         })
     }
 
-    /// Nobody may acknowledge these operations. They are asked for now, and none may be done within 2 s; and each must
-    /// come to an end: the patience of its client and a little more.
-    pub(crate) fn must_not_complete(&mut self, asks: Vec<Ask>) -> Step {
-        let count = asks.len();
+    /// Submits operations concurrently, and checks that none is acknowledged and that each times out
+    /// promptly.
+    pub(crate) fn must_not_complete(&mut self, requests: Vec<Request>) -> Step {
+        let count = requests.len();
         let since = Instant::now();
         let ended: Vec<Step<(String, Outcome)>> = std::thread::scope(|scope| {
-            let ask = |mut ask: Ask| scope.spawn(move || Ok((ask.key.clone(), ask.perform()?)));
+            let request =
+                |mut request: Request| scope.spawn(move || Ok((request.key.clone(), request.perform()?)));
             let threads: Vec<ScopedJoinHandle<'_, Step<(String, Outcome)>>> =
-                asks.into_iter().map(ask).collect();
+                requests.into_iter().map(request).collect();
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
         });
         for ended in ended {
             if let (key, Outcome::Ok(..)) = ended? {
-                return Halt::is_unsafe(format!("an operation on {key} was acknowledged without a majority"));
+                return Halt::violation(format!("an operation on {key} was acknowledged without a majority"));
             }
         }
-        self.note("refused or unanswered without a majority", count as f64, "operations");
-        self.at_most("they end", ms(since.elapsed()), ms(SILENCE + ELECTED_MAX), "ms");
+        self.note("operations rejected or timed out without a majority", count as f64, "operations");
+        self.at_most("time until they end", ms(since.elapsed()), ms(SILENCE + SLACK), "ms");
         self.check()
     }
 
-    /// A client that is let near these nodes only, and gives up after 2 s.
-    pub(crate) fn near(&self, nodes: &[NodeId]) -> Step<Hand> {
-        self.kit.hand_at(nodes, SILENCE)
+    /// Creates a client that reaches only `nodes` and times out after 2 s.
+    pub(crate) fn client_at(&self, nodes: &[NodeId]) -> Step<RecordingClient> {
+        self.factory.client_at(nodes, SILENCE)
     }
 
-    /// Such a client with something new to say. Where the node leads it has a session already, so that the node, cut off,
-    /// takes the word itself and not only the wish for a session.
-    pub(crate) fn ask_at(&mut self, node: NodeId) -> Step<Ask> {
+    /// Prepares an append through a client that reaches only `node`. If the node leads, the session is opened
+    /// now, so that after a partition it is the append itself that enters the node's log.
+    pub(crate) fn prepare_request(&mut self, node: NodeId) -> Step<Request> {
         let (_, word) = self.next_word(0);
-        // A key of its own: nothing may be known of such a word afterwards, and its neighbours should not pay for that.
+        // A separate key, because an unknown outcome makes its key's history costlier to check.
         let key = format!("at-{node}-{}", self.words);
-        let mut hand = self.near(&[node])?;
+        let mut client = self.client_at(&[node])?;
         if self.leader_now() == Some(node) {
-            hand.append(&key, "first,")?;
+            client.append(&key, "first,")?;
         }
-        Ok(Ask { hand, key, call: Call::Append(Value::from(word)) })
+        Ok(Request { client, key, call: Call::Append(Value::from(word)) })
     }
 
-    /// All nodes are up, have applied as much as each other, and hold the same; within 10 s.
+    /// Waits up to 10 s until all nodes are up with equal applied indexes and digests.
     pub(crate) fn converge(&mut self) -> Step {
         let since = Instant::now();
         loop {
-            let views = self.watch.look();
+            let views = self.monitor.poll();
             self.check()?;
-            // Where a node is no member of a group, its member of it waits, empty.
-            let members = views.values().flat_map(|view| view.data().filter(|of| of.is_of(view.node)));
+            // A node keeps an empty replica of each group that it is not a member of.
+            let members =
+                views.values().flat_map(|view| view.data().filter(|replica| replica.is_of(view.node)));
             let mut states: Vec<(u32, u64, u64)> =
-                members.map(|of| (of.group, of.applied, of.digest)).collect();
+                members.map(|replica| (replica.group, replica.applied, replica.digest)).collect();
             states.sort_unstable();
             states.dedup();
-            let groups = u32::try_from(states.len()).expect("a handful of groups");
+            let groups = u32::try_from(states.len()).expect("few groups");
             if views.len() == self.nodes().len() && groups == self.layout.groups {
                 self.at_most("replicas equal", ms(since.elapsed()), ms(AGREE_TIME_MAX), "ms");
                 return Ok(());
             }
             if since.elapsed() >= AGREE_TIME_MAX {
                 let limit = AGREE_TIME_MAX.as_secs();
-                return Halt::is_late(format!("the replicas are not equal after {limit} s: {states:?}"));
+                return Halt::limit_missed(format!("the replicas are not equal after {limit} s: {states:?}"));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 }
 
-/// How long nodes may take to agree on a term, and a client to notice that its time is over.
-const ELECTED_MAX: Duration = Duration::from_secs(1);
+/// How long nodes may take to agree on a term, and how far a client may overrun its timeout.
+const SLACK: Duration = Duration::from_secs(1);
 
-/// Something that a client is to ask.
-pub(crate) struct Ask {
-    pub(crate) hand: Hand,
+/// An operation and the client that will submit it.
+pub(crate) struct Request {
+    pub(crate) client: RecordingClient,
     pub(crate) key: String,
     pub(crate) call: Call,
 }
 
-impl Ask {
-    /// Asks it.
+impl Request {
     pub(crate) fn perform(&mut self) -> Step<Outcome> {
-        self.hand.ask(&self.key, &self.call)
+        self.client.request(&self.key, &self.call)
     }
 }

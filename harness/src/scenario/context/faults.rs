@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Stage;
+use super::Testbed;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::{Lab, Link, Manner, Weather, all_links};
@@ -11,67 +11,67 @@ use crate::plan::FaultKind;
 use crate::run::session::cause_of;
 use crate::scenario::{Halt, Step};
 
-impl Stage<'_> {
-    /// Takes these nodes' links away, both ways: frames are lost, connections stay open. Proven by probes.
+impl Testbed<'_> {
+    /// Isolates nodes in both directions: frames are dropped and connections stay open. Verified by probes.
     pub(crate) fn disconnect(&mut self, nodes: &[NodeId]) -> Step {
-        self.away.extend(nodes);
-        self.cut_off_away()
+        self.isolated.extend(nodes);
+        self.cut_isolated()
     }
 
-    /// Gives these nodes their links back.
+    /// Reconnects isolated nodes.
     pub(crate) fn connect(&mut self, nodes: &[NodeId]) -> Step {
-        self.away.retain(|node| !nodes.contains(node));
-        self.cut_off_away()
+        self.isolated.retain(|node| !nodes.contains(node));
+        self.cut_isolated()
     }
 
-    /// All links again.
+    /// Restores all links.
     pub(crate) fn connect_all(&mut self) -> Step {
-        self.away.clear();
-        self.cut_off_away()
+        self.isolated.clear();
+        self.cut_isolated()
     }
 
-    /// Only these nodes have links, among each other.
+    /// Isolates every node except `nodes`.
     pub(crate) fn connect_only(&mut self, nodes: &[NodeId]) -> Step {
-        self.away = self.others(nodes).into_iter().collect();
-        self.cut_off_away()
+        self.isolated = self.others(nodes).into_iter().collect();
+        self.cut_isolated()
     }
 
-    fn cut_off_away(&mut self) -> Step {
-        let links = links_of(&self.nodes(), &self.away);
-        let names: Vec<String> = self.away.iter().map(NodeId::to_string).collect();
+    fn cut_isolated(&mut self) -> Step {
+        let links = links_of(&self.nodes(), &self.isolated);
+        let names: Vec<String> = self.isolated.iter().map(NodeId::to_string).collect();
         self.cut(links, format!("cut off {}", names.join(" ")))
     }
 
-    /// Two sides, and no link from one to the other. Proven by probes.
+    /// Cuts all links between two sides. Verified by probes.
     pub(crate) fn partition(&mut self, left: &[NodeId], right: &[NodeId]) -> Step {
-        self.away.clear();
+        self.isolated.clear();
         let (links, name) = between(left, right);
         self.cut(links, name)
     }
 
-    /// The same without probes, for scripts that are in a hurry: what the cut links lose is the proof.
+    /// Partitions without waiting for probes. The count of dropped frames is the evidence.
     pub(crate) fn partition_quickly(&mut self, left: &[NodeId], right: &[NodeId]) -> Step {
-        self.away.clear();
+        self.isolated.clear();
         let (links, name) = between(left, right);
         self.cut_quickly(links, name)
     }
 
-    /// As [`Stage::disconnect`] and [`Stage::connect`], without probes.
-    pub(crate) fn set_away_quickly(&mut self, away: BTreeSet<NodeId>) -> Step {
-        self.away = away;
-        let links = links_of(&self.nodes(), &self.away);
-        let names: Vec<String> = self.away.iter().map(NodeId::to_string).collect();
+    /// Isolates exactly these nodes, without probes.
+    pub(crate) fn isolate_quickly(&mut self, isolated: BTreeSet<NodeId>) -> Step {
+        self.isolated = isolated;
+        let links = links_of(&self.nodes(), &self.isolated);
+        let names: Vec<String> = self.isolated.iter().map(NodeId::to_string).collect();
         self.cut_quickly(links, format!("cut off {}", names.join(" ")))
     }
 
-    /// All links again, without probes.
+    /// Restores all links, without probes.
     pub(crate) fn connect_all_quickly(&mut self) -> Step {
-        self.set_away_quickly(BTreeSet::new())
+        self.isolate_quickly(BTreeSet::new())
     }
 
-    /// From now on cut links reset their connections instead of swallowing frames: as a kill looks from outside.
+    /// Makes later cuts reset connections instead of dropping frames, which to a peer looks like a crash.
     pub(crate) fn cut_by_resets(&mut self) -> Step {
-        self.asked.resets = true;
+        self.requested.resets = true;
         Ok(self.lab.set_manner(Manner::Reset)?)
     }
 
@@ -88,8 +88,8 @@ impl Stage<'_> {
         let asked_ns = (self.now_ns)();
         self.lab.cut(&links)?;
         let applied_ns = (self.now_ns)();
-        self.asked.quick_cuts |= !links.is_empty();
-        let proof = "frames lost at cut links are counted".to_owned();
+        self.requested.quick_cuts |= !links.is_empty();
+        let proof = "the proxy counts the frames dropped on cut links".to_owned();
         self.note_cut(links, name, Evidence { asked_ns, applied_ns, verified_ns: applied_ns, proof })
     }
 
@@ -105,32 +105,32 @@ impl Stage<'_> {
         self.check()
     }
 
-    /// kill -9.
+    /// Sends SIGKILL.
     pub(crate) fn crash(&mut self, node: NodeId) -> Step {
-        self.peeks.remove(&node);
+        self.local_readers.remove(&node);
         let evidence = self.act(&Action::Kill { node })?;
         let fault = self.begin(FaultKind::Kill, format!("kill {node}"), BTreeSet::new(), evidence)?;
         self.faults.down.insert(node, fault);
         Ok(())
     }
 
-    /// kill -9 of all of these at once, as near as threads come to that.
+    /// Sends SIGKILL to several nodes concurrently.
     pub(crate) fn crash_all(&mut self, nodes: &[NodeId]) -> Step {
         let evidence = self.act_on_all(nodes, |node| Action::Kill { node })?;
         for (&node, evidence) in nodes.iter().zip(evidence) {
-            self.peeks.remove(&node);
+            self.local_readers.remove(&node);
             let fault = self.begin(FaultKind::Kill, format!("kill {node}"), BTreeSet::new(), evidence)?;
             self.faults.down.insert(node, fault);
         }
         Ok(())
     }
 
-    /// Starts it again, with what its disk holds.
+    /// Restarts a node on its data directory.
     pub(crate) fn restart(&mut self, node: NodeId) -> Step {
         self.restart_all(&[node])
     }
 
-    /// Starts all of these again.
+    /// Restarts several nodes concurrently.
     pub(crate) fn restart_all(&mut self, nodes: &[NodeId]) -> Step {
         let evidence = self.act_on_all(nodes, |node| Action::Start { node })?;
         for (node, evidence) in nodes.iter().zip(evidence) {
@@ -141,7 +141,7 @@ impl Stage<'_> {
         self.check()
     }
 
-    /// SIGSTOP of all of these at once: their connections stay open, and nobody answers.
+    /// Sends SIGSTOP to several nodes concurrently. Their connections stay open.
     pub(crate) fn pause_all(&mut self, nodes: &[NodeId]) -> Step {
         let evidence = self.act_on_all(nodes, |node| Action::Pause { node })?;
         for (&node, evidence) in nodes.iter().zip(evidence) {
@@ -151,7 +151,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// SIGCONT of all that are stopped.
+    /// Sends SIGCONT to all paused nodes.
     pub(crate) fn resume_all(&mut self) -> Step {
         let nodes: Vec<NodeId> = self.faults.paused.keys().copied().collect();
         let evidence = self.act_on_all(&nodes, |node| Action::Resume { node })?;
@@ -161,47 +161,47 @@ impl Stage<'_> {
         self.check()
     }
 
-    /// Nodes that run.
+    /// The running nodes.
     pub(crate) fn up(&self) -> Vec<NodeId> {
         let states = self.cluster.states().into_iter();
         states.filter(|(_, state)| matches!(state, NodeState::Up { .. })).map(|(node, _)| node).collect()
     }
 
-    /// Nodes that do not.
+    /// The nodes that are not running.
     pub(crate) fn down(&self) -> Vec<NodeId> {
         self.others(&self.up())
     }
 
-    /// One of ten frames lost, requests late, between nodes.
+    /// Drops 10% of the frames between nodes, and delays requests.
     pub(crate) fn unreliable(&mut self, on: bool) -> Step {
-        self.asked.unreliable |= on;
+        self.requested.unreliable |= on;
         self.set_weather(Weather { unreliable: on, ..self.weather })
     }
 
-    /// The same between nodes and clients, too.
+    /// Like [`Testbed::unreliable`], and also for frames between nodes and clients.
     pub(crate) fn unreliable_for_all(&mut self, on: bool) -> Step {
-        self.asked.unreliable |= on;
+        self.requested.unreliable |= on;
         self.set_weather(Weather { unreliable: on, clients_too: on, ..self.weather })
     }
 
-    /// Two of three replies held back for up to two seconds, while later ones pass.
+    /// Delays two thirds of all replies by up to 2 s, letting later ones overtake.
     pub(crate) fn long_reordering(&mut self, on: bool) -> Step {
-        self.asked.long_reordering |= on;
+        self.requested.long_reordering |= on;
         self.set_weather(Weather { long_reordering: on, ..self.weather })
     }
 
-    /// Two of three letters between groups held back for up to two seconds, while later ones pass.
-    pub(crate) fn late_letters(&mut self, on: bool) -> Step {
-        self.asked.late_letters |= on;
+    /// Delays two thirds of all migration messages by up to 2 s, letting later ones overtake.
+    pub(crate) fn delay_migration_messages(&mut self, on: bool) -> Step {
+        self.requested.delayed_migration |= on;
         self.set_weather(Weather { late_letters: on, ..self.weather })
     }
 
-    /// These nodes hear their clients and answer, and no answer arrives.
-    pub(crate) fn mute(&mut self, nodes: &[NodeId]) -> Step {
-        self.asked.mute |= !nodes.is_empty();
+    /// Drops these nodes' replies to clients. Requests still arrive.
+    pub(crate) fn drop_replies(&mut self, nodes: &[NodeId]) -> Step {
+        self.requested.dropped_replies |= !nodes.is_empty();
         self.lab.set_mute(&nodes.iter().copied().collect())?;
         let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-        let phase = format!("answers to clients are lost of: {}", names.join(" "));
+        let phase = format!("dropping replies to clients from: {}", names.join(" "));
         Ok(self.events.write(&Event::Phase { at_ns: (self.now_ns)(), phase })?)
     }
 
@@ -209,7 +209,7 @@ impl Stage<'_> {
         self.weather = weather;
         self.lab.set_weather(weather)?;
         let what = match (weather.unreliable, weather.long_reordering) {
-            (false, false) if weather.late_letters => "network: late letters",
+            (false, false) if weather.late_letters => "network: delayed migration messages",
             (false, false) => "network: reliable",
             (true, false) => "network: unreliable",
             (false, true) => "network: long reordering",
@@ -218,7 +218,7 @@ impl Stage<'_> {
         Ok(self.events.write(&Event::Phase { at_ns: (self.now_ns)(), phase: what.to_owned() })?)
     }
 
-    /// Makes everything whole.
+    /// Clears all faults.
     pub(crate) fn heal(&mut self) -> Step {
         self.lab.set_manner(Manner::Swallow)?;
         if self.weather != Weather::default() {
@@ -267,16 +267,16 @@ fn act(cluster: &Cluster, action: &Action) -> Step<Evidence> {
     cluster.act(action).map_err(|refused| Halt::Fails(cause_of(action), refused.to_string()))
 }
 
-/// Every link from or to one of these.
-fn links_of(nodes: &[NodeId], away: &BTreeSet<NodeId>) -> BTreeSet<Link> {
-    let concerns = |link: &Link| away.contains(&link.from) || away.contains(&link.to);
+/// Returns all links from or to an isolated node.
+fn links_of(nodes: &[NodeId], isolated: &BTreeSet<NodeId>) -> BTreeSet<Link> {
+    let concerns = |link: &Link| isolated.contains(&link.from) || isolated.contains(&link.to);
     all_links(nodes).into_iter().filter(concerns).collect()
 }
 
-/// Every link between two sides, and the name of that cut.
+/// Returns all links between two sides, and the partition's name.
 fn between(left: &[NodeId], right: &[NodeId]) -> (BTreeSet<Link>, String) {
     let pairs = left.iter().flat_map(|&from| right.iter().map(move |&to| [(from, to), (to, from)]));
     let links = pairs.flatten().map(|(from, to)| Link { from, to }).collect();
-    let words = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-    (links, format!("({} | {})", words(left), words(right)))
+    let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+    (links, format!("({} | {})", names(left), names(right)))
 }

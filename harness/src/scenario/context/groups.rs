@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{AdminChange, Configuration, GroupId, NodeId, ShardId, shard_of};
 
-use super::admin::{Desk, is_settled, owned};
-use super::client::Hand;
-use super::{Stage, ms};
+use super::admin::{AdminClient, is_settled, owned};
+use super::client::RecordingClient;
+use super::{Testbed, ms};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 /// The suite's groups 100, 101 and 102.
@@ -19,40 +19,39 @@ pub(crate) const A: u32 = 2;
 pub(crate) const B: u32 = 3;
 pub(crate) const C: u32 = 4;
 
-/// Nodes, groups of three of them, and the suite's ten shards.
+/// Twelve nodes in groups of three, with the suite's ten shards.
 pub(crate) const NODES: u32 = 12;
 pub(crate) const LAYOUT: Layout = Layout { groups: 4, replicas: Some(3), shards: 10 };
 
-/// A scenario of these groups.
+/// Builds a scenario with this layout.
 pub(crate) const fn scenario(
     name: &'static str,
     what: &'static str,
     source: &'static str,
     seconds: u32,
     node_args: &'static [&'static str],
-    script: fn(&mut Stage<'_>) -> Step,
+    script: fn(&mut Testbed<'_>) -> Step,
 ) -> Scenario {
     Scenario { name, what, source, seconds, nodes: NODES, node_args, layout: LAYOUT, script }
 }
 
-/// All moves must be over after so long when nothing hinders them.
+/// The time limit for unobstructed migrations.
 pub(crate) const MOVES_TIME_MAX: Duration = Duration::from_secs(10);
-/// A leader of every group must be there after so long.
+/// The time limit for electing a leader in every group.
 const LEADERS_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(20);
-/// How long a get may take before it counts as not answered, where a group is down.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The timeout of a get while a group is down.
 pub(crate) const SHORT: Duration = Duration::from_secs(2);
 
-/// A key, and what was read there; the outer absence: no answer.
+/// A key and the result of reading it. The outer `None` means that the read failed.
 type Read<'a> = (&'a String, Option<Option<String>>);
 
-/// What must be in the store: the whole value of each key.
+/// The expected value of each key.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Book(pub(crate) BTreeMap<String, String>);
+pub(crate) struct ExpectedValues(pub(crate) BTreeMap<String, String>);
 
-impl Stage<'_> {
-    /// The nodes of a group, as it was created.
+impl Testbed<'_> {
+    /// A group's initial members.
     pub(crate) fn nodes_of(&self, group: u32) -> Vec<NodeId> {
         let nodes = self.nodes();
         let replicas = self.layout.replicas.map_or(nodes.len(), |replicas| replicas as usize);
@@ -60,92 +59,94 @@ impl Stage<'_> {
         nodes.iter().copied().cycle().skip(first % nodes.len()).take(replicas).collect()
     }
 
-    /// The nodes of several groups.
+    /// The initial members of several groups.
     pub(crate) fn nodes_of_all(&self, groups: &[u32]) -> Vec<NodeId> {
         groups.iter().flat_map(|&group| self.nodes_of(group)).collect()
     }
 
-    /// The nodes that are the controller's majority: of g1, which has left.
+    /// The nodes of g1, which form the controller's majority and hold no data once g1 has left.
     pub(crate) fn controllers(&self) -> Vec<NodeId> {
         self.nodes_of(1)
     }
 
-    /// The shard of a key.
     pub(crate) fn shard_of(&self, key: &str) -> ShardId {
         shard_of(key.as_bytes(), self.layout.shards)
     }
 
-    /// A key of every shard, by the shard's number.
+    /// One key per shard, in shard order.
     pub(crate) fn key_of_each_shard(&self) -> Vec<String> {
         self.keys_of_each_shard(1)
     }
 
-    /// So many keys of every shard.
+    /// `count` keys per shard, in shard order.
     pub(crate) fn keys_of_each_shard(&self, count: usize) -> Vec<String> {
-        let of = |shard: u32| {
+        let keys_of = |shard: u32| {
             let keys = (0u32..).map(|number| format!("k{number}"));
             keys.filter(move |key| self.shard_of(key) == ShardId(shard)).take(count)
         };
-        (0..self.layout.shards).flat_map(of).collect()
+        (0..self.layout.shards).flat_map(keys_of).collect()
     }
 
-    /// The administrator that reaches all nodes.
-    pub(crate) fn desk(&mut self) -> Step<&mut Desk> {
-        if self.desk.is_none() {
-            self.desk = Some(self.kit.desk()?);
+    /// Returns the default admin client.
+    pub(crate) fn admin(&mut self) -> Step<&mut AdminClient> {
+        if self.admin.is_none() {
+            self.admin = Some(self.factory.admin()?);
         }
-        Ok(self.desk.as_mut().expect("made just now"))
+        Ok(self.admin.as_mut().expect("created above"))
     }
 
-    /// The beginning: all groups lead, and only these own shards; the others have left.
-    pub(crate) fn only(&mut self, groups: &[u32]) -> Step {
-        self.all_lead()?;
-        // Who leaves before it has said who its members are could not be asked back.
+    /// Waits for all leaders, removes every group not in `groups`, and waits for the migrations.
+    pub(crate) fn keep_only(&mut self, groups: &[u32]) -> Step {
+        self.wait_for_all_leaders()?;
+        // A group that leaves before reporting its members could not be added again.
         let all_known = |now: &Configuration| now.groups.values().all(|info| !info.members.is_empty());
-        if let Err(now) = self.desk()?.wait(MOVES_TIME_MAX, all_known)? {
-            return Halt::is_late(format!("groups do not say who their members are: {:?}", now.groups));
+        if let Err(now) = self.admin()?.wait(MOVES_TIME_MAX, all_known)? {
+            return Halt::limit_missed(format!(
+                "some groups have not reported their members: {:?}",
+                now.groups
+            ));
         }
         let rest: Vec<u32> = (1..=self.layout.groups).filter(|group| !groups.contains(group)).collect();
         self.leave(&rest)?;
         self.settle(MOVES_TIME_MAX).map(|_| ())
     }
 
-    /// These groups get their share, in one step; the moves are not waited for.
+    /// Adds groups in a single change, without waiting for the migrations.
     pub(crate) fn join(&mut self, groups: &[u32]) -> Step<u64> {
-        let changed = self.desk()?.join(groups)?;
+        let changed = self.admin()?.join(groups)?;
         self.progress(|| format!("{groups:?} join in configuration {}", changed.number));
         Ok(changed.number)
     }
 
-    /// These groups are to own nothing, in one step; the moves are not waited for.
+    /// Removes groups in a single change, without waiting for the migrations.
     pub(crate) fn leave(&mut self, groups: &[u32]) -> Step<u64> {
-        let changed = self.desk()?.leave(groups)?;
+        let changed = self.admin()?.leave(groups)?;
         self.progress(|| format!("{groups:?} leave in configuration {}", changed.number));
         Ok(changed.number)
     }
 
-    /// A shard is to be of this group; the move is not waited for.
-    pub(crate) fn give(&mut self, shard: ShardId, to: u32) -> Step<u64> {
-        Ok(self.desk()?.change(&AdminChange::Move { shard, to: GroupId(to) })?.number)
+    /// Starts migrating a shard to group `to`.
+    pub(crate) fn move_shard(&mut self, shard: ShardId, to: u32) -> Step<u64> {
+        Ok(self.admin()?.change(&AdminChange::Move { shard, to: GroupId(to) })?.number)
     }
 
-    /// No move is open any more, within this time.
+    /// Waits for all migrations to finish, which must take no longer than `limit`.
     pub(crate) fn settle(&mut self, limit: Duration) -> Step<Configuration> {
-        self.settles("moves over", limit)
+        self.settle_as("migrations finished", limit)
     }
 
-    /// The same under a name of its own.
-    pub(crate) fn settles(&mut self, name: &str, limit: Duration) -> Step<Configuration> {
+    /// Like [`Testbed::settle`], with a name for the measurement.
+    pub(crate) fn settle_as(&mut self, name: &str, limit: Duration) -> Step<Configuration> {
         let since = Instant::now();
-        let waited = self.desk()?.wait(MOVES_TIME_MAX.max(limit), is_settled)?;
+        let waited = self.admin()?.wait(MOVES_TIME_MAX.max(limit), is_settled)?;
         self.check()?;
         match waited {
             Ok(now) => {
                 self.at_most(name, ms(since.elapsed()), ms(limit), "ms");
                 Ok(now)
             }
-            Err(now) => Halt::is_late(format!(
-                "configuration {}: after {} s these moves are open: {:?}",
+            Err(now) => Halt::limit_missed(format!(
+                "configuration {}: after {} s these migrations are unfinished: {:?}",
                 now.number,
                 since.elapsed().as_secs(),
                 now.moves
@@ -153,29 +154,30 @@ impl Stage<'_> {
         }
     }
 
-    /// For so long moves must not come to an end: something of what they need is down.
+    /// Checks that a migration stays in progress for `time`, because a group that it needs is down.
     pub(crate) fn stays_unsettled(&mut self, time: Duration) -> Step {
         let until = Instant::now() + time;
         while Instant::now() < until {
-            let now = self.desk()?.newest()?;
+            let now = self.admin()?.newest()?;
             if is_settled(&now) {
-                return Halt::is_unsafe(format!(
-                    "configuration {}: all moves are over although a group that they need is down",
+                return Halt::violation(format!(
+                    "configuration {}: all migrations finished although a group that they need is down",
                     now.number
                 ));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
         Ok(())
     }
 
-    /// A shard is of this group, within the time.
-    pub(crate) fn is_of(&mut self, shard: ShardId, group: u32) -> Step {
-        let so = |now: &Configuration| now.owner(shard).is_some_and(|owner| owner.group == GroupId(group));
-        match self.desk()?.wait(MOVES_TIME_MAX, so)? {
+    /// Waits until `group` owns `shard`.
+    pub(crate) fn wait_for_owner(&mut self, shard: ShardId, group: u32) -> Step {
+        let condition =
+            |now: &Configuration| now.owner(shard).is_some_and(|owner| owner.group == GroupId(group));
+        match self.admin()?.wait(MOVES_TIME_MAX, condition)? {
             Ok(_) => self.check(),
-            Err(now) => Halt::is_late(format!(
-                "configuration {}: {shard} is still not of g{group}: {:?}, {:?}",
+            Err(now) => Halt::limit_missed(format!(
+                "configuration {}: {shard} has not reached g{group}: {:?}, {:?}",
                 now.number,
                 now.owner(shard),
                 now.moves.get(&shard)
@@ -183,25 +185,27 @@ impl Stage<'_> {
         }
     }
 
-    /// kill -9 of a whole group.
-    pub(crate) fn shut(&mut self, groups: &[u32]) -> Step {
+    /// Kills all nodes of these groups.
+    pub(crate) fn kill_groups(&mut self, groups: &[u32]) -> Step {
         let nodes = self.nodes_of_all(groups);
         self.crash_all(&nodes)
     }
 
-    /// Starts a whole group again.
-    pub(crate) fn start(&mut self, groups: &[u32]) -> Step {
+    /// Restarts all nodes of these groups.
+    pub(crate) fn restart_groups(&mut self, groups: &[u32]) -> Step {
         let nodes = self.nodes_of_all(groups);
         self.restart_all(&nodes)
     }
 
-    /// Every group whose nodes run has a leader, within 5 s.
-    pub(crate) fn all_lead(&mut self) -> Step {
+    /// Waits up to 5 s until every group has a leader.
+    pub(crate) fn wait_for_all_leaders(&mut self) -> Step {
         let since = Instant::now();
         loop {
-            let views = self.watch.look();
+            let views = self.monitor.poll();
             let leads = |group: u32| {
-                views.values().any(|view| view.groups.iter().any(|of| of.group == group && of.leads))
+                views
+                    .values()
+                    .any(|view| view.groups.iter().any(|replica| replica.group == group && replica.leads))
             };
             let lacking: Vec<u32> = (0..=self.layout.groups).filter(|&group| !leads(group)).collect();
             if lacking.is_empty() {
@@ -209,167 +213,184 @@ impl Stage<'_> {
                 return self.check();
             }
             if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::is_late(format!("no leader of {lacking:?} within 5 s"));
+                return Halt::limit_missed(format!("no leader of {lacking:?} within 5 s"));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 
-    /// Who leads a group now.
+    /// Waits up to 5 s for a group's leader.
     pub(crate) fn leader_of(&mut self, group: u32) -> Step<NodeId> {
         let since = Instant::now();
         loop {
-            let views = self.watch.look();
-            let leading = views.values().flat_map(|view| view.groups.iter().map(|of| (view.node, of)));
-            let leading = leading.filter(|(_, of)| of.group == group && of.leads);
-            if let Some((node, _)) = leading.max_by_key(|(_, of)| of.term) {
+            let views = self.monitor.poll();
+            let leading =
+                views.values().flat_map(|view| view.groups.iter().map(|replica| (view.node, replica)));
+            let leading = leading.filter(|(_, replica)| replica.group == group && replica.leads);
+            if let Some((node, _)) = leading.max_by_key(|(_, replica)| replica.term) {
                 return Ok(node);
             }
             if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::is_late(format!("no leader of g{group} within 5 s"));
+                return Halt::limit_missed(format!("no leader of g{group} within 5 s"));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 
-    /// The controller is led by one of the nodes that hold nothing else.
-    pub(crate) fn controller_leads_alone(&mut self) -> Step {
+    /// Transfers the controller's leadership to a node that holds no data.
+    pub(crate) fn move_controller_leader(&mut self) -> Step {
         let (own, since) = (self.controllers(), Instant::now());
         while !own.contains(&self.leader_of(0)?) {
-            let steward = self.kit.system.steward().ok_or_else(|| anyhow::anyhow!("nobody hands over"))?;
-            let contact = crate::system::Contact { members: self.kit.members.clone(), deadline: SHORT };
-            // Whether it was done is looked at.
+            let steward = self
+                .factory
+                .system
+                .steward()
+                .ok_or_else(|| anyhow::anyhow!("the system cannot transfer leadership"))?;
+            let contact = crate::system::Contact { members: self.factory.members.clone(), deadline: SHORT };
+            // The loop's condition verifies the transfer.
             let _ = steward.transfer(&contact, 0, own[0]);
             if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::is_late("the controller is not handed over within 5 s");
+                return Halt::limit_missed("the controller's leadership was not transferred within 5 s");
             }
         }
         Ok(())
     }
 
-    /// At the end: all moves over, all groups lead and take writes of every shard; each owns just what the controller says; and
-    /// every configuration that there was is what it was.
-    pub(crate) fn shards_are_whole(&mut self) -> Step {
-        self.all_lead()?;
-        let settled = self.settles("moves over at the end", MOVES_TIME_MAX)?;
+    /// Checks that all migrations finish, every shard accepts writes, groups own the shards that the
+    /// controller lists, and no configuration has changed.
+    pub(crate) fn check_shards(&mut self) -> Step {
+        self.wait_for_all_leaders()?;
+        let settled = self.settle_as("migrations finished at the end", MOVES_TIME_MAX)?;
         for key in self.key_of_each_shard() {
-            if !self.clerk.append(&format!("{{{key}}}end"), "end,")? {
-                return Halt::is_late(format!("{} takes no write at the end", self.shard_of(&key)));
+            if !self.client.append(&format!("{{{key}}}end"), "end,")? {
+                return Halt::limit_missed(format!("{} accepts no writes at the end", self.shard_of(&key)));
             }
         }
         self.owners_agree(&settled)?;
-        let history = self.desk()?.history()?;
+        let history = self.admin()?.history()?;
         self.note("configurations", history.len() as f64, "");
-        let (longest, what) = *self.kit.shared.longest_answer.lock().unwrap_or_else(PoisonError::into_inner);
-        self.note(&format!("longest answer to an administrator ({what})"), ms(longest), "ms");
+        let (longest, what) =
+            *self.factory.shared.longest_answer.lock().unwrap_or_else(PoisonError::into_inner);
+        self.note(&format!("slowest admin request ({what})"), ms(longest), "ms");
         Ok(())
     }
 
-    /// Leaders own what the controller says, and no shard is owned twice.
+    /// Waits until each leader owns as many shards as the controller assigns to its group.
     fn owners_agree(&mut self, configuration: &Configuration) -> Step {
         let since = Instant::now();
         loop {
-            let views = self.watch.look();
-            let leading = views.values().flat_map(|view| view.data().filter(|of| of.leads));
-            let told: BTreeMap<u32, u64> = leading.map(|of| (of.group, of.shards)).collect();
+            let views = self.monitor.poll();
+            let leading = views.values().flat_map(|view| view.data().filter(|replica| replica.leads));
+            let reported: BTreeMap<u32, u64> =
+                leading.map(|replica| (replica.group, replica.shards)).collect();
             let expected = (1..=self.layout.groups).map(|group| (group, owned(configuration, group) as u64));
             let expected: BTreeMap<u32, u64> = expected.collect();
-            if told == expected {
+            if reported == expected {
                 return Ok(());
             }
             if since.elapsed() > MOVES_TIME_MAX {
-                return Halt::is_unsafe(format!(
-                    "groups own {told:?} shards, the controller says {expected:?}"
+                return Halt::violation(format!(
+                    "groups own {reported:?} shards, the controller says {expected:?}"
                 ));
             }
-            self.pause(LOOK)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 
-    /// Adds a word to each of these keys.
-    pub(crate) fn append_to(&mut self, book: &mut Book, keys: &[String], filling: usize) -> Step {
+    /// Appends a unique word to each key.
+    pub(crate) fn append_to(
+        &mut self,
+        expected: &mut ExpectedValues,
+        keys: &[String],
+        padding: usize,
+    ) -> Step {
         for key in keys {
             self.words += 1;
-            let word = format!("w{}{},", self.words, "x".repeat(filling));
-            if !self.clerk.append(key, &word)? {
+            let word = format!("w{}{},", self.words, "x".repeat(padding));
+            if !self.client.append(key, &word)? {
                 self.check()?;
-                return Halt::is_late(format!("an append to {key} was not acknowledged within 10 s"));
+                return Halt::limit_missed(format!("an append to {key} was not acknowledged within 10 s"));
             }
-            book.0.entry(key.clone()).or_default().push_str(&word);
+            expected.0.entry(key.clone()).or_default().push_str(&word);
         }
         Ok(())
     }
 
-    /// Writes to every shard until each group has taken a snapshot: it does when its log has grown by a quarter of the one before. What
-    /// is written is one short value a shard.
+    /// Overwrites one key per shard until every group has taken a snapshot, which happens when its log grows
+    /// by a quarter of the previous snapshot.
     pub(crate) fn write_until_snapshots(&mut self) -> Step {
         const VALUE: usize = 300;
         // A group has three shards or more: 36 kB of log, a quarter of a snapshot of 144 kB.
         const WRITES: u32 = 40;
         for key in self.key_of_each_shard() {
             for turn in 0..WRITES {
-                if !self.clerk.put(&format!("{{{key}}}often"), &format!("{turn:0VALUE$}"))? {
-                    return Halt::is_late(format!("{} takes no write", self.shard_of(&key)));
+                if !self.client.put(&format!("{{{key}}}often"), &format!("{turn:0VALUE$}"))? {
+                    return Halt::limit_missed(format!("{} accepts no writes", self.shard_of(&key)));
                 }
             }
         }
         Ok(())
     }
 
-    /// Reads these keys and finds what must be there.
-    pub(crate) fn check_keys(&mut self, book: &Book, keys: &[String]) -> Step {
-        keys.iter().try_for_each(|key| expect(&mut self.clerk, book, key))
+    /// Checks that these keys have their expected values.
+    pub(crate) fn check_keys(&mut self, expected: &ExpectedValues, keys: &[String]) -> Step {
+        keys.iter().try_for_each(|key| expect(&mut self.client, expected, key))
     }
 
-    /// Reads everything.
-    pub(crate) fn check_all(&mut self, book: &Book) -> Step {
-        let keys: Vec<String> = book.0.keys().cloned().collect();
-        self.check_keys(book, &keys)
+    /// Checks all expected values.
+    pub(crate) fn check_all(&mut self, expected: &ExpectedValues) -> Step {
+        let keys: Vec<String> = expected.0.keys().cloned().collect();
+        self.check_keys(expected, &keys)
     }
 
-    /// Reads every key, and adds to it: the suite's `check`, `append`.
-    pub(crate) fn check_and_append(&mut self, book: &mut Book) -> Step {
-        let keys: Vec<String> = book.0.keys().cloned().collect();
+    /// Checks each key and appends to it, like the suite's `check` and `append`.
+    pub(crate) fn check_and_append(&mut self, expected: &mut ExpectedValues) -> Step {
+        let keys: Vec<String> = expected.0.keys().cloned().collect();
         for key in keys {
-            expect(&mut self.clerk, book, &key)?;
-            self.append_to(book, &[key], 8)?;
+            expect(&mut self.client, expected, &key)?;
+            self.append_to(expected, &[key], 8)?;
         }
         Ok(())
     }
 
-    /// Reads all keys at once, by a client each. Exactly those must be answered that these groups own; the others end without an
-    /// answer, in 2 s.
-    pub(crate) fn answered_only_by(&mut self, book: &Book, groups: &[u32]) -> Step {
-        let now = self.desk()?.newest()?;
-        let mut hands = Vec::new();
-        for key in book.0.keys() {
-            hands.push((key, self.kit.hand(SHORT)?));
+    /// Reads all keys concurrently. The reads of keys that `groups` own must succeed, and all others must
+    /// time out.
+    pub(crate) fn answered_only_by(&mut self, expected: &ExpectedValues, groups: &[u32]) -> Step {
+        let now = self.admin()?.newest()?;
+        let mut clients = Vec::new();
+        for key in expected.0.keys() {
+            clients.push((key, self.factory.client(SHORT)?));
         }
         let since = Instant::now();
         let answered: Vec<Step<Read<'_>>> = std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for (key, mut hand) in hands {
-                threads.push(scope.spawn(move || Ok((key, hand.get(key)?))));
+            for (key, mut client) in clients {
+                threads.push(scope.spawn(move || Ok((key, client.get(key)?))));
             }
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
         });
-        self.at_most("gets end", ms(since.elapsed()), ms(SHORT * 2), "ms");
+        self.at_most("time until all gets end", ms(since.elapsed()), ms(SHORT * 2), "ms");
         let mut served = 0;
         for answer in answered {
             let (key, value) = answer?;
             let owner = now.owner(self.shard_of(key));
-            let lives = owner.is_some_and(|owner| groups.contains(&owner.group.0));
-            match (lives, value) {
-                (true, Some(value)) if value.as_ref() == book.0.get(key) => served += 1,
+            let is_up = owner.is_some_and(|owner| groups.contains(&owner.group.0));
+            match (is_up, value) {
+                (true, Some(value)) if value.as_ref() == expected.0.get(key) => served += 1,
                 (true, Some(value)) => {
-                    return Halt::is_unsafe(format!("{key} is {value:?}, expected {:?}", book.0.get(key)));
+                    return Halt::violation(format!(
+                        "{key} is {value:?}, expected {:?}",
+                        expected.0.get(key)
+                    ));
                 }
                 (true, None) => {
                     self.check()?;
-                    return Halt::is_late(format!("{key} of {owner:?}, which runs, was not read in 2 s"));
+                    return Halt::limit_missed(format!(
+                        "{key} was not read within 2 s although its owner {owner:?} is up"
+                    ));
                 }
                 (false, Some(_)) => {
-                    return Halt::is_unsafe(format!("{key} was read, and its owner {owner:?} is down"));
+                    return Halt::violation(format!("{key} was read although its owner {owner:?} is down"));
                 }
                 (false, None) => {}
             }
@@ -379,10 +400,10 @@ impl Stage<'_> {
     }
 }
 
-fn expect(hand: &mut Hand, book: &Book, key: &String) -> Step {
-    match hand.get(key)? {
-        Some(found) if found.as_ref() == book.0.get(key) => Ok(()),
-        Some(found) => Halt::is_unsafe(format!("{key} is {found:?}, expected {:?}", book.0.get(key))),
-        None => Halt::is_late(format!("{key} was not read within 10 s")),
+fn expect(client: &mut RecordingClient, expected: &ExpectedValues, key: &String) -> Step {
+    match client.get(key)? {
+        Some(found) if found.as_ref() == expected.0.get(key) => Ok(()),
+        Some(found) => Halt::violation(format!("{key} is {found:?}, expected {:?}", expected.0.get(key))),
+        None => Halt::limit_missed(format!("{key} was not read within 10 s")),
     }
 }

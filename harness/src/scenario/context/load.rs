@@ -8,115 +8,115 @@ use ordeal_history::{Call, Outcome, Value};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::Stage;
-use super::client::{Hand, is_ok};
-use super::groups::Book;
+use super::Testbed;
+use super::client::{RecordingClient, is_ok};
+use super::groups::ExpectedValues;
 use crate::latch::Latch;
 use crate::rng::{Stream, derive};
 use crate::scenario::{Halt, Step};
 
-/// What such clients do.
+/// The settings of a background load.
 #[derive(Debug, Clone)]
-pub(crate) struct Habit {
-    /// How many there are.
+pub(crate) struct Load {
     pub(crate) clients: usize,
-    /// Between two operations of one of them.
+    /// The pause between one client's operations.
     pub(crate) pause: Duration,
-    /// Of what.
     pub(crate) keys: Vec<String>,
-    /// What they do there.
     pub(crate) kind: Kind,
-    /// How long each waits for an answer.
-    pub(crate) patience: Duration,
+    /// The timeout of each operation.
+    pub(crate) timeout: Duration,
 }
 
-/// What clients do beside a script.
+/// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Each appends to a key of its own.
+    /// Each client appends to its own key.
     Append,
-    /// Puts, appends and gets of any of the keys, by chance.
+    /// Puts, appends and gets on random keys.
     Anything,
-    /// Puts of any of the keys, and gets.
+    /// Puts and gets on random keys.
     PutAndGet,
 }
 
-/// What came of it.
+/// The results of a background load.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
-    /// Operations with an answer.
+pub(crate) struct LoadResult {
+    /// Operations that succeeded.
     pub(crate) answered: u64,
-    /// Those that ended without one.
+    /// Operations that failed or timed out.
     pub(crate) unanswered: u64,
-    /// What each key must hold, of those with one client and no operation without an answer.
-    pub(crate) book: Book,
-    /// The longest that an operation took.
+    /// The expected value of each key whose only writer had all its appends acknowledged.
+    pub(crate) expected: ExpectedValues,
+    /// The maximum latency.
     pub(crate) longest: Duration,
 }
 
-/// How patient clients of the suite are: they never give up. Beyond this a store is not there.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+/// The suite's clients retry forever. After this long the store counts as unavailable.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Habit {
-    /// Ten clients that append each to a key of its own.
-    pub(crate) fn ten_append(keys: Vec<String>, pause_ms: u64) -> Habit {
+impl Load {
+    /// Ten clients, each appending to its own key.
+    pub(crate) fn ten_append(keys: Vec<String>, pause_ms: u64) -> Load {
         let pause = Duration::from_millis(pause_ms);
-        Habit { clients: 10, pause, keys, kind: Kind::Append, patience: PATIENCE }
+        Load { clients: 10, pause, keys, kind: Kind::Append, timeout: TIMEOUT }
     }
 }
 
-impl Stage<'_> {
-    /// Plays a part of the script beside such clients. Each of their operations must be answered: a shard that moves, a group that is
-    /// killed and started are things that they wait out.
-    pub(crate) fn beside(&mut self, habit: &Habit, script: impl FnOnce(&mut Self) -> Step) -> Step<Done> {
-        let mut hands = Vec::new();
-        for number in 0..habit.clients {
+impl Testbed<'_> {
+    /// Runs `script` under a background load. Every operation must succeed, despite migrations and restarts.
+    pub(crate) fn with_load(
+        &mut self,
+        load: &Load,
+        script: impl FnOnce(&mut Self) -> Step,
+    ) -> Step<LoadResult> {
+        let mut clients = Vec::new();
+        for number in 0..load.clients {
             let seed =
-                derive(self.kit.seed, Stream::Retries(u32::MAX / 2 + u32::try_from(number).unwrap_or(0)));
-            hands.push((self.kit.hand(habit.patience)?, Pcg64Mcg::seed_from_u64(seed)));
+                derive(self.factory.seed, Stream::Retries(u32::MAX / 2 + u32::try_from(number).unwrap_or(0)));
+            clients.push((self.factory.client(load.timeout)?, Pcg64Mcg::seed_from_u64(seed)));
         }
-        let (over, sum) = (Latch::new(), Sum::default());
+        let (stop, totals) = (Latch::new(), Totals::default());
         std::thread::scope(|scope| -> Step {
             let mut threads = Vec::new();
-            for (number, (hand, rng)) in hands.into_iter().enumerate() {
-                let client = Client { number, hand, rng, habit, sum: &sum };
-                let over = &over;
-                threads.push(scope.spawn(move || client.run(over)));
+            for (number, (client, rng)) in clients.into_iter().enumerate() {
+                let client = Generator { number, client, rng, load, totals: &totals };
+                let stop = &stop;
+                threads.push(scope.spawn(move || client.run(stop)));
             }
-            let played = script(self);
-            over.set();
+            let result = script(self);
+            stop.set();
             let ended: Vec<Step> =
                 threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-            played.and_then(|()| ended.into_iter().collect())
+            result.and_then(|()| ended.into_iter().collect())
         })?;
         self.check()?;
-        let done = sum.done();
-        let least = habit.clients as f64 * ANSWERS_MIN;
-        self.at_least("operations answered beside it", done.answered as f64, least, "");
-        self.at_most("operations without an answer", done.unanswered as f64, 0.0, "");
-        self.note("longest operation", super::ms(done.longest), "ms");
-        Ok(done)
+        let result = totals.result();
+        let least = load.clients as f64 * ANSWERS_MIN;
+        self.at_least("successful background operations", result.answered as f64, least, "");
+        self.at_most("unsuccessful background operations", result.unanswered as f64, 0.0, "");
+        self.note("longest operation", super::ms(result.longest), "ms");
+        Ok(result)
     }
 }
 
-/// Each client got so many answers, or hardly anything was tried.
+/// The minimum of successful operations per client, so that the check is not vacuous.
 const ANSWERS_MIN: f64 = 10.0;
 
 #[derive(Default)]
-struct Sum {
+struct Totals {
     answered: AtomicU64,
     unanswered: AtomicU64,
     longest_us: AtomicU64,
-    book: Mutex<Book>,
+    expected: Mutex<ExpectedValues>,
 }
 
-impl Sum {
-    fn done(self) -> Done {
-        Done {
+impl Totals {
+    fn result(self) -> LoadResult {
+        LoadResult {
             answered: self.answered.into_inner(),
             unanswered: self.unanswered.into_inner(),
             longest: Duration::from_micros(self.longest_us.into_inner()),
-            book: self.book.into_inner().unwrap_or_default(),
+            expected: self.expected.into_inner().unwrap_or_default(),
         }
     }
 
@@ -128,48 +128,48 @@ impl Sum {
     }
 }
 
-struct Client<'a> {
+struct Generator<'a> {
     number: usize,
-    hand: Hand,
+    client: RecordingClient,
     rng: Pcg64Mcg,
-    habit: &'a Habit,
-    sum: &'a Sum,
+    load: &'a Load,
+    totals: &'a Totals,
 }
 
-impl Client<'_> {
-    fn run(mut self, over: &Latch) -> Step {
-        let (mut said, mut all_said) = (String::new(), true);
-        let own = self.habit.keys[self.number % self.habit.keys.len()].clone();
+impl Generator<'_> {
+    fn run(mut self, stop: &Latch) -> Step {
+        let (mut appended, mut all_acknowledged) = (String::new(), true);
+        let own = self.load.keys[self.number % self.load.keys.len()].clone();
         for turn in 0u64.. {
-            if over.wait(self.habit.pause) {
+            if stop.wait(self.load.pause) {
                 break;
             }
             let word = format!("c{}-{turn},", self.number);
             let (key, call) = self.draw(&own, &word);
             let since = Instant::now();
-            let outcome = self.hand.ask(&key, &call)?;
-            self.sum.note(&outcome, since);
-            all_said &= is_ok(&outcome);
-            said.push_str(&word);
+            let outcome = self.client.request(&key, &call)?;
+            self.totals.note(&outcome, since);
+            all_acknowledged &= is_ok(&outcome);
+            appended.push_str(&word);
         }
-        if self.habit.kind == Kind::Append && all_said {
-            let mut book = self.sum.book.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-            book.0.insert(own, said);
+        if self.load.kind == Kind::Append && all_acknowledged {
+            let mut expected = self.totals.expected.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            expected.0.insert(own, appended);
         }
         Ok(())
     }
 
     fn draw(&mut self, own: &str, word: &str) -> (String, Call) {
-        let of = |text: &str| Value::from(text.to_owned());
-        let at = self.rng.random_range(0..self.habit.keys.len());
-        let any = self.habit.keys[at].clone();
+        let value = |text: &str| Value::from(text.to_owned());
+        let at = self.rng.random_range(0..self.load.keys.len());
+        let any = self.load.keys[at].clone();
         let roll = self.rng.random_range(0..100);
-        match self.habit.kind {
-            Kind::Append => (own.to_owned(), Call::Append(of(word))),
-            // suite: one third each, about.
-            Kind::Anything if roll < 40 => (any, Call::Append(of(word))),
-            Kind::Anything if roll < 50 => (any, Call::Write(of(word))),
-            Kind::PutAndGet if roll < 50 => (any, Call::Write(of(word))),
+        match self.load.kind {
+            Kind::Append => (own.to_owned(), Call::Append(value(word))),
+            // suite: about a third each.
+            Kind::Anything if roll < 40 => (any, Call::Append(value(word))),
+            Kind::Anything if roll < 50 => (any, Call::Write(value(word))),
+            Kind::PutAndGet if roll < 50 => (any, Call::Write(value(word))),
             Kind::Anything | Kind::PutAndGet => (any, Call::Read),
         }
     }

@@ -11,53 +11,53 @@ use crate::node_id::NodeId;
 use crate::run::monitor::invariants::Ledger;
 use crate::system::NodeView;
 
-/// Between two looks; twice as long at more than seven nodes, as each look takes some time of every process.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long a node may take to say how it is: its own disk and a busy machine, no network.
+/// The polling interval. It doubles above seven nodes, because each poll costs every node some CPU time.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The timeout of a status request, which bypasses network faults.
 const VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Looks at a cluster.
-pub struct Watch<'a> {
+/// Polls a cluster's status.
+pub struct Monitor<'a> {
     cluster: &'a Cluster,
     lab: Arc<ProxyLab>,
-    ledger: Mutex<Ledger>,
+    invariants: Mutex<Ledger>,
 }
 
-impl<'a> Watch<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, lab: Arc<ProxyLab>) -> Watch<'a> {
-        Watch { cluster, lab, ledger: Mutex::default() }
+impl<'a> Monitor<'a> {
+    pub(crate) fn new(cluster: &'a Cluster, lab: Arc<ProxyLab>) -> Monitor<'a> {
+        Monitor { cluster, lab, invariants: Mutex::default() }
     }
 
-    /// Looks now and then until told to stop.
-    pub(crate) fn run(&self, over: &Latch) {
-        let every = if self.cluster.nodes().len() > 7 { 2 * LOOK_EVERY } else { LOOK_EVERY };
+    /// Polls until `stop` is set.
+    pub(crate) fn run(&self, stop: &Latch) {
+        let every = if self.cluster.nodes().len() > 7 { 2 * POLL_INTERVAL } else { POLL_INTERVAL };
         let mut since = Instant::now();
-        while !over.wait(every) {
+        while !stop.wait(every) {
             let late = since.elapsed().saturating_sub(every);
-            self.look();
+            self.poll();
             since = Instant::now();
-            let mut ledger = self.ledger();
-            ledger.stall_max = ledger.stall_max.max(late);
+            let mut invariants = self.invariants();
+            invariants.stall_max = invariants.stall_max.max(late);
         }
     }
 
-    /// What the nodes that run say of themselves, now.
-    pub(crate) fn look(&self) -> BTreeMap<NodeId, NodeView> {
+    /// Fetches the status of each running node, and checks the invariants.
+    pub(crate) fn poll(&self) -> BTreeMap<NodeId, NodeView> {
         let states = self.cluster.states();
         let up = states.into_iter().filter(|(_, state)| matches!(state, NodeState::Up { .. }));
         let places: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
         let system = self.cluster.system();
         let views: BTreeMap<NodeId, NodeView> = std::thread::scope(|scope| {
-            let ask = |(node, address)| (node, scope.spawn(move || system.view(address, VIEW_TIMEOUT)));
-            let threads: Vec<_> = places.into_iter().map(ask).collect();
+            let request = |(node, address)| (node, scope.spawn(move || system.view(address, VIEW_TIMEOUT)));
+            let threads: Vec<_> = places.into_iter().map(request).collect();
             threads.into_iter().filter_map(|(node, thread)| Some((node, thread.join().ok()??))).collect()
         });
-        let mut ledger = self.ledger();
-        views.values().for_each(|view| ledger.note(view));
+        let mut invariants = self.invariants();
+        views.values().for_each(|view| invariants.note(view));
         views
     }
 
-    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn invariants(&self) -> MutexGuard<'_, Ledger> {
+        self.invariants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::plan::{ReadLevel, Settings, WorkloadKind};
-use crate::scenario::context::{ELECTION, Stage};
+use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{Layout, SHORT, Scenario, Step};
 use crate::workload::{KeyPool, Lanes, LanesConfig, final_reads};
 
-/// One row of the table.
+/// One combination of settings.
 #[derive(Clone, Copy)]
 struct Row {
     clients: u32,
@@ -34,7 +34,7 @@ const PLAIN: Row = Row {
     random_keys: false,
 };
 
-/// A row of the suite's table as a scenario: name, source, seconds, nodes, and what is in it.
+/// Builds the scenario for one combination.
 macro_rules! row {
     ($name:literal, $source:literal, $seconds:literal, $nodes:literal, $args:expr, $what:literal, $row:expr) => {
         Scenario {
@@ -45,12 +45,12 @@ macro_rules! row {
             nodes: $nodes,
             node_args: $args,
             layout: Layout::ONE,
-            script: |stage| generic(stage, $row),
+            script: |testbed| generic(testbed, $row),
         }
     };
 }
 
-/// Never a snapshot, as with a `maxraftstate` of -1.
+/// Disables snapshots, like a `maxraftstate` of -1.
 const NEVER: &[&str] = &["--snapshot-entries", "1000000000", "--snapshot-bytes", "1000000000000"];
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -89,7 +89,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         NEVER,
-        "One client, all nodes killed and started.",
+        "One client, all nodes killed and restarted.",
         Row { clients: 1, crash: true, ..PLAIN }
     ),
     row!(
@@ -98,7 +98,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         NEVER,
-        "Five clients, all nodes killed and started.",
+        "Five clients, all nodes killed and restarted.",
         Row { crash: true, ..PLAIN }
     ),
     row!(
@@ -107,7 +107,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         NEVER,
-        "Five clients, all nodes killed and started, an unreliable network.",
+        "Five clients, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, unreliable: true, ..PLAIN }
     ),
     row!(
@@ -116,7 +116,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         17,
         5,
         NEVER,
-        "Five clients, random partitions, all nodes killed and started.",
+        "Five clients, random partitions, all nodes killed and restarted.",
         Row { crash: true, partitions: true, ..PLAIN }
     ),
     row!(
@@ -125,7 +125,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         17,
         5,
         NEVER,
-        "Five clients, random partitions, all nodes killed and started, an unreliable network.",
+        "Five clients, random partitions, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, partitions: true, unreliable: true, ..PLAIN }
     ),
     row!(
@@ -134,7 +134,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         20,
         7,
         NEVER,
-        "The same with fifteen clients, seven nodes and compare-and-sets.",
+        "Like kv-persist-partition-unreliable, with fifteen clients, seven nodes and compare-and-sets.",
         Row { clients: 15, crash: true, partitions: true, unreliable: true, random_keys: true, ..PLAIN }
     ),
     row!(
@@ -143,7 +143,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         SHORT,
-        "One client, short logs, all nodes killed and started.",
+        "One client, short logs, all nodes killed and restarted.",
         Row { clients: 1, crash: true, short_logs: true, ..PLAIN }
     ),
     row!(
@@ -152,7 +152,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         SHORT,
-        "Twenty clients, short logs, all nodes killed and started.",
+        "Twenty clients, short logs, all nodes killed and restarted.",
         Row { clients: 20, crash: true, short_logs: true, ..PLAIN }
     ),
     row!(
@@ -170,7 +170,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         12,
         5,
         SHORT,
-        "Five clients, short logs, all nodes killed and started, an unreliable network.",
+        "Five clients, short logs, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, unreliable: true, short_logs: true, ..PLAIN }
     ),
     row!(
@@ -179,7 +179,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         17,
         5,
         SHORT,
-        "Five clients, short logs, random partitions, all nodes killed and started, an unreliable network.",
+        "Five clients, short logs, random partitions, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, partitions: true, unreliable: true, short_logs: true, ..PLAIN }
     ),
     row!(
@@ -188,7 +188,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         20,
         7,
         SHORT,
-        "The same with fifteen clients, seven nodes and compare-and-sets.",
+        "Like kv-snapshot-unreliable-recover-partition, with fifteen clients, seven nodes and compare-and-sets.",
         Row {
             clients: 15,
             crash: true,
@@ -201,55 +201,55 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 const ROUNDS: u32 = 3;
-/// A round without partitions; with them it is twice as long, so that there are a few.
+/// The length of a round. It doubles with partitions, so that several occur.
 const ROUND: Duration = Duration::from_secs(2);
-/// Operations a second of all clients: a pace that a journal of every call keeps up with.
+/// Operations per second of all clients together, low enough to record every one.
 const RATE: u32 = 1_000;
-/// Every client gets so many answers in a round, or hardly anything was tried: 4 s of an outage leave no less.
+/// The minimum of replies per client and round, so that the check is not vacuous. It allows for a 4 s outage.
 const ANSWERS_MIN: u32 = 2;
 /// 8 × 1000 bytes, as in the suite.
 const LOG_BYTES_MAX: f64 = 8_000.0;
 const FINAL_READS_TIME_MAX: Duration = Duration::from_secs(60);
 
-fn generic(stage: &mut Stage<'_>, row: Row) -> Step {
-    stage.one_leader()?;
+fn generic(testbed: &mut Testbed<'_>, row: Row) -> Step {
+    testbed.one_leader()?;
     if row.unreliable {
-        stage.unreliable_for_all(true)?;
+        testbed.unreliable_for_all(true)?;
     }
-    let settings = settings(stage, row);
+    let settings = settings(testbed, row);
     let config = LanesConfig {
         keys: Arc::new(KeyPool::new(row.clients, settings.keys, settings.workload)),
         settings,
-        members: stage.lab.members(),
+        members: testbed.lab.members(),
         read_level: ordeal_client::wire::ReadLevel::Linearizable,
-        system: Arc::clone(&stage.kit.system),
-        recorder: Arc::clone(&stage.kit.recorder),
+        system: Arc::clone(&testbed.factory.system),
+        recorder: Arc::clone(&testbed.factory.recorder),
     };
-    let lanes = Lanes::start(&config)?;
-    let played = (0..ROUNDS).try_for_each(|round| {
-        stage.progress(|| format!("round {} of {ROUNDS}", round + 1));
-        one_round(stage, row)
+    let workers = Lanes::start(&config)?;
+    let result = (0..ROUNDS).try_for_each(|round| {
+        testbed.progress(|| format!("round {} of {ROUNDS}", round + 1));
+        one_round(testbed, row)
     });
-    let answered = lanes.tally().counts().0;
-    let lanes = lanes.stop();
-    played?;
+    let answered = workers.tally().counts().0;
+    let workers = workers.stop();
+    result?;
     let least = f64::from(row.clients * ROUNDS * ANSWERS_MIN);
-    stage.at_least("operations answered", answered as f64, least, "");
-    logs(stage, row);
-    stage.heal()?;
-    stage.one_leader()?;
+    testbed.at_least("operations answered", answered as f64, least, "");
+    logs(testbed, row);
+    testbed.heal()?;
+    testbed.one_leader()?;
     let until = Instant::now() + FINAL_READS_TIME_MAX;
-    let unread = final_reads(lanes?, &|| Instant::now() >= until)?;
+    let unread = final_reads(workers?, &|| Instant::now() >= until)?;
     if unread > 0 {
-        stage.find(Cause::Cluster, format!("{unread} keys could not be read at the end"));
+        testbed.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
     }
     Ok(())
 }
 
-fn settings(stage: &Stage<'_>, row: Row) -> Settings {
+fn settings(testbed: &Testbed<'_>, row: Row) -> Settings {
     Settings {
-        seed: stage.kit.seed,
-        nodes: u32::try_from(stage.nodes().len()).expect("a handful"),
+        seed: testbed.factory.seed,
+        nodes: u32::try_from(testbed.nodes().len()).expect("a small count"),
         clients: row.clients,
         time_ms: 0,
         workload: if row.random_keys { WorkloadKind::Cas } else { WorkloadKind::Append },
@@ -260,45 +260,46 @@ fn settings(stage: &Stage<'_>, row: Row) -> Settings {
         groups: 1,
         replicas: None,
         shards: 1,
-        // Where frames are lost an attempt, a quarter of this, is soon given up, so that clients keep asking.
+        // An attempt gets a quarter of this. Short attempts keep clients active when frames are lost.
         op_timeout_ms: if row.unreliable { 1_000 } else { 5_000 },
     }
 }
 
-fn one_round(stage: &mut Stage<'_>, row: Row) -> Step {
+fn one_round(testbed: &mut Testbed<'_>, row: Row) -> Step {
     let until = Instant::now() + ROUND;
     if row.partitions {
         let until = until + ROUND;
         while Instant::now() < until {
-            let (left, right): (Vec<_>, Vec<_>) = stage.nodes().into_iter().partition(|_| stage.chance(50));
-            stage.partition_quickly(&left, &right)?;
-            stage.pause(ELECTION)?;
-            stage.pause_up_to(200)?;
+            let (left, right): (Vec<_>, Vec<_>) =
+                testbed.nodes().into_iter().partition(|_| testbed.chance(50));
+            testbed.partition_quickly(&left, &right)?;
+            testbed.pause(ELECTION)?;
+            testbed.pause_up_to(200)?;
         }
-        stage.connect_all_quickly()?;
-        stage.pause(ELECTION)?;
+        testbed.connect_all_quickly()?;
+        testbed.pause(ELECTION)?;
     } else {
-        stage.pause(until.saturating_duration_since(Instant::now()))?;
+        testbed.pause(until.saturating_duration_since(Instant::now()))?;
     }
     if row.crash {
-        let all = stage.nodes();
-        stage.crash_all(&all)?;
-        stage.pause(ELECTION / 2)?;
-        stage.restart_all(&all)?;
-        stage.one_leader()?;
+        let all = testbed.nodes();
+        testbed.crash_all(&all)?;
+        testbed.pause(ELECTION / 2)?;
+        testbed.restart_all(&all)?;
+        testbed.one_leader()?;
     }
     Ok(())
 }
 
-fn logs(stage: &mut Stage<'_>, row: Row) {
+fn logs(testbed: &mut Testbed<'_>, row: Row) {
     let (longest, newest) = {
-        let ledger = stage.watch.ledger();
-        (ledger.log_bytes_max, ledger.snapshot_max)
+        let invariants = testbed.monitor.invariants();
+        (invariants.log_bytes_max, invariants.snapshot_max)
     };
     if row.short_logs {
-        stage.at_most("longest log under load", longest as f64, LOG_BYTES_MAX, "bytes");
-        stage.at_least("newest snapshot", newest as f64, 1.0, "");
+        testbed.at_most("longest log under load", longest as f64, LOG_BYTES_MAX, "bytes");
+        testbed.at_least("newest snapshot", newest as f64, 1.0, "");
     } else {
-        stage.at_most("snapshots without need", newest as f64, 0.0, "");
+        testbed.at_most("unnecessary snapshots", newest as f64, 0.0, "");
     }
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::{Call, Outcome, Value};
 
-use crate::scenario::context::client::{Hand, is_ok};
-use crate::scenario::context::{ELECTION, Stage, ms};
+use crate::scenario::context::client::{RecordingClient, is_ok};
+use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "rsm-leader-partition",
-        "A hundred operations wait at a leader that was cut off: none is acknowledged, and all end within 1 s of the healing.",
+        "A hundred operations wait at an isolated leader; none is acknowledged during the partition, and all end in time.",
         "TestLeaderPartition 4A, TestLeaderFailure 4A",
         8,
         &[],
@@ -21,7 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "rsm-restart-replay",
-        "A hundred operations, all nodes killed, 1 s, all started: the next is the hundred and first.",
+        "After 100 increments all nodes are killed and restarted; the next increment gives 101.",
         "TestRestartReplay 4A, TestBasic 4A",
         4,
         &[],
@@ -29,7 +29,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "rsm-shutdown",
-        "A hundred operations are under way when all nodes are killed: each comes to an end within 11 s.",
+        "All nodes are killed with a hundred operations pending; each ends within 11 s.",
         "TestShutdown 4A",
         6,
         &[],
@@ -37,7 +37,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "rsm-restart-submit",
-        "Twice all nodes are killed, the second time with a hundred operations under way; none of these is taken for another.",
+        "All nodes are killed twice, the second time with a hundred operations pending; no reply goes to the wrong request.",
         "TestRestartSubmit 4A, TestConcurrent 4A",
         8,
         &[],
@@ -45,7 +45,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "rsm-snapshot",
-        "A hundred operations with a log of a thousand bytes, all nodes killed and started: the next is the hundred and first.",
+        "After 100 increments with a 1000-byte log all nodes are killed and restarted; the next increment gives 101.",
         "TestSnapshot 4C",
         4,
         &["--snapshot-bytes", "1000"],
@@ -59,163 +59,164 @@ const fn scenario(
     source: &'static str,
     seconds: u32,
     node_args: &'static [&'static str],
-    script: fn(&mut Stage<'_>) -> Step,
+    script: fn(&mut Testbed<'_>) -> Step,
 ) -> Scenario {
     Scenario { name, what, source, seconds, nodes: 3, node_args, layout: Layout::ONE, script }
 }
 
 const MANY: usize = 100;
-/// A client that has lost its patience ends so soon.
+/// How far a client may overrun its timeout.
 const LATE_MAX: Duration = Duration::from_secs(1);
-/// What the suite gives operations under way to end after a shutdown.
+/// The suite's limit for pending operations to end after a shutdown.
 const END_TIME_MAX: Duration = Duration::from_secs(11);
 
-/// One more word; the count of words afterwards.
-fn increment(stage: &mut Stage<'_>, key: &str) -> Step<usize> {
-    stage.words += 1;
-    let word = format!("i{},", stage.words);
-    if !stage.clerk.append(key, &word)? {
-        return Halt::is_late(format!("an increment of {key} was not acknowledged within 10 s"));
+/// Appends a word, and returns the new number of words.
+fn increment(testbed: &mut Testbed<'_>, key: &str) -> Step<usize> {
+    testbed.words += 1;
+    let word = format!("i{},", testbed.words);
+    if !testbed.client.append(key, &word)? {
+        return Halt::limit_missed(format!("an increment of {key} was not acknowledged within 10 s"));
     }
-    match stage.clerk.get(key)? {
+    match testbed.client.get(key)? {
         Some(value) => Ok(value.unwrap_or_default().matches(',').count()),
-        None => Halt::is_late(format!("{key} could not be read within 10 s")),
+        None => Halt::limit_missed(format!("{key} could not be read within 10 s")),
     }
 }
 
-fn increments(stage: &mut Stage<'_>, key: &str) -> Step {
+fn increments(testbed: &mut Testbed<'_>, key: &str) -> Step {
     for number in 1..=MANY {
-        let counted = increment(stage, key)?;
+        let counted = increment(testbed, key)?;
         if counted != number {
-            return Halt::is_unsafe(format!("after {number} increments {key} counts {counted}"));
+            return Halt::violation(format!("after {number} increments {key} counts {counted}"));
         }
     }
     Ok(())
 }
 
-/// Clients at a node, with a session each if it leads, and so patient.
-fn crowd(stage: &mut Stage<'_>, patience: Duration) -> Step<Vec<Hand>> {
-    let leader = stage.one_leader()?;
+/// Creates clients that reach only the leader and already have a session.
+fn open_clients(testbed: &mut Testbed<'_>, timeout: Duration) -> Step<Vec<RecordingClient>> {
+    let leader = testbed.one_leader()?;
     (0..MANY)
         .map(|number| {
-            let mut hand = stage.kit.hand_at(&[leader], patience)?;
-            hand.append(&format!("crowd{number}"), "first,")?;
-            Ok(hand)
+            let mut client = testbed.factory.client_at(&[leader], timeout)?;
+            client.append(&format!("crowd{number}"), "first,")?;
+            Ok(client)
         })
         .collect()
 }
 
-/// What came of an operation, and when.
+/// An operation's outcome and completion time.
 type Ended = (Outcome, Instant);
 
-/// The crowd asks all at once, while this happens; what came of each.
-fn while_under_way(
-    stage: &mut Stage<'_>,
-    crowd: Vec<Hand>,
-    what: impl FnOnce(&mut Stage<'_>) -> Step<Instant>,
+/// Submits one operation per client and runs `action` while they are pending. Returns their outcomes and the
+/// action's result.
+fn while_pending(
+    testbed: &mut Testbed<'_>,
+    clients: Vec<RecordingClient>,
+    action: impl FnOnce(&mut Testbed<'_>) -> Step<Instant>,
 ) -> Step<(Vec<Ended>, Instant)> {
     std::thread::scope(|scope| {
-        let ask = |(number, mut hand): (usize, Hand)| {
-            let call = Call::Append(Value::from(format!("under-way-{number},")));
+        let submit = |(number, mut client): (usize, RecordingClient)| {
+            let call = Call::Append(Value::from(format!("pending-{number},")));
             scope.spawn(move || {
-                let outcome = hand.ask(&format!("crowd{number}"), &call)?;
+                let outcome = client.request(&format!("crowd{number}"), &call)?;
                 Ok((outcome, Instant::now()))
             })
         };
         let threads: Vec<ScopedJoinHandle<'_, Step<Ended>>> =
-            crowd.into_iter().enumerate().map(ask).collect();
-        let moment = what(stage);
+            clients.into_iter().enumerate().map(submit).collect();
+        let moment = action(testbed);
         let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
         let ended: Vec<Ended> = ended.collect::<Step<_>>()?;
         Ok((ended, moment?))
     })
 }
 
-/// How long after this moment the last had ended.
+/// The time from `moment` until the last operation ended.
 fn last_after(ended: &[Ended], moment: Instant) -> Duration {
     ended.iter().map(|(_, at)| at.saturating_duration_since(moment)).max().unwrap_or_default()
 }
 
-fn leader_partition(stage: &mut Stage<'_>) -> Step {
-    let patience = Duration::from_secs(3);
-    let crowd = crowd(stage, patience)?;
-    let first = stage.one_leader()?;
-    stage.disconnect(&[first])?;
+fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
+    let timeout = Duration::from_secs(3);
+    let clients = open_clients(testbed, timeout)?;
+    let first = testbed.one_leader()?;
+    testbed.disconnect(&[first])?;
     let begun = Instant::now();
-    let (ended, healing) = while_under_way(stage, crowd, |stage| {
-        // The others go on, and what the first leader took must not be acknowledged meanwhile.
-        increment(stage, "rsm")?;
-        stage.pause(ELECTION)?;
+    let (ended, healing) = while_pending(testbed, clients, |testbed| {
+        // The majority continues, while the old leader must acknowledge nothing.
+        increment(testbed, "rsm")?;
+        testbed.pause(ELECTION)?;
         let healing = Instant::now();
-        stage.connect(&[first])?;
+        testbed.connect(&[first])?;
         Ok(healing)
     })?;
-    // After the healing a client that still tries may be answered.
+    // A client that is still retrying may succeed once the partition heals.
     if ended.iter().any(|(outcome, at)| is_ok(outcome) && *at < healing) {
-        return Halt::is_unsafe("a leader that was cut off acknowledged an operation");
+        return Halt::violation("a leader that was cut off acknowledged an operation");
     }
     let took = last_after(&ended, begun);
-    stage.at_most("operations of a cut-off leader end", ms(took), ms(patience + LATE_MAX), "ms");
-    increment(stage, "rsm")?;
-    stage.converge()
+    testbed.at_most("operations of a cut-off leader end", ms(took), ms(timeout + LATE_MAX), "ms");
+    increment(testbed, "rsm")?;
+    testbed.converge()
 }
 
-fn restart_replay(stage: &mut Stage<'_>) -> Step {
-    increments(stage, "rsm")?;
-    restart_all_after_a_second(stage)?;
-    next_is(stage, "rsm", MANY + 1)
+fn restart_replay(testbed: &mut Testbed<'_>) -> Step {
+    increments(testbed, "rsm")?;
+    restart_all_after_a_second(testbed)?;
+    next_is(testbed, "rsm", MANY + 1)
 }
 
-fn restart_all_after_a_second(stage: &mut Stage<'_>) -> Step {
-    let all = stage.nodes();
-    stage.crash_all(&all)?;
-    stage.pause(ELECTION)?;
-    stage.restart_all(&all)
+fn restart_all_after_a_second(testbed: &mut Testbed<'_>) -> Step {
+    let all = testbed.nodes();
+    testbed.crash_all(&all)?;
+    testbed.pause(ELECTION)?;
+    testbed.restart_all(&all)
 }
 
-fn next_is(stage: &mut Stage<'_>, key: &str, expected: usize) -> Step {
-    match increment(stage, key)? {
+fn next_is(testbed: &mut Testbed<'_>, key: &str, expected: usize) -> Step {
+    match increment(testbed, key)? {
         counted if counted == expected => Ok(()),
-        counted => Halt::is_unsafe(format!("{key} counts {counted} after {expected} increments")),
+        counted => Halt::violation(format!("{key} counts {counted} after {expected} increments")),
     }
 }
 
-fn shutdown(stage: &mut Stage<'_>) -> Step {
-    let crowd = crowd(stage, Duration::from_secs(2))?;
-    let (ended, since) = while_under_way(stage, crowd, |stage| {
-        let all = stage.nodes();
+fn shutdown(testbed: &mut Testbed<'_>) -> Step {
+    let clients = open_clients(testbed, Duration::from_secs(2))?;
+    let (ended, since) = while_pending(testbed, clients, |testbed| {
+        let all = testbed.nodes();
         let since = Instant::now();
-        stage.crash_all(&all)?;
+        testbed.crash_all(&all)?;
         Ok(since)
     })?;
     let before = ended.iter().filter(|(outcome, _)| is_ok(outcome)).count();
-    stage.note("acknowledged before the end", before as f64, "");
-    stage.at_most("operations under way end", ms(last_after(&ended, since)), ms(END_TIME_MAX), "ms");
-    let all = stage.nodes();
-    stage.restart_all(&all)
+    testbed.note("acknowledged before the kill", before as f64, "");
+    testbed.at_most("pending operations end", ms(last_after(&ended, since)), ms(END_TIME_MAX), "ms");
+    let all = testbed.nodes();
+    testbed.restart_all(&all)
 }
 
-fn restart_submit(stage: &mut Stage<'_>) -> Step {
-    increments(stage, "rsm")?;
-    restart_all_after_a_second(stage)?;
-    next_is(stage, "rsm", MANY + 1)?;
-    let crowd = crowd(stage, Duration::from_secs(2))?;
-    while_under_way(stage, crowd, |stage| {
-        restart_all_after_a_second(stage)?;
+fn restart_submit(testbed: &mut Testbed<'_>) -> Step {
+    increments(testbed, "rsm")?;
+    restart_all_after_a_second(testbed)?;
+    next_is(testbed, "rsm", MANY + 1)?;
+    let clients = open_clients(testbed, Duration::from_secs(2))?;
+    while_pending(testbed, clients, |testbed| {
+        restart_all_after_a_second(testbed)?;
         Ok(Instant::now())
     })?;
-    // Waiters of an earlier life would be matched with entries of this one.
-    next_is(stage, "rsm", MANY + 2)
+    // Catches a node that matches requests from before its restart with new entries.
+    next_is(testbed, "rsm", MANY + 2)
 }
 
-fn snapshot(stage: &mut Stage<'_>) -> Step {
-    increments(stage, "rsm")?;
-    let longest = stage.watch.ledger().log_bytes_max;
-    // suite: at the end; here all the time.
-    stage.at_most("longest log", longest as f64, 2_000.0, "bytes");
-    restart_all_after_a_second(stage)?;
-    next_is(stage, "rsm", MANY + 1)?;
-    let newest = stage.watch.ledger().snapshot_max;
-    stage.at_least("newest snapshot", newest as f64, 1.0, "");
+fn snapshot(testbed: &mut Testbed<'_>) -> Step {
+    increments(testbed, "rsm")?;
+    let longest = testbed.monitor.invariants().log_bytes_max;
+    // suite: checked only at the end. Here it is checked throughout.
+    testbed.at_most("longest log", longest as f64, 2_000.0, "bytes");
+    restart_all_after_a_second(testbed)?;
+    next_is(testbed, "rsm", MANY + 1)?;
+    let newest = testbed.monitor.invariants().snapshot_max;
+    testbed.at_least("newest snapshot", newest as f64, 1.0, "");
     Ok(())
 }

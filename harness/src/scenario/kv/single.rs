@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::exit::Cause;
-use crate::scenario::context::Stage;
-use crate::scenario::context::client::Hand;
+use crate::scenario::context::Testbed;
+use crate::scenario::context::client::RecordingClient;
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "single-put",
-        what: "A compare-and-set that expects what is there succeeds once; one that expects something else fails.",
+        what: "A compare-and-set succeeds once with the current value, and fails with any other.",
         source: "TestReliablePut kvsrv1",
         seconds: 1,
         nodes: 1,
@@ -22,7 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "single-concurrent-puts",
-        what: "Ten clients race on a key for 1 s; the count that they made is the number of their successes.",
+        what: "Ten clients increment a counter for 1 s; it ends equal to the number of successes.",
         source: "TestPutConcurrentReliable kvsrv1",
         seconds: 2,
         nodes: 1,
@@ -42,13 +42,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-fn reliable(stage: &mut Stage<'_>) -> Step {
-    stage.one_leader()?;
+fn reliable(testbed: &mut Testbed<'_>) -> Step {
+    testbed.one_leader()?;
     let mut expect = |expected: Option<&str>, new: &str, outcome: bool| -> Step {
-        match stage.clerk.cas("k", expected, new)? {
+        match testbed.client.cas("k", expected, new)? {
             Some(done) if done == outcome => Ok(()),
-            Some(_) => Halt::is_unsafe(format!("{expected:?} → {new}: expected {outcome}, was not")),
-            None => Halt::is_late("no answer on a healthy network"),
+            Some(_) => Halt::violation(format!(
+                "compare-and-set {expected:?} → {new}: expected success to be {outcome}"
+            )),
+            None => Halt::limit_missed("no answer on a healthy network"),
         }
     };
     expect(Some("0"), "1", false)?;
@@ -56,29 +58,29 @@ fn reliable(stage: &mut Stage<'_>) -> Step {
     expect(None, "0", false)?;
     expect(Some("0"), "1", true)?;
     expect(Some("0"), "2", false)?;
-    match stage.clerk.get("k")? {
+    match testbed.client.get("k")? {
         Some(Some(value)) if value == "1" => Ok(()),
-        other => Halt::is_unsafe(format!("k is {other:?}, expected 1")),
+        other => Halt::violation(format!("k is {other:?}, expected 1")),
     }
 }
 
-fn concurrent(stage: &mut Stage<'_>) -> Step {
-    stage.one_leader()?;
+fn concurrent(testbed: &mut Testbed<'_>) -> Step {
+    testbed.one_leader()?;
     let successes = AtomicU64::new(0);
     let until = Instant::now() + Duration::from_secs(1);
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for _ in 0..10 {
-            let (mut hand, successes) =
-                (stage.kit.hand(crate::scenario::context::expect::AGREE_TIME_MAX)?, &successes);
+            let (mut client, successes) =
+                (testbed.factory.client(crate::scenario::context::expect::AGREE_TIME_MAX)?, &successes);
             threads.push(scope.spawn(move || -> Step {
                 while Instant::now() < until {
-                    let Some(known) = hand.get("count")? else { continue };
+                    let Some(known) = client.get("count")? else { continue };
                     let count: u64 = known.as_deref().unwrap_or("0").parse().unwrap_or(0);
-                    match hand.cas("count", known.as_deref(), &(count + 1).to_string())? {
+                    match client.cas("count", known.as_deref(), &(count + 1).to_string())? {
                         Some(true) => successes.fetch_add(1, Ordering::Relaxed),
                         Some(false) => 0,
-                        None => return Halt::is_late("no answer on a healthy network"),
+                        None => return Halt::limit_missed("no answer on a healthy network"),
                     };
                 }
                 Ok(())
@@ -86,47 +88,53 @@ fn concurrent(stage: &mut Stage<'_>) -> Step {
         }
         threads.into_iter().try_for_each(|thread| thread.join().unwrap_or(Err(Halt::Stopped)))
     })?;
-    let (made, told) = (stage.clerk.get("count")?.flatten().unwrap_or_default(), successes.into_inner());
-    if made != told.to_string() {
-        stage.find(Cause::NotLinearizable, format!("the count is {made}, and {told} increments succeeded"));
+    let (counter, succeeded) =
+        (testbed.client.get("count")?.flatten().unwrap_or_default(), successes.into_inner());
+    if counter != succeeded.to_string() {
+        testbed.report(
+            Cause::NotLinearizable,
+            format!("the counter is {counter}, but {succeeded} increments succeeded"),
+        );
     }
-    stage.at_least("increments", told as f64, 10.0, "");
+    testbed.at_least("increments", succeeded as f64, 10.0, "");
     Ok(())
 }
 
-/// How long one try takes: of two attempts both are lost once in thirty times.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// Allows two attempts, which are both lost about once in 30 operations.
+const TIMEOUT: Duration = Duration::from_millis(200);
 
-fn unreliable(stage: &mut Stage<'_>) -> Step {
-    stage.one_leader()?;
-    let mut hand = stage.kit.hand(PATIENCE)?;
-    stage.unreliable_for_all(true)?;
-    let mut maybes = 0u32;
+fn unreliable(testbed: &mut Testbed<'_>) -> Step {
+    testbed.one_leader()?;
+    let mut client = testbed.factory.client(TIMEOUT)?;
+    testbed.unreliable_for_all(true)?;
+    let mut unknowns = 0u32;
     for number in 0..100u32 {
-        maybes += put_once(stage, &mut hand, number)?;
+        unknowns += put_once(testbed, &mut client, number)?;
     }
-    stage.note("puts whose first try nobody answered", f64::from(maybes), "");
+    testbed.note("attempts with an unknown outcome", f64::from(unknowns), "");
     Ok(())
 }
 
-/// Puts the number after the one before; how many tries ended as unknown. suite: a put that may have happened is tried
-/// again and must be told that its version is past; here: that it fails, and the number is there.
-fn put_once(stage: &mut Stage<'_>, hand: &mut Hand, number: u32) -> Step<u32> {
+/// Advances the key to `number`, and returns how many attempts had an unknown outcome. suite: retrying a put
+/// that took effect must give a version error. Here the retry must fail and the key must hold the number.
+fn put_once(testbed: &mut Testbed<'_>, client: &mut RecordingClient, number: u32) -> Step<u32> {
     let (before, new) = ((number > 0).then(|| (number - 1).to_string()), number.to_string());
-    let mut maybes = 0;
+    let mut unknowns = 0;
     loop {
-        stage.check()?;
-        match hand.cas("k", before.as_deref(), &new)? {
-            Some(true) => return Ok(maybes),
+        testbed.check()?;
+        match client.cas("k", before.as_deref(), &new)? {
+            Some(true) => return Ok(unknowns),
             Some(false) => {}
-            None => maybes += 1,
+            None => unknowns += 1,
         }
-        match hand.get("k")? {
-            Some(found) if found.as_deref() == Some(new.as_str()) && maybes > 0 => return Ok(maybes),
-            // Surely not done, or not yet.
+        match client.get("k")? {
+            Some(found) if found.as_deref() == Some(new.as_str()) && unknowns > 0 => return Ok(unknowns),
+            // The write has not taken effect yet.
             Some(found) if found == before => {}
             Some(found) => {
-                return Halt::is_unsafe(format!("put {number} after {before:?}, and k is {found:?}"));
+                return Halt::violation(format!(
+                    "k is {found:?} while changing it from {before:?} to {number}"
+                ));
             }
             None => {}
         }

@@ -27,7 +27,7 @@ use crate::lab::sandbox::exec::{Launch, SELF};
 use crate::lab::{Lab, Link, PATIENCE, ProxyLab, SILENCE};
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;
-use crate::scenario::context::Stage;
+use crate::scenario::context::Testbed;
 use crate::scenario::{Halt, Step};
 use crate::system::quote_tail;
 
@@ -68,7 +68,7 @@ pub(super) enum Role {
 }
 
 pub(super) struct Job<'s, 'a> {
-    pub(super) stage: &'s mut Stage<'a>,
+    pub(super) testbed: &'s mut Testbed<'a>,
     /// How often a task has killed its worker.
     pub(super) crashes: u32,
     options: Options,
@@ -85,30 +85,30 @@ pub(super) struct Job<'s, 'a> {
 struct Process {
     child: Child,
     /// Whether the job was already complete when it started.
-    is_late: bool,
+    limit_missed: bool,
 }
 
 impl<'s, 'a> Job<'s, 'a> {
     /// Writes random input files, one per map task. No process runs yet.
-    pub(super) fn new(stage: &'s mut Stage<'a>, options: Options) -> Step<Self> {
-        stage.one_leader()?;
-        let dir = std::path::absolute(stage.dir.join("mapreduce"))?;
+    pub(super) fn new(testbed: &'s mut Testbed<'a>, options: Options) -> Step<Self> {
+        testbed.one_leader()?;
+        let dir = std::path::absolute(testbed.dir.join("mapreduce"))?;
         fs::create_dir_all(dir.join("input"))?;
         fs::write(dir.join("hook"), HOOK)?;
         for map in 0..options.maps {
             let word = |index| {
-                let rarity = stage.rng.random_range(1..500);
-                format!("w{}{}", stage.rng.random_range(0..rarity), if index % 8 == 0 { '\n' } else { ' ' })
+                let rarity = testbed.rng.random_range(1..500);
+                format!("w{}{}", testbed.rng.random_range(0..rarity), if index % 8 == 0 { '\n' } else { ' ' })
             };
             fs::write(dir.join(format!("input/{map}.txt")), (1..=1_000).map(word).collect::<String>())?;
         }
         let roles = (1..=WORKERS_MAX).map(Role::Worker).chain([Role::Coordinator]);
-        let network = ProxyLab::new(&roles.map(Role::node).chain(stage.nodes()).collect::<Vec<_>>())?;
-        for (node, address) in stage.lab.members() {
+        let network = ProxyLab::new(&roles.map(Role::node).chain(testbed.nodes()).collect::<Vec<_>>())?;
+        for (node, address) in testbed.lab.members() {
             network.listening(node, address.parse()?);
         }
         let (processes, faults, published) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Ok(Job { stage, crashes: 0, options, dir, network, processes, faults, published })
+        Ok(Job { testbed, crashes: 0, options, dir, network, processes, faults, published })
     }
 
     /// Starts the coordinator and `workers` workers.
@@ -130,7 +130,7 @@ impl<'s, 'a> Job<'s, 'a> {
             ]),
         };
         let routes = self.network.dial(role.node());
-        for node in self.stage.nodes() {
+        for node in self.testbed.nodes() {
             command
                 .args([format!("--endpoints={}", routes[&node]), format!("--dial={node}={}", routes[&node])]);
         }
@@ -139,7 +139,7 @@ impl<'s, 'a> Job<'s, 'a> {
         let mut command = Launch::default().wrap(&command);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let child = command.spawn().with_context(|| format!("start {role}"))?;
-        self.processes.insert(role, Process { child, is_late: self.is_complete() });
+        self.processes.insert(role, Process { child, limit_missed: self.is_complete() });
         Ok(())
     }
 
@@ -167,7 +167,7 @@ impl<'s, 'a> Job<'s, 'a> {
     pub(super) fn counter(&self, name: &str) -> u32 {
         let mut command = Command::new(SELF);
         command.args(["mr", "status", "--json", "--timeout=10s", "--output"]).arg(self.dir.join("output"));
-        command.args(self.stage.lab.members().values().map(|address| format!("--endpoints={address}")));
+        command.args(self.testbed.lab.members().values().map(|address| format!("--endpoints={address}")));
         let stdout = command.output().map(|output| output.stdout).unwrap_or_default();
         let status: serde_json::Value = serde_json::from_slice(&stdout).unwrap_or_default();
         status[name].as_u64().and_then(|count| count.try_into().ok()).unwrap_or(0)
@@ -175,7 +175,7 @@ impl<'s, 'a> Job<'s, 'a> {
 
     /// Kills, pauses or partitions a process, unless it has exited.
     pub(super) fn inject(&mut self, role: Role, kind: FaultKind) -> Step {
-        let asked_ns = (self.stage.now_ns)();
+        let asked_ns = (self.testbed.now_ns)();
         self.check()?;
         let Some(process) = self.processes.get_mut(&role) else { return Ok(()) };
         let proof = match kind {
@@ -189,14 +189,14 @@ impl<'s, 'a> Job<'s, 'a> {
             _ => self.set_partitioned(role, true)?,
         };
         let evidence = self.evidence(asked_ns, proof);
-        let number = self.stage.begin(kind, format!("{kind} {role}"), BTreeSet::new(), evidence)?;
+        let number = self.testbed.begin(kind, format!("{kind} {role}"), BTreeSet::new(), evidence)?;
         self.faults.insert(role, (kind, number));
         Ok(())
     }
 
     /// Restarts, resumes or reconnects a process.
     pub(super) fn recover(&mut self, role: Role) -> Step {
-        let asked_ns = (self.stage.now_ns)();
+        let asked_ns = (self.testbed.now_ns)();
         let Some((kind, fault)) = self.faults.remove(&role) else { return Ok(()) };
         let proof = match kind {
             FaultKind::Kill => {
@@ -210,7 +210,7 @@ impl<'s, 'a> Job<'s, 'a> {
             _ => self.set_partitioned(role, false)?,
         };
         let evidence = vec![self.evidence(asked_ns, proof)];
-        Ok(self.stage.events.write(&Event::FaultUndone { fault, evidence })?)
+        Ok(self.testbed.events.write(&Event::FaultUndone { fault, evidence })?)
     }
 
     /// Checks the invariants until `is_done` holds.
@@ -225,7 +225,7 @@ impl<'s, 'a> Job<'s, 'a> {
                 let message = format!("timed out after {} s waiting for {what}", WAIT_TIME_MAX.as_secs());
                 return Err(Halt::Fails(Cause::Cluster, message));
             }
-            self.stage.pause(POLL_INTERVAL)?;
+            self.testbed.pause(POLL_INTERVAL)?;
         }
     }
 
@@ -245,7 +245,7 @@ impl<'s, 'a> Job<'s, 'a> {
         let Options { mapper, reducer, reducers, .. } = self.options;
         let names = (0..reducers).map(|partition| format!("part-{partition:05}"));
         if !self.published.keys().cloned().eq(names) {
-            return Halt::is_unsafe(format!(
+            return Halt::violation(format!(
                 "the job wrote {:?}, not {reducers} parts",
                 self.published.keys()
             ));
@@ -267,10 +267,10 @@ impl<'s, 'a> Job<'s, 'a> {
                 *surplus.entry(line).or_default() += sign;
             }
         }
-        self.stage.note("output lines compared", surplus.len() as f64, "lines");
+        self.testbed.note("output lines compared", surplus.len() as f64, "lines");
         let Some((line, count)) = surplus.into_iter().find(|(_, count)| *count != 0) else { return Ok(()) };
         let (line, how) = (String::from_utf8_lossy(line), if count > 0 { "unexpected" } else { "missing" });
-        Halt::is_unsafe(format!("the job's output differs from `mapper | sort | reducer`: {line:?} is {how}"))
+        Halt::violation(format!("the job's output differs from `mapper | sort | reducer`: {line:?} is {how}"))
     }
 
     fn check(&mut self) -> Step {
@@ -278,7 +278,7 @@ impl<'s, 'a> Job<'s, 'a> {
             let process = self.processes.get_mut(&role).expect("listed above");
             let Some(status) = process.child.try_wait()? else { continue };
             // A coordinator that is restarted after the job's end must refuse the existing output.
-            let has_refused = process.is_late && role == Role::Coordinator && status.code() == Some(2);
+            let has_refused = process.limit_missed && role == Role::Coordinator && status.code() == Some(2);
             self.processes.remove(&role);
             if self.options.crashes
                 && role != Role::Coordinator
@@ -295,7 +295,7 @@ impl<'s, 'a> Job<'s, 'a> {
                     format!("{role} exited unexpectedly: {status}{log}"),
                 ));
             } else if !self.is_complete() {
-                return Halt::is_unsafe(format!("{role} exited before the job's output was complete"));
+                return Halt::violation(format!("{role} exited before the job's output was complete"));
             }
         }
         self.check_output()
@@ -311,10 +311,10 @@ impl<'s, 'a> Job<'s, 'a> {
             }
         }
         if let Some((name, _)) = self.published.iter().find(|(name, bytes)| parts.get(*name) != Some(bytes)) {
-            return Halt::is_unsafe(format!("the job's {name} changed after it became visible"));
+            return Halt::violation(format!("the job's {name} changed after it became visible"));
         }
         if is_complete && parts.len() < self.options.reducers as usize {
-            return Halt::is_unsafe("the job's _SUCCESS appeared before all of its parts");
+            return Halt::violation("the job's _SUCCESS appeared before all of its parts");
         }
         self.published = parts;
         Ok(())
@@ -326,7 +326,8 @@ impl<'s, 'a> Job<'s, 'a> {
 
     /// Cuts or restores the links from a process to all nodes, and returns the proof.
     fn set_partitioned(&self, role: Role, is_cut: bool) -> Step<String> {
-        let links = |role: Role| self.stage.nodes().into_iter().map(move |to| Link { from: role.node(), to });
+        let links =
+            |role: Role| self.testbed.nodes().into_iter().map(move |to| Link { from: role.node(), to });
         let others = self.faults.iter().filter(|(_, (kind, _))| *kind == FaultKind::Partition);
         let roles = others.map(|(&role, _)| role).chain(is_cut.then_some(role));
         self.network.cut(&roles.flat_map(links).collect())?;
@@ -339,7 +340,7 @@ impl<'s, 'a> Job<'s, 'a> {
     }
 
     fn evidence(&self, asked_ns: u64, proof: String) -> Evidence {
-        let now_ns = (self.stage.now_ns)();
+        let now_ns = (self.testbed.now_ns)();
         Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }
     }
 

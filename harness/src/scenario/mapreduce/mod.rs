@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::context::Stage;
+use super::context::Testbed;
 use super::{Halt, Layout, Scenario, Step};
 use crate::plan::FaultKind;
 use job::{Job, Options, Role};
@@ -18,28 +18,28 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "mr-word-count",
         what: "Three workers count words; the output equals a sequential run's.",
         source: "test-mr.sh wc",
-        script: |stage| run(stage, WORD_COUNT, 3),
+        script: |testbed| run(testbed, WORD_COUNT, 3),
         ..BASE
     },
     Scenario {
         name: "mr-indexer",
         what: "Two workers build an inverted index; the output equals a sequential run's.",
         source: "test-mr.sh indexer",
-        script: |stage| run(stage, INDEXER, 2),
+        script: |testbed| run(testbed, INDEXER, 2),
         ..BASE
     },
     Scenario {
         name: "mr-map-parallelism",
         what: "Two workers run exactly two map tasks at a time.",
         source: "test-mr.sh mtiming",
-        script: |stage| parallelism(stage, 'm'),
+        script: |testbed| parallelism(testbed, 'm'),
         ..BASE
     },
     Scenario {
         name: "mr-reduce-parallelism",
         what: "Two workers run exactly two reduce tasks at a time.",
         source: "test-mr.sh rtiming",
-        script: |stage| parallelism(stage, 'r'),
+        script: |testbed| parallelism(testbed, 'r'),
         ..BASE
     },
     Scenario {
@@ -75,14 +75,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "mr-late-map",
         what: "A paused worker finishes a map task after its replacement has committed; its output is ignored.",
         seconds: 4,
-        script: |stage| late_attempt(stage, 'm'),
+        script: |testbed| late_attempt(testbed, 'm'),
         ..BASE
     },
     Scenario {
         name: "mr-late-reduce",
         what: "A paused worker finishes a reduce task after its replacement has committed; its output is ignored.",
         seconds: 4,
-        script: |stage| late_attempt(stage, 'r'),
+        script: |testbed| late_attempt(testbed, 'r'),
         ..BASE
     },
     Scenario {
@@ -124,14 +124,14 @@ const INDEXER: Options = Options {
     ..WORD_COUNT
 };
 
-fn run(stage: &mut Stage<'_>, options: Options, workers: u32) -> Step {
-    let mut job = Job::new(stage, options)?;
+fn run(testbed: &mut Testbed<'_>, options: Options, workers: u32) -> Step {
+    let mut job = Job::new(testbed, options)?;
     job.start_all(workers)?;
     job.finish()
 }
 
-fn parallelism(stage: &mut Stage<'_>, phase: char) -> Step {
-    let mut job = Job::new(stage, Options { maps: 3, ..WORD_COUNT })?;
+fn parallelism(testbed: &mut Testbed<'_>, phase: char) -> Step {
+    let mut job = Job::new(testbed, Options { maps: 3, ..WORD_COUNT })?;
     let tasks = tasks(phase, 3);
     tasks.iter().try_for_each(|task| job.hold(task))?;
     job.start_all(2)?;
@@ -139,14 +139,14 @@ fn parallelism(stage: &mut Stage<'_>, phase: char) -> Step {
     job.wait_for("two tasks to overlap", |job| running(job).len() >= 2)?;
     job.observe(Duration::from_millis(300))?;
     let workers = running(&job);
-    job.stage.at_most("tasks at a time", workers.len() as f64, 2.0, "tasks");
-    job.stage.at_least("busy workers", BTreeSet::from_iter(workers).len() as f64, 2.0, "workers");
+    job.testbed.at_most("tasks at a time", workers.len() as f64, 2.0, "tasks");
+    job.testbed.at_least("busy workers", BTreeSet::from_iter(workers).len() as f64, 2.0, "workers");
     tasks.iter().try_for_each(|task| job.release(task))?;
     job.finish()
 }
 
-fn job_count(stage: &mut Stage<'_>) -> Step {
-    let mut job = Job::new(stage, WORD_COUNT)?;
+fn job_count(testbed: &mut Testbed<'_>) -> Step {
+    let mut job = Job::new(testbed, WORD_COUNT)?;
     let maps = tasks('m', WORD_COUNT.maps);
     maps[2..].iter().try_for_each(|task| job.hold(task))?;
     job.start_all(2)?;
@@ -157,12 +157,12 @@ fn job_count(stage: &mut Stage<'_>) -> Step {
     maps[2..].iter().try_for_each(|task| job.release(task))?;
     job.finish()?;
     let attempts: usize = maps.iter().map(|task| job.attempts(task).len()).sum();
-    job.stage.at_most("map attempts", attempts as f64, WORD_COUNT.maps.into(), "attempts");
+    job.testbed.at_most("map attempts", attempts as f64, WORD_COUNT.maps.into(), "attempts");
     Ok(())
 }
 
-fn early_exit(stage: &mut Stage<'_>) -> Step {
-    let mut job = Job::new(stage, WORD_COUNT)?;
+fn early_exit(testbed: &mut Testbed<'_>) -> Step {
+    let mut job = Job::new(testbed, WORD_COUNT)?;
     job.hold("r0")?;
     job.start_all(3)?;
     job.wait_for_start("r2")?;
@@ -171,39 +171,40 @@ fn early_exit(stage: &mut Stage<'_>) -> Step {
     job.finish()
 }
 
-fn crash(stage: &mut Stage<'_>) -> Step {
+fn crash(testbed: &mut Testbed<'_>) -> Step {
     const KILL: &str = "kill -s KILL $PPID; exit 1";
-    let mut job = Job::new(stage, Options { lease: "1s", backup_after: "1s", crashes: true, ..WORD_COUNT })?;
+    let mut job =
+        Job::new(testbed, Options { lease: "1s", backup_after: "1s", crashes: true, ..WORD_COUNT })?;
     for task in [tasks('m', WORD_COUNT.maps), tasks('r', WORD_COUNT.reducers)].concat() {
         for attempt in 1..=5 {
             // suite: stalls last up to 10 s, which is one lease there.
-            let stall = format!("sleep {:.2}", job.stage.rng.random_range(0.0..2.0));
-            let script = [KILL, &stall, ""][job.stage.rng.random_range(0..3)];
+            let stall = format!("sleep {:.2}", job.testbed.rng.random_range(0.0..2.0));
+            let script = [KILL, &stall, ""][job.testbed.rng.random_range(0..3)];
             job.script(&task, attempt, script)?;
         }
     }
     job.script("r0", 1, KILL)?;
     job.start_all(4)?;
     job.finish()?;
-    job.stage.at_least("workers killed by their task", job.crashes.into(), 1.0, "workers");
+    job.testbed.at_least("workers killed by their task", job.crashes.into(), 1.0, "workers");
     Ok(())
 }
 
-fn straggler(stage: &mut Stage<'_>) -> Step {
-    let mut job = Job::new(stage, Options { maps: 3, backup_after: "200ms", ..WORD_COUNT })?;
+fn straggler(testbed: &mut Testbed<'_>) -> Step {
+    let mut job = Job::new(testbed, Options { maps: 3, backup_after: "200ms", ..WORD_COUNT })?;
     job.hold("forever")?;
     job.script("m0", 1, "held forever")?;
     job.script("r0", 1, "held forever")?;
     job.start_all(3)?;
     job.finish()?;
     let backups = job.counter("backup_attempts");
-    job.stage.at_least("backup attempts", backups.into(), 2.0, "attempts");
+    job.testbed.at_least("backup attempts", backups.into(), 2.0, "attempts");
     Ok(())
 }
 
 /// The stale attempt writes an extra line, so the output shows if it is ever used.
-fn late_attempt(stage: &mut Stage<'_>, phase: char) -> Step {
-    let mut job = Job::new(stage, Options { maps: 3, lease: "1s", ..WORD_COUNT })?;
+fn late_attempt(testbed: &mut Testbed<'_>, phase: char) -> Step {
+    let mut job = Job::new(testbed, Options { maps: 3, lease: "1s", ..WORD_COUNT })?;
     let tasks = tasks(phase, 3);
     job.script(&tasks[0], 1, r"printf 'stale\t1\n'; held stale")?;
     job.hold("stale")?;
@@ -226,30 +227,30 @@ fn late_attempt(stage: &mut Stage<'_>, phase: char) -> Step {
 
 /// Three rounds of three overlapping faults. One task is released with each fault and each recovery, so the job
 /// spans them all, and workers try to commit during each.
-fn faults(stage: &mut Stage<'_>) -> Step {
+fn faults(testbed: &mut Testbed<'_>) -> Step {
     let options = Options { maps: 9, reducers: 9, lease: "400ms", backup_after: "1s", ..WORD_COUNT };
-    let mut job = Job::new(stage, options)?;
+    let mut job = Job::new(testbed, options)?;
     let tasks = [tasks('m', options.maps), tasks('r', options.reducers)].concat();
     tasks.iter().try_for_each(|task| job.hold(task))?;
     job.start_all(3)?;
     // `None` stands for the store.
     let mut targets = [None, Some(Role::Coordinator), Some(Role::Worker(1))].map(|target| {
         let mut kinds = [FaultKind::Kill, FaultKind::Pause, FaultKind::Partition];
-        kinds.shuffle(&mut job.stage.rng);
+        kinds.shuffle(&mut job.testbed.rng);
         (target, kinds)
     });
     for (round, tasks) in tasks.chunks(2 * targets.len()).enumerate() {
         job.wait_for_start(&tasks[0])?;
         for (is_recovery, tasks) in [false, true].into_iter().zip(tasks.chunks(targets.len())) {
-            targets.shuffle(&mut job.stage.rng);
+            targets.shuffle(&mut job.testbed.rng);
             for ((target, kinds), task) in targets.into_iter().zip(tasks) {
-                let delay_ms = job.stage.rng.random_range(0..600);
+                let delay_ms = job.testbed.rng.random_range(0..600);
                 job.observe(Duration::from_millis(delay_ms))?;
                 match (target, is_recovery) {
                     (Some(role), false) => job.inject(role, kinds[round])?,
                     (Some(role), true) => job.recover(role)?,
-                    (None, false) => disrupt_leader(job.stage, kinds[round])?,
-                    (None, true) => job.stage.heal()?,
+                    (None, false) => disrupt_leader(job.testbed, kinds[round])?,
+                    (None, true) => job.testbed.heal()?,
                 }
                 job.release(task)?;
             }
@@ -257,26 +258,26 @@ fn faults(stage: &mut Stage<'_>) -> Step {
     }
     // This kill lands near the publication of the output.
     job.wait_for_start(&tasks[tasks.len() - 1])?;
-    job.stage.pause_up_to(200)?;
+    job.testbed.pause_up_to(200)?;
     job.inject(Role::Coordinator, FaultKind::Kill)?;
     job.recover(Role::Coordinator)?;
     job.finish()?;
     for (name, counter) in [("expired leases", "lost_attempts"), ("backup attempts", "backup_attempts")] {
         let count = job.counter(counter);
-        job.stage.note(name, count.into(), "attempts");
+        job.testbed.note(name, count.into(), "attempts");
     }
     match job.counter("failed_attempts") {
         0 => Ok(()),
-        failed => Halt::is_late(format!("{failed} attempts failed, although no program did")),
+        failed => Halt::limit_missed(format!("{failed} attempts failed, although no program did")),
     }
 }
 
-fn disrupt_leader(stage: &mut Stage<'_>, kind: FaultKind) -> Step {
-    let leader = stage.one_leader()?;
+fn disrupt_leader(testbed: &mut Testbed<'_>, kind: FaultKind) -> Step {
+    let leader = testbed.one_leader()?;
     match kind {
-        FaultKind::Kill => stage.crash(leader),
-        FaultKind::Pause => stage.pause_all(&[leader]),
-        _ => stage.disconnect(&[leader]),
+        FaultKind::Kill => testbed.crash(leader),
+        FaultKind::Pause => testbed.pause_all(&[leader]),
+        _ => testbed.disconnect(&[leader]),
     }
 }
 

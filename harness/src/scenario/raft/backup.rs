@@ -7,152 +7,151 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::{Kind, NodeId};
 
 use crate::lab::{Link, Way};
-use crate::scenario::context::{Stage, ms};
+use crate::scenario::context::{Testbed, ms};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 use crate::system::Flood;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-ten-thousand",
-    what: "Two leaders in turn take up to ten thousand writes (at least five thousand) that nobody commits while others commit as many; few round trips bring each log in line.",
+    what: "Two leaders in turn accept 5,000 to 10,000 writes that never commit; each log is repaired in a few round trips.",
     source: "TestBackup 2B/3B",
     seconds: 25,
     nodes: 5,
-    // A leader without a majority gives up after an election timeout: time enough to take them all.
+    // A long timeout lets the isolated leader accept all writes before it steps down.
     node_args: &["--election-timeout", "3s"],
     layout: Layout::ONE,
     script: backup,
 }];
 
-/// Clients and what each has under way, below the window of a session (256). A node takes no more than 10,000 in all.
+/// Clients and pending writes per client. A session allows 256 pending writes, and a node 10,000.
 const CLIENTS: usize = 40;
 const WRITES: usize = 250;
-/// Of 10,000: a machine that is busy with other things takes fewer in the time that there is, and half of them do as well.
+/// A busy machine may accept fewer than 10,000 in time. Half is enough.
 const DIVERGENT_MIN: f64 = 5_000.0;
-/// For asking all of it, and until leader and follower have it.
-const POUR_TIME: Duration = Duration::from_secs(1);
-const TAKEN_TIME_MAX: Duration = Duration::from_secs(1);
-/// Until the logs are in line, an election included.
-const IN_LINE_TIME_MAX: Duration = Duration::from_secs(15);
-/// For committing as many elsewhere, a hundred times what that takes.
+/// The time for submitting the writes, and then for the leader and follower to append them.
+const SUBMIT_TIME: Duration = Duration::from_secs(1);
+const APPEND_TIME_MAX: Duration = Duration::from_secs(1);
+/// The time limit for repairing the logs, including an election.
+const REPAIR_TIME_MAX: Duration = Duration::from_secs(15);
+/// The time limit for committing 10,000 writes: 100 times the usual duration.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(20);
-/// A log that diverges does so in the entries of one term.
+/// All divergent entries of a log are from one term.
 const TERMS: f64 = 1.0;
-/// That the logs are in line is seen up to 50 ms later, and a request is sent every 50 ms at least: so many more may be counted.
+/// Extra requests allowed: the repair is detected up to 50 ms late, and a heartbeat is sent every 50 ms.
 const LATE: f64 = 2.0;
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-fn backup(stage: &mut Stage<'_>) -> Step {
-    stage.agree(5)?;
-    let first = stage.one_leader()?;
-    let follower = stage.others(&[first])[0];
-    let three = stage.others(&[first, follower]);
-    diverge(stage, first, follower, &three)?;
-    stage.connect_only(&three)?;
-    commit(stage, 3)?;
-    let second = stage.one_leader()?;
-    let companion = stage.others(&[first, follower, second])[0];
-    let other = stage.others(&[first, follower, second, companion])[0];
-    // Both sides are without a majority now; the second leader has yet to find out.
-    diverge(stage, second, companion, &[first, follower, other])?;
-    // Only `other` has what was committed, so it will lead.
-    in_line(stage, &[first, follower, other], &[first, follower])?;
-    commit(stage, 3)?;
-    in_line(stage, &stage.nodes(), &[second, companion])?;
-    stage.agree(5)?;
+fn backup(testbed: &mut Testbed<'_>) -> Step {
+    testbed.agree(5)?;
+    let first = testbed.one_leader()?;
+    let follower = testbed.others(&[first])[0];
+    let three = testbed.others(&[first, follower]);
+    diverge(testbed, first, follower, &three)?;
+    testbed.connect_only(&three)?;
+    commit(testbed, 3)?;
+    let second = testbed.one_leader()?;
+    let companion = testbed.others(&[first, follower, second])[0];
+    let other = testbed.others(&[first, follower, second, companion])[0];
+    // Neither side has a majority, but the second leader does not know yet.
+    diverge(testbed, second, companion, &[first, follower, other])?;
+    // Only `other` has the committed entries, so it must win the election.
+    repair(testbed, &[first, follower, other], &[first, follower])?;
+    commit(testbed, 3)?;
+    repair(testbed, &testbed.nodes(), &[second, companion])?;
+    testbed.agree(5)?;
     Ok(())
 }
 
-/// As many are committed, by so many nodes: both logs go on for long after the place where they part.
-fn commit(stage: &mut Stage<'_>, nodes: usize) -> Step {
-    stage.agree(nodes)?;
-    let leader = stage.one_leader()?;
-    let mut flood = opened(stage, leader)?;
+/// Commits 10,000 writes on `nodes` nodes, so that both logs extend far beyond the point of divergence.
+fn commit(testbed: &mut Testbed<'_>, nodes: usize) -> Step {
+    testbed.agree(nodes)?;
+    let leader = testbed.one_leader()?;
+    let mut flood = open_sessions(testbed, leader)?;
     let acknowledged = flood.pour(WRITES, COMMIT_TIME_MAX)?;
-    stage.at_least("writes committed meanwhile", acknowledged as f64, (CLIENTS * WRITES) as f64, "");
-    stage.agree(nodes)?;
+    testbed.at_least("writes committed meanwhile", acknowledged as f64, (CLIENTS * WRITES) as f64, "");
+    testbed.agree(nodes)?;
     Ok(())
 }
 
-/// Clients near a leader that have a session.
-fn opened(stage: &mut Stage<'_>, leader: NodeId) -> Step<Box<dyn Flood>> {
-    let mut flood = stage.kit.flood(leader, CLIENTS)?;
+/// Creates pipelined clients with open sessions at the leader.
+fn open_sessions(testbed: &mut Testbed<'_>, leader: NodeId) -> Step<Box<dyn Flood>> {
+    let mut flood = testbed.factory.flood(leader, CLIENTS)?;
     if flood.pour(1, crate::scenario::context::expect::AGREE_TIME_MAX)? < CLIENTS {
-        return Halt::is_late("a client has no session within 10 s");
+        return Halt::limit_missed("a client has no session within 10 s");
     }
     Ok(flood)
 }
 
-/// The leader and one follower are left alone with ten thousand writes.
-fn diverge(stage: &mut Stage<'_>, leader: NodeId, follower: NodeId, away: &[NodeId]) -> Step {
-    let mut flood = opened(stage, leader)?;
-    let before = last(stage, leader)?;
-    stage.disconnect(away)?;
-    let acknowledged = flood.pour(WRITES, POUR_TIME)?;
+/// Disconnects the `isolated` nodes, and leaves 10,000 uncommitted writes on the leader and one follower.
+fn diverge(testbed: &mut Testbed<'_>, leader: NodeId, follower: NodeId, isolated: &[NodeId]) -> Step {
+    let mut flood = open_sessions(testbed, leader)?;
+    let before = last(testbed, leader)?;
+    testbed.disconnect(isolated)?;
+    let acknowledged = flood.pour(WRITES, SUBMIT_TIME)?;
     if acknowledged > 0 {
-        return Halt::is_unsafe(format!("{acknowledged} writes were acknowledged without a majority"));
+        return Halt::violation(format!("{acknowledged} writes were acknowledged without a majority"));
     }
     let since = Instant::now();
     let taken = loop {
-        let taken = last(stage, leader)?.min(last(stage, follower)?).saturating_sub(before) as f64;
-        if taken >= (CLIENTS * WRITES) as f64 || since.elapsed() >= TAKEN_TIME_MAX {
+        let taken = last(testbed, leader)?.min(last(testbed, follower)?).saturating_sub(before) as f64;
+        if taken >= (CLIENTS * WRITES) as f64 || since.elapsed() >= APPEND_TIME_MAX {
             break taken;
         }
-        stage.pause(LOOK)?;
+        testbed.pause(POLL_INTERVAL)?;
     };
-    stage.at_least("entries that diverge", taken, DIVERGENT_MIN, "");
+    testbed.at_least("divergent entries", taken, DIVERGENT_MIN, "");
     Ok(())
 }
 
-/// These nodes have links again, and elect. Counts what their leader sends to those behind until their logs are as long as
-/// its own.
-fn in_line(stage: &mut Stage<'_>, connected: &[NodeId], behind: &[NodeId]) -> Step {
-    let before: BTreeMap<(NodeId, NodeId), u64> = requests(stage)?;
-    stage.connect_only(connected)?;
+/// Connects these nodes, and counts the new leader's requests to each lagging node until its log matches.
+fn repair(testbed: &mut Testbed<'_>, connected: &[NodeId], lagging: &[NodeId]) -> Step {
+    let before: BTreeMap<(NodeId, NodeId), u64> = requests(testbed)?;
+    testbed.connect_only(connected)?;
     let since = Instant::now();
     let leader = loop {
-        if let Some(leader) = stage.leader_now().filter(|leader| !behind.contains(leader))
-            && is_in_line(stage, leader, behind)
+        if let Some(leader) = testbed.leader_now().filter(|leader| !lagging.contains(leader))
+            && is_repaired(testbed, leader, lagging)
         {
             break leader;
         }
-        if since.elapsed() >= IN_LINE_TIME_MAX {
-            return Halt::is_late(format!(
-                "the logs are not in line within {} s",
-                IN_LINE_TIME_MAX.as_secs()
+        if since.elapsed() >= REPAIR_TIME_MAX {
+            return Halt::limit_missed(format!(
+                "the logs were not repaired within {} s",
+                REPAIR_TIME_MAX.as_secs()
             ));
         }
-        stage.pause(LOOK)?;
+        testbed.pause(POLL_INTERVAL)?;
     };
-    let after = requests(stage)?;
-    for &node in behind {
+    let after = requests(testbed)?;
+    for &node in lagging {
         let way = (leader, node);
         let sent = after.get(&way).unwrap_or(&0) - before.get(&way).unwrap_or(&0);
-        stage.at_most("round trips until a log is in line", sent as f64, TERMS + 2.0 + LATE, "requests");
+        testbed.at_most("round trips to repair a log", sent as f64, TERMS + 2.0 + LATE, "requests");
     }
-    stage.note("logs in line after", ms(since.elapsed()), "ms");
+    testbed.note("logs repaired after", ms(since.elapsed()), "ms");
     Ok(())
 }
 
-/// Whether these have applied all that the leader has in its log.
-fn is_in_line(stage: &Stage<'_>, leader: NodeId, behind: &[NodeId]) -> bool {
-    let views = stage.watch.look();
-    let of = |node: NodeId| views.get(&node).and_then(|view| view.data().next());
-    let Some(leading) = of(leader) else { return false };
-    behind.iter().all(|&node| of(node).is_some_and(|group| group.applied == leading.last))
+/// Whether the lagging nodes have applied the leader's whole log.
+fn is_repaired(testbed: &Testbed<'_>, leader: NodeId, lagging: &[NodeId]) -> bool {
+    let views = testbed.monitor.poll();
+    let replica = |node: NodeId| views.get(&node).and_then(|view| view.data().next());
+    let Some(leading) = replica(leader) else { return false };
+    lagging.iter().all(|&node| replica(node).is_some_and(|group| group.applied == leading.last))
 }
 
-fn last(stage: &Stage<'_>, node: NodeId) -> Step<u64> {
-    let views = stage.watch.look();
+fn last(testbed: &Testbed<'_>, node: NodeId) -> Step<u64> {
+    let views = testbed.monitor.poll();
     let group = views.get(&node).and_then(|view| view.data().next());
     match group {
         Some(group) => Ok(group.last),
-        None => Halt::is_late(format!("{node} does not say how long its log is")),
+        None => Halt::limit_missed(format!("{node} did not report its log length")),
     }
 }
 
 /// AppendEntries sent so far, by sender and receiver.
-fn requests(stage: &Stage<'_>) -> Step<BTreeMap<(NodeId, NodeId), u64>> {
-    let traffic = stage.lab.traffic()?;
+fn requests(testbed: &Testbed<'_>) -> Step<BTreeMap<(NodeId, NodeId), u64>> {
+    let traffic = testbed.lab.traffic()?;
     let sent = traffic.ways.iter().filter_map(|(way, tally)| match way {
         Way::Peers(Link { from, to }) => {
             let count = tally.kinds.get(&Kind::AppendEntries)?;

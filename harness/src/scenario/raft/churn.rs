@@ -1,109 +1,108 @@
-//! Clients that write while nodes come and go: TestReliableChurn, TestUnreliableChurn.
+//! Writes while nodes crash and disconnect: TestReliableChurn, TestUnreliableChurn.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::latch::Latch;
-use crate::scenario::context::Stage;
+use crate::scenario::context::Testbed;
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "churn-reliable",
-        what: "Three clients write without pause while nodes are cut off, killed, started and connected by chance; what was \
-               acknowledged is there at the end.",
+        what: "Three clients write while nodes are randomly isolated, killed, restarted and reconnected; no acknowledged write is lost.",
         source: "TestReliableChurn 2C/3C",
         seconds: 20,
         nodes: 5,
         node_args: &[],
         layout: Layout::ONE,
-        script: |stage| churn(stage, false),
+        script: |testbed| churn(testbed, false),
     },
     Scenario {
         name: "churn-unreliable",
-        what: "The same between nodes that lose and delay what they say.",
+        what: "Like churn-reliable, with messages between nodes dropped and delayed.",
         source: "TestUnreliableChurn 2C/3C",
         seconds: 20,
         nodes: 5,
         node_args: &[],
         layout: Layout::ONE,
-        script: |stage| churn(stage, true),
+        script: |testbed| churn(testbed, true),
     },
 ];
 
 const ROUNDS: u32 = 20;
 const ROUND: Duration = Duration::from_millis(700);
 const CLIENTS: usize = 3;
-/// The suite gives a value 380 ms to be committed, and goes on to the next.
-const PATIENCE: Duration = Duration::from_millis(400);
-/// Between two writes of a client.
+/// The suite waits 380 ms for a commit before it moves on.
+const TIMEOUT: Duration = Duration::from_millis(400);
+/// The pause between one client's writes.
 const PAUSE: Duration = Duration::from_millis(5);
 
-fn churn(stage: &mut Stage<'_>, unreliable: bool) -> Step {
-    stage.unreliable(unreliable)?;
-    stage.one_leader()?;
-    let mut hands = Vec::new();
+fn churn(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
+    testbed.unreliable(unreliable)?;
+    testbed.one_leader()?;
+    let mut clients = Vec::new();
     for _ in 0..CLIENTS {
-        hands.push(stage.kit.hand(PATIENCE)?);
+        clients.push(testbed.factory.client(TIMEOUT)?);
     }
-    let (over, acknowledged) = (Latch::new(), AtomicU64::new(0));
+    let (stop, acknowledged) = (Latch::new(), AtomicU64::new(0));
     std::thread::scope(|scope| -> Step {
         let mut threads = Vec::new();
-        for (number, mut hand) in hands.into_iter().enumerate() {
-            let (over, acknowledged) = (&over, &acknowledged);
+        for (number, mut client) in clients.into_iter().enumerate() {
+            let (stop, acknowledged) = (&stop, &acknowledged);
             threads.push(scope.spawn(move || -> Step {
                 for turn in 0u64.. {
-                    if over.wait(PAUSE) {
+                    if stop.wait(PAUSE) {
                         break;
                     }
                     let key = format!("churn{number}-{turn}");
-                    if hand.put(&key, &key)? {
+                    if client.put(&key, &key)? {
                         acknowledged.fetch_add(1, Ordering::Relaxed);
                     }
                 }
                 Ok(())
             }));
         }
-        let played = rounds(stage);
-        over.set();
+        let result = rounds(testbed);
+        stop.set();
         let ended: Vec<Step> =
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-        played.and_then(|()| ended.into_iter().collect())
+        result.and_then(|()| ended.into_iter().collect())
     })?;
-    stage.connect_all_quickly()?;
-    let down = stage.down();
-    stage.restart_all(&down)?;
-    let all = stage.nodes().len();
-    stage.agree(all)?;
-    // suite: all of them must be found; that is so vacuously when none was acknowledged.
-    stage.at_least("writes acknowledged", acknowledged.into_inner() as f64, 50.0, "");
+    testbed.connect_all_quickly()?;
+    let down = testbed.down();
+    testbed.restart_all(&down)?;
+    let all = testbed.nodes().len();
+    testbed.agree(all)?;
+    // suite: only checks that acknowledged writes survive, which is vacuous if there are none.
+    testbed.at_least("writes acknowledged", acknowledged.into_inner() as f64, 50.0, "");
     Ok(())
 }
 
-fn rounds(stage: &mut Stage<'_>) -> Step {
-    let mut away = BTreeSet::new();
+fn rounds(testbed: &mut Testbed<'_>) -> Step {
+    let mut isolated = BTreeSet::new();
     for round in 0..ROUNDS {
-        let nodes = stage.nodes();
-        if stage.chance(20) {
-            away.insert(stage.any_of(&nodes));
+        let nodes = testbed.nodes();
+        if testbed.chance(20) {
+            isolated.insert(testbed.any_of(&nodes));
         }
-        if stage.chance(50) {
-            let node = stage.any_of(&nodes);
-            if stage.down().contains(&node) {
-                stage.restart(node)?;
+        if testbed.chance(50) {
+            let node = testbed.any_of(&nodes);
+            if testbed.down().contains(&node) {
+                testbed.restart(node)?;
             }
-            away.remove(&node);
+            isolated.remove(&node);
         }
-        stage.set_away_quickly(away.clone())?;
-        if stage.chance(20) {
-            let node = stage.any_of(&nodes);
-            if stage.up().contains(&node) {
-                stage.crash(node)?;
+        testbed.isolate_quickly(isolated.clone())?;
+        if testbed.chance(20) {
+            let node = testbed.any_of(&nodes);
+            if testbed.up().contains(&node) {
+                testbed.crash(node)?;
             }
         }
-        stage.progress(|| format!("round {round} of {ROUNDS}"));
-        stage.pause(ROUND)?;
+        testbed.progress(|| format!("round {round} of {ROUNDS}"));
+        testbed.pause(ROUND)?;
     }
     Ok(())
 }

@@ -4,15 +4,15 @@
 
 use std::time::{Duration, Instant};
 
-use crate::scenario::context::groups::{A, B, Book, C, MOVES_TIME_MAX, scenario};
-use crate::scenario::context::load::{Habit, Kind};
-use crate::scenario::context::{ELECTION, Stage};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::load::{Kind, Load};
+use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{SHORT, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "concurrent-1",
-        "Ten clients append while groups join and leave; all of them are killed with moves open, and the next change comes meanwhile.",
+        "Ten clients append while groups join and leave; all groups are killed during migrations, and another change follows.",
         "TestConcurrent1 shardkv",
         15,
         SHORT,
@@ -20,7 +20,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "concurrent-2",
-        "Ten clients append while shards go to one group, to two others and back; two groups are killed and started.",
+        "Ten clients append while shards migrate to one group, to two others and back; then two groups are killed and restarted.",
         "TestConcurrent2 shardkv",
         20,
         &[],
@@ -28,7 +28,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "concurrent-3",
-        "For 12 s groups join and leave, and all are killed and started in between, under ten clients without pause.",
+        "For 12 s groups join, leave, crash and restart while ten clients append continuously.",
         "TestConcurrent3 shardkv",
         25,
         SHORT,
@@ -48,7 +48,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestUnreliable2 shardkv",
         15,
         SHORT,
-        |stage| unreliable_2(stage, Kind::Append),
+        |testbed| unreliable_2(testbed, Kind::Append),
     ),
     scenario(
         "unreliable-3",
@@ -56,125 +56,125 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestUnreliable3 shardkv",
         15,
         SHORT,
-        |stage| unreliable_2(stage, Kind::Anything),
+        |testbed| unreliable_2(testbed, Kind::Anything),
     ),
 ];
 
-/// suite: what it sleeps after changes, so that moves are over.
+/// suite: its sleep after a change, by which time migrations must be over.
 const MOVED_IN: Duration = Duration::from_secs(3);
 const HALF: Duration = Duration::from_millis(500);
 
-fn concurrent_1(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let keys = stage.key_of_each_shard();
-    let done = stage.beside(&Habit::ten_append(keys, 10), |stage| {
-        stage.pause(Duration::from_millis(150))?;
-        stage.join(&[B])?;
-        stage.pause(HALF)?;
-        stage.join(&[C])?;
-        stage.pause(HALF)?;
-        stage.leave(&[A])?;
+fn concurrent_1(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let keys = testbed.key_of_each_shard();
+    let background = testbed.with_load(&Load::ten_append(keys, 10), |testbed| {
+        testbed.pause(Duration::from_millis(150))?;
+        testbed.join(&[B])?;
+        testbed.pause(HALF)?;
+        testbed.join(&[C])?;
+        testbed.pause(HALF)?;
+        testbed.leave(&[A])?;
         for group in [A, B, C] {
-            stage.shut(&[group])?;
-            stage.pause(Duration::from_millis(100))?;
+            testbed.kill_groups(&[group])?;
+            testbed.pause(Duration::from_millis(100))?;
         }
-        // Nobody is there to move anything, and the controller takes it.
-        stage.leave(&[C])?;
-        stage.start(&[A, B, C])?;
-        stage.pause(Duration::from_millis(100))?;
-        stage.join(&[A])?;
-        stage.leave(&[B])?;
-        stage.pause(HALF)?;
-        stage.join(&[B])?;
-        stage.pause(ELECTION)?;
-        stage.settle(MOVES_TIME_MAX).map(|_| ())
+        // The controller accepts the change although every data group is down.
+        testbed.leave(&[C])?;
+        testbed.restart_groups(&[A, B, C])?;
+        testbed.pause(Duration::from_millis(100))?;
+        testbed.join(&[A])?;
+        testbed.leave(&[B])?;
+        testbed.pause(HALF)?;
+        testbed.join(&[B])?;
+        testbed.pause(ELECTION)?;
+        testbed.settle(MOVES_TIME_MAX).map(|_| ())
     })?;
-    stage.check_all(&done.book)
+    testbed.check_all(&background.expected)
 }
 
-fn concurrent_2(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A, B, C])?;
-    let keys = stage.key_of_each_shard();
-    let done = stage.beside(&Habit::ten_append(keys, 50), |stage| {
+fn concurrent_2(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A, B, C])?;
+    let keys = testbed.key_of_each_shard();
+    let background = testbed.with_load(&Load::ten_append(keys, 50), |testbed| {
         let steps: [(&[u32], &[u32]); 3] = [(&[], &[A, C]), (&[A, C], &[B]), (&[B], &[A, C])];
         for (joining, leaving) in steps {
             if !joining.is_empty() {
-                stage.join(joining)?;
+                testbed.join(joining)?;
             }
-            stage.leave(leaving)?;
-            stage.settle(MOVED_IN)?;
-            stage.pause(ELECTION)?;
+            testbed.leave(leaving)?;
+            testbed.settle(MOVED_IN)?;
+            testbed.pause(ELECTION)?;
         }
-        stage.shut(&[B, C])?;
-        stage.pause(ELECTION)?;
-        stage.start(&[B, C])?;
-        stage.pause(2 * ELECTION)
+        testbed.kill_groups(&[B, C])?;
+        testbed.pause(ELECTION)?;
+        testbed.restart_groups(&[B, C])?;
+        testbed.pause(2 * ELECTION)
     })?;
-    stage.check_all(&done.book)
+    testbed.check_all(&background.expected)
 }
 
-fn concurrent_3(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let keys = stage.key_of_each_shard();
-    let habit = Habit::ten_append(keys, 1);
-    let done = stage.beside(&habit, |stage| {
+fn concurrent_3(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let keys = testbed.key_of_each_shard();
+    let load = Load::ten_append(keys, 1);
+    let background = testbed.with_load(&load, |testbed| {
         let until = Instant::now() + Duration::from_secs(12);
         while Instant::now() < until {
-            stage.join(&[C, B])?;
-            stage.pause_up_to(900)?;
-            stage.shut(&[A, B, C])?;
-            stage.start(&[A, B, C])?;
-            stage.pause_up_to(900)?;
-            stage.leave(&[B, C])?;
-            stage.pause_up_to(900)?;
+            testbed.join(&[C, B])?;
+            testbed.pause_up_to(900)?;
+            testbed.kill_groups(&[A, B, C])?;
+            testbed.restart_groups(&[A, B, C])?;
+            testbed.pause_up_to(900)?;
+            testbed.leave(&[B, C])?;
+            testbed.pause_up_to(900)?;
         }
-        stage.pause(2 * ELECTION)?;
-        stage.settle(MOVES_TIME_MAX).map(|_| ())
+        testbed.pause(2 * ELECTION)?;
+        testbed.settle(MOVES_TIME_MAX).map(|_| ())
     })?;
-    stage.check_all(&done.book)
+    testbed.check_all(&background.expected)
 }
 
-fn unreliable_1(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    stage.unreliable_for_all(true)?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 8)?;
-    stage.join(&[B])?;
-    stage.join(&[C])?;
-    stage.leave(&[A])?;
-    // suite: one key a round, twice all of them.
+fn unreliable_1(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    testbed.unreliable_for_all(true)?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 8)?;
+    testbed.join(&[B])?;
+    testbed.join(&[C])?;
+    testbed.leave(&[A])?;
+    // suite: checks one key per round, and each key twice.
     for _ in 0..2 {
-        stage.check_and_append(&mut book)?;
+        testbed.check_and_append(&mut expected)?;
     }
-    stage.join(&[A])?;
-    stage.leave(&[B])?;
+    testbed.join(&[A])?;
+    testbed.leave(&[B])?;
     for _ in 0..2 {
-        stage.check_all(&book)?;
+        testbed.check_all(&expected)?;
     }
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
 
-fn unreliable_2(stage: &mut Stage<'_>, kind: Kind) -> Step {
-    stage.only(&[A])?;
-    stage.unreliable_for_all(true)?;
-    let keys = stage.key_of_each_shard();
-    let habit = Habit { kind, ..Habit::ten_append(keys, 10) };
-    let done = stage.beside(&habit, |stage| {
-        stage.pause(Duration::from_millis(150))?;
-        stage.join(&[B])?;
-        stage.pause(HALF)?;
-        stage.join(&[C])?;
-        stage.pause(HALF)?;
-        stage.leave(&[A])?;
-        stage.pause(HALF)?;
-        stage.leave(&[B])?;
-        stage.pause(HALF)?;
-        stage.join(&[B, A])?;
-        stage.pause(2 * ELECTION)
+fn unreliable_2(testbed: &mut Testbed<'_>, kind: Kind) -> Step {
+    testbed.keep_only(&[A])?;
+    testbed.unreliable_for_all(true)?;
+    let keys = testbed.key_of_each_shard();
+    let load = Load { kind, ..Load::ten_append(keys, 10) };
+    let background = testbed.with_load(&load, |testbed| {
+        testbed.pause(Duration::from_millis(150))?;
+        testbed.join(&[B])?;
+        testbed.pause(HALF)?;
+        testbed.join(&[C])?;
+        testbed.pause(HALF)?;
+        testbed.leave(&[A])?;
+        testbed.pause(HALF)?;
+        testbed.leave(&[B])?;
+        testbed.pause(HALF)?;
+        testbed.join(&[B, A])?;
+        testbed.pause(2 * ELECTION)
     })?;
-    stage.unreliable_for_all(false)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&done.book)
+    testbed.unreliable_for_all(false)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&background.expected)
 }

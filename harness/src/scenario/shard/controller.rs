@@ -5,24 +5,24 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_client::wire::{Cause as Why, Configuration, GroupId, Owner, ShardId};
+use ordeal_client::wire::{Cause as ChangeCause, Configuration, GroupId, Owner, ShardId};
 
-use crate::scenario::context::Stage;
-use crate::scenario::context::admin::{Desk, is_even, owned};
+use crate::scenario::context::Testbed;
+use crate::scenario::context::admin::{AdminClient, is_even, owned};
 use crate::scenario::context::groups::MOVES_TIME_MAX;
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "controller-basic",
-        "Groups join and leave one by one, shards are moved by hand; old configurations stay what they were, whoever is down.",
+        "Groups join and leave one by one and shards are moved manually; past configurations never change, whichever node is down.",
         "TestBasic shardctrler",
         25,
         basic,
     ),
     scenario(
         "controller-multi",
-        "Several groups join and leave at once, each time in one configuration; the next leader says the same.",
+        "Several groups join or leave in a single configuration; the next leader reports the same history.",
         "TestMulti shardctrler",
         15,
         multi,
@@ -34,39 +34,41 @@ const fn scenario(
     what: &'static str,
     source: &'static str,
     seconds: u32,
-    script: fn(&mut Stage<'_>) -> Step,
+    script: fn(&mut Testbed<'_>) -> Step,
 ) -> Scenario {
     let layout = Layout { groups: 12, replicas: Some(3), shards: 10 };
     Scenario { name, what, source, seconds, nodes: 5, node_args: &[], layout, script }
 }
 
-/// The group that stays all the time, so that there is one.
+/// The group that never leaves, since shards need an owner.
 const STAYS: u32 = 12;
-/// As many as there are shards, one of them staying.
+/// Together with `STAYS`, one group per shard.
 const OTHERS: [u32; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/// Exactly these groups own shards, evenly, and the nodes that each was created with are its members.
-fn shared_by(stage: &mut Stage<'_>, groups: &[u32]) -> Step<Configuration> {
-    let now = stage.settle(MOVES_TIME_MAX)?;
+/// Checks that exactly these groups own shards, evenly, and still have their initial members.
+fn shared_by(testbed: &mut Testbed<'_>, groups: &[u32]) -> Step<Configuration> {
+    let now = testbed.settle(MOVES_TIME_MAX)?;
     let expected: BTreeSet<GroupId> = groups.iter().copied().map(GroupId).collect();
     let found: BTreeSet<GroupId> = now.groups.keys().copied().collect();
     if found != expected || !is_even(&now) || now.owners.iter().any(|owner| !expected.contains(&owner.group))
     {
-        return Halt::is_unsafe(format!("expected {expected:?} with even shares: {now:?}"));
+        return Halt::violation(format!("expected shards balanced over {expected:?}: {now:?}"));
     }
     for (group, info) in &now.groups {
-        let mut nodes = stage.nodes_of(group.0);
+        let mut nodes = testbed.nodes_of(group.0);
         nodes.sort_unstable();
-        let as_given = |node| stage.kit.members.get(node) == info.members.get(node);
+        let as_given = |node| testbed.factory.members.get(node) == info.members.get(node);
         if !info.members.keys().eq(nodes.iter()) || !nodes.iter().all(as_given) {
-            return Halt::is_unsafe(format!("{group} is of {nodes:?}, and {:?} is told", info.members));
+            return Halt::violation(format!(
+                "{group} should have the members {nodes:?}, but has {:?}",
+                info.members
+            ));
         }
     }
     Ok(now)
 }
 
-/// No more moves than it needs: who joins gets the small share, or what the others have too many of; who leaves gives what it has; and
-/// nobody else gives or takes but what follows from that.
+/// Checks that rebalancing moved the fewest shards: only to joining groups, or only from leaving ones.
 fn minimal(before: &Configuration, after: &Configuration) -> Step {
     let (shards, groups) = (before.owners.len(), after.groups.len());
     let (small, large) = (shards / groups, shards.div_ceil(groups));
@@ -79,156 +81,161 @@ fn minimal(before: &Configuration, after: &Configuration) -> Step {
         too_many += had.saturating_sub(large);
         of_leaving += if stays { 0 } else { had };
         if stays && ((joins > 0 && has > had) || (joins == 0 && has < had)) {
-            return Halt::is_unsafe(format!(
-                "{group} had {had} shards and has {has} after others came or went"
+            return Halt::violation(format!(
+                "{group} went from {had} to {has} shards when other groups joined or left"
             ));
         }
     }
     let needed = if joins > 0 { too_many.max(joins * small) } else { of_leaving };
     if moved != needed {
-        return Halt::is_unsafe(format!(
-            "from configuration {} to {} {moved} shards moved, {needed} had to",
+        return Halt::violation(format!(
+            "between configurations {} and {}, {moved} shards moved where {needed} suffice",
             before.number, after.number
         ));
     }
     Ok(())
 }
 
-fn basic(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[STAYS])?;
-    let mut known = vec![shared_by(stage, &[STAYS])?];
-    stage.join(&[1])?;
-    known.push(shared_by(stage, &[1, STAYS])?);
-    stage.join(&[2])?;
-    known.push(shared_by(stage, &[1, 2, STAYS])?);
-    stage.leave(&[1])?;
-    known.push(shared_by(stage, &[2, STAYS])?);
-    stage.leave(&[2])?;
-    known.push(shared_by(stage, &[STAYS])?);
-    historical(stage, &known)?;
-    moved_by_hand(stage)?;
-    concurrent(stage)?;
-    let mut there = vec![STAYS, 1, 2, 3, 4];
+fn basic(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[STAYS])?;
+    let mut known = vec![shared_by(testbed, &[STAYS])?];
+    testbed.join(&[1])?;
+    known.push(shared_by(testbed, &[1, STAYS])?);
+    testbed.join(&[2])?;
+    known.push(shared_by(testbed, &[1, 2, STAYS])?);
+    testbed.leave(&[1])?;
+    known.push(shared_by(testbed, &[2, STAYS])?);
+    testbed.leave(&[2])?;
+    known.push(shared_by(testbed, &[STAYS])?);
+    historical(testbed, &known)?;
+    manual_moves(testbed)?;
+    concurrent(testbed)?;
+    let mut present = vec![STAYS, 1, 2, 3, 4];
     for group in [5, 6, 7, 8, 9] {
-        let before = stage.settle(MOVES_TIME_MAX)?;
-        stage.join(&[group])?;
-        there.push(group);
-        minimal(&before, &shared_by(stage, &there)?)?;
+        let before = testbed.settle(MOVES_TIME_MAX)?;
+        testbed.join(&[group])?;
+        present.push(group);
+        minimal(&before, &shared_by(testbed, &present)?)?;
     }
     for group in [5, 6, 7, 8, 9] {
-        let before = stage.settle(MOVES_TIME_MAX)?;
-        stage.leave(&[group])?;
-        there.retain(|other| *other != group);
-        minimal(&before, &shared_by(stage, &there)?)?;
+        let before = testbed.settle(MOVES_TIME_MAX)?;
+        testbed.leave(&[group])?;
+        present.retain(|other| *other != group);
+        minimal(&before, &shared_by(testbed, &present)?)?;
     }
     Ok(())
 }
 
-/// Whoever is down, the others know all of it.
-fn historical(stage: &mut Stage<'_>, known: &[Configuration]) -> Step {
-    for node in stage.nodes() {
-        stage.crash(node)?;
+/// Checks that past configurations stay readable while each node in turn is down.
+fn historical(testbed: &mut Testbed<'_>, known: &[Configuration]) -> Step {
+    for node in testbed.nodes() {
+        testbed.crash(node)?;
         for configuration in known {
-            // That it is the same is looked at wherever a configuration is told.
-            let told = stage.desk()?.at(configuration.number)?;
-            if told != *configuration {
-                return Halt::is_unsafe(format!("was {configuration:?}, is {told:?}"));
+            let reported = testbed.admin()?.at(configuration.number)?;
+            if reported != *configuration {
+                return Halt::violation(format!(
+                    "a configuration changed from {configuration:?} to {reported:?}"
+                ));
             }
         }
-        stage.restart(node)?;
+        testbed.restart(node)?;
     }
-    stage.all_lead()
+    testbed.wait_for_all_leaders()
 }
 
-/// Each move changes one owner, and no later one undoes it.
-fn moved_by_hand(stage: &mut Stage<'_>) -> Step {
-    stage.join(&[3])?;
-    stage.join(&[4])?;
-    shared_by(stage, &[3, 4, STAYS])?;
+/// Checks that each manual move takes effect and that no later one undoes it.
+fn manual_moves(testbed: &mut Testbed<'_>) -> Step {
+    testbed.join(&[3])?;
+    testbed.join(&[4])?;
+    shared_by(testbed, &[3, 4, STAYS])?;
     let wanted = |shard: u32| if shard < 5 { 3 } else { 4 };
     for shard in (0..10).map(ShardId) {
-        let before = stage.desk()?.newest()?;
-        let number = stage.give(shard, wanted(shard.0))?;
+        let before = testbed.admin()?.newest()?;
+        let number = testbed.move_shard(shard, wanted(shard.0))?;
         if number <= before.number {
-            return Halt::is_unsafe(format!("a move made configuration {number} after {}", before.number));
+            return Halt::violation(format!("a move made configuration {number} after {}", before.number));
         }
-        stage.is_of(shard, wanted(shard.0))?;
+        testbed.wait_for_owner(shard, wanted(shard.0))?;
     }
-    let now = stage.settle(MOVES_TIME_MAX)?;
+    let now = testbed.settle(MOVES_TIME_MAX)?;
     let right = |(shard, owner): (ShardId, Owner)| owner.group == GroupId(wanted(shard.0));
     if !now.shards().all(right) {
-        return Halt::is_unsafe(format!("shards are not where they were moved to: {now:?}"));
+        return Halt::violation(format!("shards are not where they were moved to: {now:?}"));
     }
-    stage.leave(&[3])?;
-    stage.leave(&[4])?;
-    shared_by(stage, &[STAYS]).map(|_| ())
+    testbed.leave(&[3])?;
+    testbed.leave(&[4])?;
+    shared_by(testbed, &[STAYS]).map(|_| ())
 }
 
-/// suite: ten clients at once let a group join, another one, and the second leave. Here four, as each needs groups of its own.
-fn concurrent(stage: &mut Stage<'_>) -> Step {
-    let mut desks = Vec::new();
+/// suite: ten concurrent clients each add two groups and remove one. Here four do, because each needs its own
+/// groups.
+fn concurrent(testbed: &mut Testbed<'_>) -> Step {
+    let mut admins = Vec::new();
     for number in 1..=4 {
-        desks.push((number, stage.kit.desk()?));
+        admins.push((number, testbed.factory.admin()?));
     }
     let made: Vec<u64> = std::thread::scope(|scope| -> Step<Vec<u64>> {
-        let one = |(number, mut desk): (u32, Desk)| -> Step<Vec<u64>> {
+        let one = |(number, mut admin): (u32, AdminClient)| -> Step<Vec<u64>> {
             let passing = number + 4;
-            let numbers = [desk.join(&[passing])?, desk.join(&[number])?, desk.leave(&[passing])?];
+            let numbers = [admin.join(&[passing])?, admin.join(&[number])?, admin.leave(&[passing])?];
             for changed in &numbers {
-                let told = desk.at(changed.number)?;
-                if !matches!(told.cause, Why::Asked { command, .. } if command == changed.id) {
-                    return Halt::is_unsafe(format!("{:?} is to have made {told:?}", changed.id));
+                let reported = admin.at(changed.number)?;
+                if !matches!(reported.cause, ChangeCause::Asked { command, .. } if command == changed.id) {
+                    return Halt::violation(format!(
+                        "{:?} was reported to have created {reported:?}, which has another cause",
+                        changed.id
+                    ));
                 }
             }
             Ok(numbers.iter().map(|changed| changed.number).collect())
         };
-        let threads: Vec<_> = desks.into_iter().map(|desk| scope.spawn(move || one(desk))).collect();
+        let threads: Vec<_> = admins.into_iter().map(|admin| scope.spawn(move || one(admin))).collect();
         let numbers: Step<Vec<Vec<u64>>> =
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
         Ok(numbers?.into_iter().flatten().collect())
     })?;
     if made.iter().collect::<BTreeSet<_>>().len() != made.len() {
-        return Halt::is_unsafe(format!("two changes have made one configuration: {made:?}"));
+        return Halt::violation(format!("two changes got the same configuration number: {made:?}"));
     }
-    shared_by(stage, &[1, 2, 3, 4, STAYS]).map(|_| ())
+    shared_by(testbed, &[1, 2, 3, 4, STAYS]).map(|_| ())
 }
 
-fn multi(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[STAYS])?;
+fn multi(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[STAYS])?;
     let steps: [(&[u32], &[u32]); 4] = [(&[1, 2], &[]), (&[3], &[]), (&[], &[1, 3]), (&[], &[2])];
-    let mut there = vec![STAYS];
+    let mut present = vec![STAYS];
     for (joining, leaving) in steps {
-        one_step(stage, &mut there, joining, leaving)?;
+        one_step(testbed, &mut present, joining, leaving)?;
     }
-    one_step(stage, &mut there, &OTHERS, &[])?;
-    one_step(stage, &mut there, &[], &OTHERS[..6])?;
-    one_step(stage, &mut there, &OTHERS[..3], &[])?;
-    the_next_leader_agrees(stage)
+    one_step(testbed, &mut present, &OTHERS, &[])?;
+    one_step(testbed, &mut present, &[], &OTHERS[..6])?;
+    one_step(testbed, &mut present, &OTHERS[..3], &[])?;
+    next_leader_agrees(testbed)
 }
 
-/// A change of several groups is one configuration, with as few moves as can be.
-fn one_step(stage: &mut Stage<'_>, there: &mut Vec<u32>, joining: &[u32], leaving: &[u32]) -> Step {
-    let before = stage.settle(MOVES_TIME_MAX)?;
-    let number = if leaving.is_empty() { stage.join(joining)? } else { stage.leave(leaving)? };
-    let made = stage.desk()?.at(number)?;
-    if number != before.number + 1 || !matches!(made.cause, Why::Asked { .. }) {
-        return Halt::is_unsafe(format!("one change after configuration {} made {made:?}", before.number));
+/// Checks that a change of several groups makes one configuration and moves the fewest shards.
+fn one_step(testbed: &mut Testbed<'_>, present: &mut Vec<u32>, joining: &[u32], leaving: &[u32]) -> Step {
+    let before = testbed.settle(MOVES_TIME_MAX)?;
+    let number = if leaving.is_empty() { testbed.join(joining)? } else { testbed.leave(leaving)? };
+    let made = testbed.admin()?.at(number)?;
+    if number != before.number + 1 || !matches!(made.cause, ChangeCause::Asked { .. }) {
+        return Halt::violation(format!("one change after configuration {} made {made:?}", before.number));
     }
-    there.extend(joining);
-    there.retain(|group| !leaving.contains(group));
-    minimal(&before, &shared_by(stage, there)?)
+    present.extend(joining);
+    present.retain(|group| !leaving.contains(group));
+    minimal(&before, &shared_by(testbed, present)?)
 }
 
-/// suite: waits for another leader in a loop that never looks whether there is one. Here it is waited for.
-fn the_next_leader_agrees(stage: &mut Stage<'_>) -> Step {
-    let before = stage.desk()?.history()?;
-    let leader = stage.leader_of(0)?;
-    stage.crash(leader)?;
-    let next = stage.leader_of(0)?;
-    let after = stage.desk()?.history()?;
-    stage.restart(leader)?;
+/// suite: its loop never checks that a new leader exists. This one waits for it.
+fn next_leader_agrees(testbed: &mut Testbed<'_>) -> Step {
+    let before = testbed.admin()?.history()?;
+    let leader = testbed.leader_of(0)?;
+    testbed.crash(leader)?;
+    let next = testbed.leader_of(0)?;
+    let after = testbed.admin()?.history()?;
+    testbed.restart(leader)?;
     if next == leader || after.get(..before.len()) != Some(&before[..]) {
-        return Halt::is_unsafe(format!("{next} tells another history than {leader} did"));
+        return Halt::violation(format!("{next} reports a different history than {leader} did"));
     }
     Ok(())
 }

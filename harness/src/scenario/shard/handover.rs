@@ -6,15 +6,15 @@ use ordeal_client::wire::{AdminChange, GroupId, Owner, ShardId};
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::client::is_ok;
-use crate::scenario::context::groups::{A, B, Book, C, MOVES_TIME_MAX, scenario};
-use crate::scenario::context::load::{Habit, Kind, PATIENCE};
-use crate::scenario::context::{ELECTION, Stage, ms};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::load::{Kind, Load, TIMEOUT};
+use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, SHORT, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "ping-pong",
-        "A shard goes to and fro under a writer while letters between groups are seconds late: old ones must not delete what came back.",
+        "A shard migrates back and forth under writes while migration messages are seconds late; stale ones must not delete it.",
         "not in the suite",
         30,
         SHORT,
@@ -22,7 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "retry-across-move",
-        "Writes whose answers are lost are asked for again where their shards have moved to: each is done once.",
+        "Writes whose replies are lost are retried after their shards migrate; each applies once.",
         "not in the suite",
         12,
         &[],
@@ -30,7 +30,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "opposite-moves",
-        "Two groups give each other shards at once, again and again, and the leaders of both are killed in the middle.",
+        "Two groups repeatedly swap all their shards, and both leaders are killed during the migrations.",
         "not in the suite",
         25,
         &[],
@@ -38,7 +38,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "restart-without-controller",
-        "All groups are killed with moves open, and started while the controller is down: what they own is served.",
+        "All groups are killed during migrations and restarted while the controller is down; they still serve their shards.",
         "not in the suite",
         12,
         SHORT,
@@ -46,114 +46,115 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "stopped-over-two-configurations",
-        "A group is stopped while two configurations pass it by; what is not its own is served, and it catches up.",
+        "A group is paused through several configurations; other groups' shards stay available, and it catches up.",
         "not in the suite",
         20,
         &[],
-        stopped_over_two,
+        paused_over_two,
     ),
 ];
 
-/// The shard of a story about one.
+/// The shard that single-shard scenarios use.
 const SHARD: ShardId = ShardId(0);
 
-impl Stage<'_> {
-    /// Keys of a shard of every kind: so many.
+impl Testbed<'_> {
+    /// Returns `count` keys of one shard.
     fn keys_of(&self, shard: ShardId, count: usize) -> Vec<String> {
         let per_shard = self.keys_of_each_shard(count);
         per_shard.into_iter().filter(|key| self.shard_of(key) == shard).collect()
     }
 }
 
-/// A → B → A → B, each way as soon as the one before is over, with letters of moves that are long over still on their way.
-fn ping_pong(stage: &mut Stage<'_>) -> Step {
-    const WAYS: u32 = 6;
-    stage.only(&[A, B])?;
-    let mut book = Book::default();
-    let keys = stage.keys_of(SHARD, 5);
-    stage.append_to(&mut book, &keys, 20)?;
+/// Migrates a shard back and forth without pause, while messages of finished migrations are still in flight.
+fn ping_pong(testbed: &mut Testbed<'_>) -> Step {
+    const MIGRATIONS: u32 = 6;
+    testbed.keep_only(&[A, B])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.keys_of(SHARD, 5);
+    testbed.append_to(&mut expected, &keys, 20)?;
     let busy: Vec<String> = keys.iter().map(|key| format!("{{{key}}}busy")).collect();
-    stage.give(SHARD, A)?;
-    stage.is_of(SHARD, A)?;
-    stage.late_letters(true)?;
+    testbed.move_shard(SHARD, A)?;
+    testbed.wait_for_owner(SHARD, A)?;
+    testbed.delay_migration_messages(true)?;
     let pause = Duration::from_millis(5);
-    let habit = Habit { clients: 5, pause, keys: busy, kind: Kind::Append, patience: PATIENCE };
-    let done = stage.beside(&habit, |stage| {
-        for way in 0..WAYS {
-            let to = if way % 2 == 0 { B } else { A };
+    let load = Load { clients: 5, pause, keys: busy, kind: Kind::Append, timeout: TIMEOUT };
+    let background = testbed.with_load(&load, |testbed| {
+        for migration in 0..MIGRATIONS {
+            let to = if migration % 2 == 0 { B } else { A };
             let since = Instant::now();
-            stage.give(SHARD, to)?;
-            stage.is_of(SHARD, to)?;
-            stage.note("longest move with late letters", ms(since.elapsed()), "ms");
-            stage.check_keys(&book, &keys)?;
+            testbed.move_shard(SHARD, to)?;
+            testbed.wait_for_owner(SHARD, to)?;
+            testbed.note("slowest migration with delayed messages", ms(since.elapsed()), "ms");
+            testbed.check_keys(&expected, &keys)?;
         }
-        // The latest that a letter can be.
-        stage.pause(2 * ELECTION + ELECTION / 4)
+        // The maximum delay of a migration message.
+        testbed.pause(2 * ELECTION + ELECTION / 4)
     })?;
-    stage.late_letters(false)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&done.book)?;
-    stage.check_all(&book)
+    testbed.delay_migration_messages(false)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&background.expected)?;
+    testbed.check_all(&expected)
 }
 
-/// The answers of A's nodes are lost: what is written there is done and nobody is told; then the shards are elsewhere.
-fn retry_across_move(stage: &mut Stage<'_>) -> Step {
+/// The donor applies writes whose replies are dropped. Its shards then migrate, and clients retry at the
+/// recipient.
+fn retry_across_move(testbed: &mut Testbed<'_>) -> Step {
     const ROUNDS: u32 = 4;
-    stage.only(&[A])?;
-    stage.controller_leads_alone()?;
-    let keys = stage.key_of_each_shard();
-    let mut hands = Vec::new();
+    testbed.keep_only(&[A])?;
+    testbed.move_controller_leader()?;
+    let keys = testbed.key_of_each_shard();
+    let mut clients = Vec::new();
     for key in &keys {
-        let mut hand = stage.kit.hand(PATIENCE)?;
-        // A session where the shard is.
-        if !hand.append(key, "first,")? {
-            return Halt::is_late(format!("an append to {key} was not acknowledged within 10 s"));
+        let mut client = testbed.factory.client(TIMEOUT)?;
+        // Opens a session at the shard's current owner.
+        if !client.append(key, "first,")? {
+            return Halt::limit_missed(format!("an append to {key} was not acknowledged within 10 s"));
         }
-        hands.push(hand);
+        clients.push(client);
     }
-    let mut book = Book(keys.iter().map(|key| (key.clone(), "first,".to_owned())).collect());
+    let mut expected = ExpectedValues(keys.iter().map(|key| (key.clone(), "first,".to_owned())).collect());
     for round in 0..ROUNDS {
         let (from, to) = if round % 2 == 0 { (A, B) } else { (B, A) };
-        let nodes = stage.nodes_of(from);
-        let applied = stage.applied(from);
-        stage.mute(&nodes)?;
+        let nodes = testbed.nodes_of(from);
+        let applied = testbed.applied(from);
+        testbed.drop_replies(&nodes)?;
         let acknowledged = std::thread::scope(|scope| -> Step<Vec<bool>> {
             let mut threads = Vec::new();
-            for (key, hand) in keys.iter().zip(&mut hands) {
+            for (key, client) in keys.iter().zip(&mut clients) {
                 let word = Value::from(format!("r{round},"));
-                threads.push(scope.spawn(move || hand.ask(key, &Call::Append(word))));
+                threads.push(scope.spawn(move || client.request(key, &Call::Append(word))));
             }
-            stage.has_applied(from, applied + keys.len() as u64)?;
-            stage.join(&[to])?;
-            stage.leave(&[from])?;
-            stage.settle(MOVES_TIME_MAX)?;
-            stage.mute(&[])?;
+            testbed.has_applied(from, applied + keys.len() as u64)?;
+            testbed.join(&[to])?;
+            testbed.leave(&[from])?;
+            testbed.settle(MOVES_TIME_MAX)?;
+            testbed.drop_replies(&[])?;
             let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
             ended.map(|outcome| Ok(is_ok(&outcome?))).collect()
         })?;
         if acknowledged.contains(&false) {
-            return Halt::is_late("a write was not answered although its shard is where it can be");
+            return Halt::limit_missed("a write timed out although its shard's new owner is available");
         }
-        book.0.values_mut().for_each(|value| value.push_str(&format!("r{round},")));
-        stage.check_all(&book)?;
+        expected.0.values_mut().for_each(|value| value.push_str(&format!("r{round},")));
+        testbed.check_all(&expected)?;
     }
     Ok(())
 }
 
-impl Stage<'_> {
-    /// The highest index that any node has applied of a group.
+impl Testbed<'_> {
+    /// The highest applied index among a group's replicas.
     fn applied(&self, group: u32) -> u64 {
-        let views = self.watch.look();
-        let of_group = views.values().flat_map(|view| view.data().filter(|of| of.group == group));
-        of_group.map(|of| of.applied).max().unwrap_or(0)
+        let views = self.monitor.poll();
+        let of_group = views.values().flat_map(|view| view.data().filter(|replica| replica.group == group));
+        of_group.map(|replica| replica.applied).max().unwrap_or(0)
     }
 
-    /// Somebody has applied so much of a group.
+    /// Waits until some replica of `group` has applied `index`.
     fn has_applied(&mut self, group: u32, index: u64) -> Step {
         let since = Instant::now();
         while self.applied(group) < index {
             if since.elapsed() > MOVES_TIME_MAX {
-                return Halt::is_late(format!("g{group} has not applied {index} within 10 s"));
+                return Halt::limit_missed(format!("g{group} has not applied {index} within 10 s"));
             }
             self.pause(Duration::from_millis(10))?;
         }
@@ -161,90 +162,90 @@ impl Stage<'_> {
     }
 }
 
-fn opposite_moves(stage: &mut Stage<'_>) -> Step {
+fn opposite_moves(testbed: &mut Testbed<'_>) -> Step {
     const ROUNDS: u32 = 12;
     const KILLS: [u32; 4] = [2, 5, 8, 11];
-    stage.only(&[A, B])?;
-    let keys = stage.key_of_each_shard();
-    let mut book = Book::default();
-    stage.append_to(&mut book, &keys, 8)?;
-    // An empty shard is one like any other: the last one has no key.
+    testbed.keep_only(&[A, B])?;
+    let keys = testbed.key_of_each_shard();
+    let mut expected = ExpectedValues::default();
+    testbed.append_to(&mut expected, &keys, 8)?;
+    // The last shard has no writer, so an idle shard migrates too.
     let busy: Vec<String> = keys.iter().map(|key| format!("{{{key}}}busy")).take(9).collect();
-    let habit = Habit { clients: 9, ..Habit::ten_append(busy, 5) };
-    let done = stage.beside(&habit, |stage| {
+    let load = Load { clients: 9, ..Load::ten_append(busy, 5) };
+    let background = testbed.with_load(&load, |testbed| {
         for round in 0..ROUNDS {
-            let now = stage.settle(MOVES_TIME_MAX)?;
-            // All shards of both change sides, each by a command of its own, none of them waited for.
+            let now = testbed.settle(MOVES_TIME_MAX)?;
+            // The groups swap all shards, with one command per shard and no waiting in between.
             for (shard, owner) in now.shards() {
-                stage.give(shard, if owner.group == GroupId(A) { B } else { A })?;
+                testbed.move_shard(shard, if owner.group == GroupId(A) { B } else { A })?;
             }
             if KILLS.contains(&round) {
-                let leaders = [stage.leader_of(A)?, stage.leader_of(B)?];
-                stage.crash_all(&leaders)?;
-                stage.pause_up_to(300)?;
-                stage.restart_all(&leaders)?;
+                let leaders = [testbed.leader_of(A)?, testbed.leader_of(B)?];
+                testbed.crash_all(&leaders)?;
+                testbed.pause_up_to(300)?;
+                testbed.restart_all(&leaders)?;
             }
-            let sides = stage.settle(MOVES_TIME_MAX)?;
+            let sides = testbed.settle(MOVES_TIME_MAX)?;
             let moved = |(shard, owner): (ShardId, Owner)| {
                 now.owner(shard).is_some_and(|old| old.group != owner.group)
             };
             if !sides.shards().all(moved) {
-                return Halt::is_unsafe(format!("not all shards have changed sides: {now:?}, {sides:?}"));
+                return Halt::violation(format!("not all shards were swapped: {now:?}, {sides:?}"));
             }
         }
         Ok(())
     })?;
-    stage.check_all(&done.book)?;
-    stage.check_all(&book)
+    testbed.check_all(&background.expected)?;
+    testbed.check_all(&expected)
 }
 
-fn restart_without_controller(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A, B])?;
-    let mut book = Book::default();
-    let keys = stage.keys_of_each_shard(3);
-    stage.append_to(&mut book, &keys, 20)?;
-    // A move that can begin and not end: who is to have the shards is down.
-    stage.shut(&[C])?;
-    stage.join(&[C])?;
-    stage.stays_unsettled(ELECTION / 2)?;
-    let controllers = stage.controllers();
-    stage.crash_all(&controllers)?;
-    stage.shut(&[A, B])?;
-    stage.start(&[A, B])?;
-    // suite: nothing of the kind. The controller's majority is down: nobody can be asked who owns what.
+fn restart_without_controller(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A, B])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.keys_of_each_shard(3);
+    testbed.append_to(&mut expected, &keys, 20)?;
+    // These migrations cannot finish, because the recipient is down.
+    testbed.kill_groups(&[C])?;
+    testbed.join(&[C])?;
+    testbed.stays_unsettled(ELECTION / 2)?;
+    let controllers = testbed.controllers();
+    testbed.crash_all(&controllers)?;
+    testbed.kill_groups(&[A, B])?;
+    testbed.restart_groups(&[A, B])?;
+    // Without a majority, the controller cannot say which group owns which shard.
     let since = Instant::now();
-    stage.check_all(&book)?;
-    stage.append_to(&mut book, &keys, 2)?;
-    stage.note("all keys read and written without a controller", ms(since.elapsed()), "ms");
-    stage.restart_all(&controllers)?;
-    stage.start(&[C])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    testbed.check_all(&expected)?;
+    testbed.append_to(&mut expected, &keys, 2)?;
+    testbed.note("all keys read and written without a controller", ms(since.elapsed()), "ms");
+    testbed.restart_all(&controllers)?;
+    testbed.restart_groups(&[C])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
 
-/// B is stopped, not killed: connections to it stay open and say nothing. It is to get shards, then others, and then none.
-fn stopped_over_two(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A, B])?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 8)?;
-    let now = stage.desk()?.newest()?;
-    let stopped = stage.nodes_of(B);
-    // What never was B's: it is to be served all the time.
+/// B is paused, so its connections stay open but silent. Meanwhile its shards are reassigned twice.
+fn paused_over_two(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A, B])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 8)?;
+    let now = testbed.admin()?.newest()?;
+    let stopped = testbed.nodes_of(B);
+    // Keys that B does not own must stay available.
     let mut of_a = keys.clone();
-    of_a.retain(|key| now.owner(stage.shard_of(key)).is_some_and(|owner| owner.group == GroupId(A)));
-    stage.pause_all(&stopped)?;
-    stage.join(&[C])?;
-    stage.leave(&[B])?;
-    let given = stage.shard_of(&of_a[0]);
-    stage.desk()?.change(&AdminChange::Move { shard: given, to: GroupId(C) })?;
-    stage.stays_unsettled(2 * ELECTION)?;
-    stage.check_keys(&book, &of_a)?;
-    stage.append_to(&mut book, &of_a, 2)?;
-    stage.join(&[B])?;
-    stage.stays_unsettled(ELECTION)?;
-    stage.check_keys(&book, &of_a)?;
-    stage.resume_all()?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    of_a.retain(|key| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group == GroupId(A)));
+    testbed.pause_all(&stopped)?;
+    testbed.join(&[C])?;
+    testbed.leave(&[B])?;
+    let given = testbed.shard_of(&of_a[0]);
+    testbed.admin()?.change(&AdminChange::Move { shard: given, to: GroupId(C) })?;
+    testbed.stays_unsettled(2 * ELECTION)?;
+    testbed.check_keys(&expected, &of_a)?;
+    testbed.append_to(&mut expected, &of_a, 2)?;
+    testbed.join(&[B])?;
+    testbed.stays_unsettled(ELECTION)?;
+    testbed.check_keys(&expected, &of_a)?;
+    testbed.resume_all()?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }

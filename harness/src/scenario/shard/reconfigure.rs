@@ -6,46 +6,46 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::{Cause as Why, GroupId};
+use ordeal_client::wire::{Cause as ChangeCause, GroupId};
 
 use crate::scenario::context::admin::{is_even, owned};
-use crate::scenario::context::groups::{A, B, Book, C, MOVES_TIME_MAX, NODES};
-use crate::scenario::context::load::{Habit, Kind, PATIENCE};
-use crate::scenario::context::{ELECTION, Stage, ms};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, NODES};
+use crate::scenario::context::load::{Kind, Load, TIMEOUT};
+use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "init-query",
-        "The first configurations: all groups share, then one owns all.",
+        "The first configuration balances shards over all groups; after the others leave, one group owns them all.",
         "TestInitQuery 5A",
         (5, FEW, &[]),
         init_query,
     ),
     scenario(
         "static-one-group",
-        "One group of three owns all shards; without its leader every key is read.",
+        "One group of three owns all shards; every key is readable after its leader is killed.",
         "TestStaticOneShardGroup 5A",
         (6, FEW, &[]),
         static_one_group,
     ),
     scenario(
         "join-basic",
-        "A join is one configuration; with either group down exactly the other's keys are read.",
+        "A join makes one configuration; while either group is down, exactly the other's keys are readable.",
         "TestJoinBasic 5A",
         (15, FEW, &[]),
         join_basic,
     ),
     scenario(
         "delete-basic",
-        "Sixty keys of a thousand bytes, half of them moved: both groups together hold hardly more than the one did.",
+        "Half of sixty 1000-byte keys migrate; the two groups together store barely more than one did.",
         "TestDeleteBasic 5A",
         (12, FEW, SHORTEST),
         delete_basic,
     ),
     scenario(
         "join-leave-basic",
-        "A group leaves, is shut down, is started and joins again.",
+        "A group leaves, is killed, restarts and joins again.",
         "TestJoinLeaveBasic 5A",
         (15, FEW, &[]),
         join_leave_basic,
@@ -55,32 +55,32 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Eight groups join one by one and leave one by one.",
         "TestManyJoinLeaveReliable 5A",
         (20, MANY, &[]),
-        |stage| many_join_leave(stage, false),
+        |testbed| many_join_leave(testbed, false),
     ),
     scenario(
         "many-join-leave-unreliable",
-        "The same over an unreliable network.",
+        "Eight groups join and leave one by one over an unreliable network.",
         "TestManyJoinLeaveUnreliable 5A",
         (40, MANY, &[]),
-        |stage| many_join_leave(stage, true),
+        |testbed| many_join_leave(testbed, true),
     ),
     scenario(
         "groups-shutdown",
-        "Three groups that have just shared the shards out are killed and started.",
+        "Three groups are killed and restarted just after rebalancing.",
         "TestShutdown 5A",
         (8, FEW, &[]),
         shutdown,
     ),
     scenario(
         "progress-shutdown",
-        "Two of four groups are shut down: the keys of the others are read in 2 s, all of them.",
+        "Two of four groups are killed; all keys of the others are read within 2 s.",
         "TestProgressShutdown 5A",
         (8, FEW, &[]),
         progress_shutdown,
     ),
     scenario(
         "progress-join",
-        "A group joins and leaves without end: a hundred gets in 4 s, of keys that do not move in groups that take part.",
+        "While a group keeps joining and leaving, at least 100 gets of unmoved keys complete in 4 s.",
         "TestProgressJoin 5A",
         (12, FEW, &[]),
         progress_join,
@@ -90,32 +90,32 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "A client puts and gets while eight groups join and leave.",
         "TestOneConcurrentClerkReliable 5A",
         (20, MANY, &[]),
-        |stage| concurrent_clerks(stage, 1, false),
+        |testbed| concurrent_clients(testbed, 1, false),
     ),
     scenario(
         "many-concurrent-clerks-reliable",
         "Ten clients put and get while eight groups join and leave.",
         "TestManyConcurrentClerkReliable 5A",
         (20, MANY, &[]),
-        |stage| concurrent_clerks(stage, 10, false),
+        |testbed| concurrent_clients(testbed, 10, false),
     ),
     scenario(
         "one-concurrent-clerk-unreliable",
         "A client puts and gets over an unreliable network while eight groups join and leave.",
         "TestOneConcurrentClerkUnreliable 5A",
         (25, MANY, &[]),
-        |stage| concurrent_clerks(stage, 1, true),
+        |testbed| concurrent_clients(testbed, 1, true),
     ),
     scenario(
         "many-concurrent-clerks-unreliable",
         "Ten clients put and get over an unreliable network while eight groups join and leave.",
         "TestManyConcurrentClerkUnreliable 5A",
         (25, MANY, &[]),
-        |stage| concurrent_clerks(stage, 10, true),
+        |testbed| concurrent_clients(testbed, 10, true),
     ),
     scenario(
         "join-leave-blocked",
-        "A join, and then a leave, does not end while the group that must give is down, and ends in 2 s when it is back.",
+        "A join and a leave each block while a group that they need is down, and finish within 2 s of its restart.",
         "TestJoinLeave5B 5B",
         (15, FEW, &[]),
         join_leave_blocked,
@@ -127,287 +127,294 @@ const fn scenario(
     what: &'static str,
     source: &'static str,
     (seconds, layout, node_args): (u32, Layout, &'static [&'static str]),
-    script: fn(&mut Stage<'_>) -> Step,
+    script: fn(&mut Testbed<'_>) -> Step,
 ) -> Scenario {
     Scenario { name, what, source, seconds, nodes: NODES, node_args, layout, script }
 }
 
 /// The suite's twelve shards.
 pub(crate) const FEW: Layout = Layout { groups: 4, replicas: Some(3), shards: 12 };
-/// Eight groups that join and leave, the one that stays, and the one that leaves first. They lie around the nodes twice and more.
+/// Eight groups that join and leave, one that stays, and g1. Each node hosts two or three of them.
 const MANY: Layout = Layout { groups: 10, replicas: Some(3), shards: 12 };
-/// A group that shares nodes with the one that stays, so that both are down at once.
+/// Groups on the same nodes as A, which go down with it.
 const SAME_NODES_AS_A: u32 = A + 4;
 const AGAIN_SAME_NODES_AS_A: u32 = A + 8;
-/// What a group holds is its snapshot: of eight entries the last four are kept.
+/// Nearly all state is in the snapshot. Four of every eight entries are kept.
 const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
 /// 60 keys, as in the suite.
 const KEYS_PER_SHARD: usize = 5;
 
-/// The suite's sixty keys, each with a word.
-pub(crate) fn sixty_keys(stage: &mut Stage<'_>, filling: usize) -> Step<Book> {
-    let mut book = Book::default();
-    let keys = stage.keys_of_each_shard(KEYS_PER_SHARD);
-    stage.append_to(&mut book, &keys, filling)?;
-    Ok(book)
+/// Writes one word to each of the suite's sixty keys.
+pub(crate) fn sixty_keys(testbed: &mut Testbed<'_>, padding: usize) -> Step<ExpectedValues> {
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.keys_of_each_shard(KEYS_PER_SHARD);
+    testbed.append_to(&mut expected, &keys, padding)?;
+    Ok(expected)
 }
 
-/// suite: the first configuration has one group. Here it has all that the cluster was created with.
-fn init_query(stage: &mut Stage<'_>) -> Step {
-    stage.all_lead()?;
-    let first = stage.desk()?.at(1)?;
-    let all: BTreeSet<GroupId> = (1..=stage.layout.groups).map(GroupId).collect();
+/// suite: the first configuration has one group. Here it has all initial groups.
+fn init_query(testbed: &mut Testbed<'_>) -> Step {
+    testbed.wait_for_all_leaders()?;
+    let first = testbed.admin()?.at(1)?;
+    let all: BTreeSet<GroupId> = (1..=testbed.layout.groups).map(GroupId).collect();
     let groups: BTreeSet<GroupId> = first.groups.keys().copied().collect();
-    if first.cause != Why::Created || groups != all || !is_even(&first) || !first.moves.is_empty() {
-        return Halt::is_unsafe(format!("the first configuration is {first:?}"));
+    if first.cause != ChangeCause::Created || groups != all || !is_even(&first) || !first.moves.is_empty() {
+        return Halt::violation(format!("the first configuration is {first:?}"));
     }
-    stage.only(&[A])?;
-    let now = stage.desk()?.newest()?;
+    testbed.keep_only(&[A])?;
+    let now = testbed.admin()?.newest()?;
     match (owned(&now, A), now.groups.len()) {
         (12, 1) => Ok(()),
-        found => Halt::is_unsafe(format!("one group is to own 12 shards: {found:?}: {now:?}")),
+        found => Halt::violation(format!("expected one group with 12 shards, found {found:?}: {now:?}")),
     }
 }
 
-fn static_one_group(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    stage.check_all(&book)?;
-    let leader = stage.leader_of(A)?;
-    stage.crash(leader)?;
-    stage.check_all(&book)?;
-    stage.restart(leader)
+fn static_one_group(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    testbed.check_all(&expected)?;
+    let leader = testbed.leader_of(A)?;
+    testbed.crash(leader)?;
+    testbed.check_all(&expected)?;
+    testbed.restart(leader)
 }
 
-/// One join: a number of its own, a member, and after it everything there.
-fn joined(stage: &mut Stage<'_>, group: u32, book: &Book) -> Step {
-    let before = stage.desk()?.newest()?;
-    let number = stage.join(&[group])?;
-    let made = stage.desk()?.at(number)?;
+/// Adds a group, and checks that this makes one configuration, balances the shards and loses no data.
+fn joined(testbed: &mut Testbed<'_>, group: u32, expected: &ExpectedValues) -> Step {
+    let before = testbed.admin()?.newest()?;
+    let number = testbed.join(&[group])?;
+    let made = testbed.admin()?.at(number)?;
     if number != before.number + 1 || !made.groups.contains_key(&GroupId(group)) {
-        return Halt::is_unsafe(format!("g{group} joined after configuration {}: {made:?}", before.number));
+        return Halt::violation(format!("g{group} joined after configuration {}: {made:?}", before.number));
     }
-    let now = stage.settle(MOVES_TIME_MAX)?;
+    let now = testbed.settle(MOVES_TIME_MAX)?;
     if !is_even(&now) {
-        return Halt::is_unsafe(format!("shares are not even after a join: {now:?}"));
+        return Halt::violation(format!("shards are unbalanced after a join: {now:?}"));
     }
-    stage.check_all(book)
+    testbed.check_all(expected)
 }
 
-/// With one group down exactly the keys of the others are read; then it is back.
-fn only_the_others_serve(stage: &mut Stage<'_>, book: &Book, down: u32, others: &[u32]) -> Step {
-    stage.shut(&[down])?;
-    stage.answered_only_by(book, others)?;
-    stage.start(&[down])?;
-    stage.check_all(book)
+/// Checks that exactly the other groups' keys are readable while `down` is down, and restarts it.
+fn only_the_others_serve(
+    testbed: &mut Testbed<'_>,
+    expected: &ExpectedValues,
+    down: u32,
+    others: &[u32],
+) -> Step {
+    testbed.kill_groups(&[down])?;
+    testbed.answered_only_by(expected, others)?;
+    testbed.restart_groups(&[down])?;
+    testbed.check_all(expected)
 }
 
-fn join_basic(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    joined(stage, B, &book)?;
-    only_the_others_serve(stage, &book, A, &[B])?;
-    only_the_others_serve(stage, &book, B, &[A])
+fn join_basic(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    joined(testbed, B, &expected)?;
+    only_the_others_serve(testbed, &expected, A, &[B])?;
+    only_the_others_serve(testbed, &expected, B, &[A])
 }
 
-/// suite: two snapshots may hold so many bytes more than one.
+/// suite: how much larger two groups' snapshots may be than one group's.
 const MORE_BYTES_MAX: f64 = 10_000.0;
 
-fn delete_basic(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 990)?;
-    stage.write_until_snapshots()?;
-    let before = held_by(stage, &[A], 60.0 * 1_000.0)?;
-    stage.join(&[B])?;
-    stage.settle(MOVES_TIME_MAX)?;
+fn delete_basic(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 990)?;
+    testbed.write_until_snapshots()?;
+    let before = held_by(testbed, &[A], 60.0 * 1_000.0)?;
+    testbed.join(&[B])?;
+    testbed.settle(MOVES_TIME_MAX)?;
     for _ in 0..5 {
-        stage.check_all(&book)?;
+        testbed.check_all(&expected)?;
     }
-    stage.write_until_snapshots()?;
-    let after = held_by(stage, &[A, B], before + MORE_BYTES_MAX)?;
-    stage.at_most("more bytes in two groups than in one", after - before, MORE_BYTES_MAX, "bytes");
+    testbed.write_until_snapshots()?;
+    let after = held_by(testbed, &[A, B], before + MORE_BYTES_MAX)?;
+    testbed.at_most("extra bytes in two groups", after - before, MORE_BYTES_MAX, "bytes");
     Ok(())
 }
 
-/// Snapshots of these groups, the largest of each, as soon as they are no more than this.
-fn held_by(stage: &mut Stage<'_>, groups: &[u32], expected: f64) -> Step<f64> {
+/// Sums each group's largest snapshot, waiting up to 4 s for the total to approach `expected`.
+fn held_by(testbed: &mut Testbed<'_>, groups: &[u32], expected: f64) -> Step<f64> {
     let since = Instant::now();
     loop {
-        let views = stage.watch.look();
+        let views = testbed.monitor.poll();
         let of_group = |group: &u32| {
-            let members = views.values().flat_map(|view| view.data().filter(|of| of.group == *group));
-            members.map(|of| of.snapshot_bytes).max().unwrap_or(0)
+            let members =
+                views.values().flat_map(|view| view.data().filter(|replica| replica.group == *group));
+            members.map(|replica| replica.snapshot_bytes).max().unwrap_or(0)
         };
         let held = groups.iter().map(of_group).sum::<u64>() as f64;
         let enough = held <= expected + MORE_BYTES_MAX && held >= 60.0 * 990.0;
         if (enough && since.elapsed() > 2 * ELECTION) || since.elapsed() > 4 * ELECTION {
             return Ok(held);
         }
-        stage.pause(Duration::from_millis(100))?;
+        testbed.pause(Duration::from_millis(100))?;
     }
 }
 
-fn join_leave_basic(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    joined(stage, B, &book)?;
-    only_the_others_serve(stage, &book, A, &[B])?;
-    stage.leave(&[A])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.shut(&[A])?;
-    stage.check_all(&book)?;
-    stage.start(&[A])?;
-    stage.all_lead()?;
-    joined(stage, A, &book)?;
-    only_the_others_serve(stage, &book, B, &[A])
+fn join_leave_basic(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    joined(testbed, B, &expected)?;
+    only_the_others_serve(testbed, &expected, A, &[B])?;
+    testbed.leave(&[A])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.kill_groups(&[A])?;
+    testbed.check_all(&expected)?;
+    testbed.restart_groups(&[A])?;
+    testbed.wait_for_all_leaders()?;
+    joined(testbed, A, &expected)?;
+    only_the_others_serve(testbed, &expected, B, &[A])
 }
 
-fn the_many() -> std::ops::RangeInclusive<u32> {
+fn joining_groups() -> std::ops::RangeInclusive<u32> {
     B..=MANY.groups
 }
 
-fn many_join_leave(stage: &mut Stage<'_>, unreliable: bool) -> Step {
+fn many_join_leave(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
     const BETWEEN: Duration = Duration::from_millis(200);
-    stage.only(&[A])?;
-    stage.unreliable_for_all(unreliable)?;
-    let book = sixty_keys(stage, 8)?;
-    for group in the_many() {
-        stage.join(&[group])?;
-        stage.pause(BETWEEN)?;
+    testbed.keep_only(&[A])?;
+    testbed.unreliable_for_all(unreliable)?;
+    let expected = sixty_keys(testbed, 8)?;
+    for group in joining_groups() {
+        testbed.join(&[group])?;
+        testbed.pause(BETWEEN)?;
     }
-    let now = stage.settle(2 * MOVES_TIME_MAX)?;
+    let now = testbed.settle(2 * MOVES_TIME_MAX)?;
     if !is_even(&now) {
-        return Halt::is_unsafe(format!("shares are not even: {now:?}"));
+        return Halt::violation(format!("shards are unbalanced: {now:?}"));
     }
-    stage.check_all(&book)?;
-    stage.unreliable_for_all(false)?;
-    let shut = [A, SAME_NODES_AS_A, AGAIN_SAME_NODES_AS_A];
-    let others: Vec<u32> = (A..=MANY.groups).filter(|group| !shut.contains(group)).collect();
-    only_the_others_serve(stage, &book, A, &others)?;
-    stage.unreliable_for_all(unreliable)?;
-    for group in the_many() {
-        stage.leave(&[group])?;
-        stage.pause(BETWEEN)?;
+    testbed.check_all(&expected)?;
+    testbed.unreliable_for_all(false)?;
+    let kill_groups = [A, SAME_NODES_AS_A, AGAIN_SAME_NODES_AS_A];
+    let others: Vec<u32> = (A..=MANY.groups).filter(|group| !kill_groups.contains(group)).collect();
+    only_the_others_serve(testbed, &expected, A, &others)?;
+    testbed.unreliable_for_all(unreliable)?;
+    for group in joining_groups() {
+        testbed.leave(&[group])?;
+        testbed.pause(BETWEEN)?;
     }
-    stage.settle(2 * MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    testbed.settle(2 * MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
 
-fn shutdown(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    stage.join(&[B])?;
-    stage.join(&[C])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.shut(&[A, B, C])?;
-    stage.start(&[A, B, C])?;
-    stage.check_all(&book)
+fn shutdown(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    testbed.join(&[B])?;
+    testbed.join(&[C])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.kill_groups(&[A, B, C])?;
+    testbed.restart_groups(&[A, B, C])?;
+    testbed.check_all(&expected)
 }
 
-/// suite: five groups, of which two are shut down; here four, the controller's nodes among the living.
-fn progress_shutdown(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    stage.join(&[1, B, C])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    let now = stage.desk()?.newest()?;
-    let lives =
-        |key: &&String| now.owner(stage.shard_of(key)).is_some_and(|owner| [1, A].contains(&owner.group.0));
-    let living: Vec<String> = book.0.keys().filter(lives).cloned().collect();
-    stage.shut(&[B, C])?;
+/// suite: kills two of five groups. Here it is two of four, sparing the controller's nodes.
+fn progress_shutdown(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    testbed.join(&[1, B, C])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    let now = testbed.admin()?.newest()?;
+    let is_up =
+        |key: &&String| now.owner(testbed.shard_of(key)).is_some_and(|owner| [1, A].contains(&owner.group.0));
+    let available: Vec<String> = expected.0.keys().filter(is_up).cloned().collect();
+    testbed.kill_groups(&[B, C])?;
     let since = Instant::now();
-    stage.check_keys(&book, &living)?;
-    stage.at_least("keys of living groups", living.len() as f64, 1.0, "");
-    stage.at_most("all of them read", ms(since.elapsed()), 2_000.0, "ms");
-    stage.start(&[B, C])?;
-    stage.check_all(&book)
+    testbed.check_keys(&expected, &available)?;
+    testbed.at_least("keys of running groups", available.len() as f64, 1.0, "");
+    testbed.at_most("time to read those keys", ms(since.elapsed()), 2_000.0, "ms");
+    testbed.restart_groups(&[B, C])?;
+    testbed.check_all(&expected)
 }
 
-/// suite: which keys move is computed before. Here it is looked up afterwards: those of which the epoch has not changed.
-fn progress_join(stage: &mut Stage<'_>) -> Step {
+/// suite: computes in advance which keys move. Here a key stayed if its shard's epoch is unchanged at the
+/// end.
+fn progress_join(testbed: &mut Testbed<'_>) -> Step {
     const TIME: Duration = Duration::from_secs(4);
-    stage.only(&[A, B, 1])?;
-    let book = sixty_keys(stage, 8)?;
-    let before = stage.desk()?.newest()?;
-    let mut desk = stage.kit.desk()?;
-    let over = crate::latch::Latch::new();
+    testbed.keep_only(&[A, B, 1])?;
+    let expected = sixty_keys(testbed, 8)?;
+    let before = testbed.admin()?.newest()?;
+    let mut admin = testbed.factory.admin()?;
+    let stop = crate::latch::Latch::new();
     let mut answered: Vec<(String, Duration)> = Vec::new();
     let changes = std::thread::scope(|scope| -> Step<u32> {
         let thread = scope.spawn(|| -> Step<u32> {
             let mut changes = 0;
-            while !over.is_set() {
-                desk.join(&[C])?;
-                desk.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
-                desk.leave(&[C])?;
-                desk.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
+            while !stop.is_set() {
+                admin.join(&[C])?;
+                admin.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
+                admin.leave(&[C])?;
+                admin.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
                 changes += 2;
             }
             Ok(changes)
         });
         let until = Instant::now() + TIME;
-        let read = book.0.keys().cycle().take_while(|_| Instant::now() < until).try_for_each(|key| {
+        let read = expected.0.keys().cycle().take_while(|_| Instant::now() < until).try_for_each(|key| {
             let since = Instant::now();
-            stage.check_keys(&book, std::slice::from_ref(key))?;
+            testbed.check_keys(&expected, std::slice::from_ref(key))?;
             answered.push((key.clone(), since.elapsed()));
             Ok(())
         });
-        over.set();
+        stop.set();
         let changes = thread.join().unwrap_or(Err(Halt::Stopped))?;
         read.map(|()| changes)
     })?;
-    stage.at_least("joins and leaves meanwhile", f64::from(changes), 2.0, "");
-    let after = stage.desk()?.newest()?;
+    testbed.at_least("joins and leaves during the reads", f64::from(changes), 2.0, "");
+    let after = testbed.admin()?.newest()?;
     let stayed = |(key, _): &&(String, Duration)| {
-        let shard = stage.shard_of(key);
+        let shard = testbed.shard_of(key);
         before.owner(shard) == after.owner(shard)
     };
     let stayed: Vec<Duration> = answered.iter().filter(stayed).map(|(_, took)| *took).collect();
-    stage.at_least("gets of keys that did not move, in 4 s", stayed.len() as f64, 100.0, "");
+    testbed.at_least("gets of keys that did not move, in 4 s", stayed.len() as f64, 100.0, "");
     let longest = stayed.iter().max().copied().unwrap_or_default();
-    stage.note("longest of them", ms(longest), "ms");
+    testbed.note("slowest of those gets", ms(longest), "ms");
     Ok(())
 }
 
-/// suite: 20 s with a pause in between; here eight groups join and leave once, each while the moves of the one before may be open.
-fn concurrent_clerks(stage: &mut Stage<'_>, clients: usize, unreliable: bool) -> Step {
-    stage.only(&[A])?;
-    stage.unreliable_for_all(unreliable)?;
-    let keys = stage.keys_of_each_shard(KEYS_PER_SHARD);
+/// suite: runs for 20 s with pauses. Here eight groups join and leave once, without waiting for migrations.
+fn concurrent_clients(testbed: &mut Testbed<'_>, clients: usize, unreliable: bool) -> Step {
+    testbed.keep_only(&[A])?;
+    testbed.unreliable_for_all(unreliable)?;
+    let keys = testbed.keys_of_each_shard(KEYS_PER_SHARD);
     let pause = Duration::from_millis(2);
-    let habit = Habit { clients, pause, keys, kind: Kind::PutAndGet, patience: PATIENCE };
-    stage.beside(&habit, |stage| {
-        for group in the_many() {
-            stage.join(&[group])?;
-            stage.pause_up_to(900)?;
+    let load = Load { clients, pause, keys, kind: Kind::PutAndGet, timeout: TIMEOUT };
+    testbed.with_load(&load, |testbed| {
+        for group in joining_groups() {
+            testbed.join(&[group])?;
+            testbed.pause_up_to(900)?;
         }
-        for group in the_many() {
-            stage.leave(&[group])?;
-            stage.pause_up_to(900)?;
+        for group in joining_groups() {
+            testbed.leave(&[group])?;
+            testbed.pause_up_to(900)?;
         }
-        stage.settle(2 * MOVES_TIME_MAX).map(|_| ())
+        testbed.settle(2 * MOVES_TIME_MAX).map(|_| ())
     })?;
     Ok(())
 }
 
-/// suite: its join is looked at after 2 ns instead of 2 s. Here both are watched for as long as it says.
-fn join_leave_blocked(stage: &mut Stage<'_>) -> Step {
+/// suite: checks the join after 2 ns instead of 2 s. Here both changes are observed for the full 2 s.
+fn join_leave_blocked(testbed: &mut Testbed<'_>) -> Step {
     const BLOCKED: Duration = Duration::from_secs(2);
     const ENDS_IN: Duration = Duration::from_secs(2);
-    stage.only(&[A])?;
-    let book = sixty_keys(stage, 8)?;
-    stage.shut(&[A])?;
-    let number = stage.join(&[B])?;
-    stage.stays_unsettled(BLOCKED)?;
-    stage.start(&[A])?;
-    let now = stage.settles("a join ends when the group that gives is back", ENDS_IN)?;
+    testbed.keep_only(&[A])?;
+    let expected = sixty_keys(testbed, 8)?;
+    testbed.kill_groups(&[A])?;
+    let number = testbed.join(&[B])?;
+    testbed.stays_unsettled(BLOCKED)?;
+    testbed.restart_groups(&[A])?;
+    let now = testbed.settle_as("a join finishes after the donor restarts", ENDS_IN)?;
     if now.number <= number {
-        return Halt::is_unsafe("a join without any move has moved shards");
+        return Halt::violation("a join finished without any migration");
     }
-    stage.check_all(&book)?;
-    stage.shut(&[B])?;
-    stage.leave(&[A])?;
-    stage.stays_unsettled(BLOCKED)?;
-    stage.start(&[B])?;
-    stage.settles("a leave ends when the group that takes is back", ENDS_IN)?;
-    stage.check_all(&book)
+    testbed.check_all(&expected)?;
+    testbed.kill_groups(&[B])?;
+    testbed.leave(&[A])?;
+    testbed.stays_unsettled(BLOCKED)?;
+    testbed.restart_groups(&[B])?;
+    testbed.settle_as("a leave finishes after the recipient restarts", ENDS_IN)?;
+    testbed.check_all(&expected)
 }

@@ -6,15 +6,15 @@
 
 use std::time::{Duration, Instant};
 
-use crate::scenario::context::groups::{A, B, Book, C, MOVES_TIME_MAX, scenario};
-use crate::scenario::context::{ELECTION, Stage};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{Halt, SHORT, Scenario, Step};
 use crate::system::{GroupView, NodeView};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
         "static-shards",
-        "Two groups share ten shards; with one of them down exactly the other's keys are read.",
+        "Two groups share ten shards; while one is down, exactly the other's keys are readable.",
         "TestStaticShards shardkv",
         8,
         &[],
@@ -22,7 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "join-leave",
-        "A group joins, the first one leaves and is shut down: everything is there, and takes writes.",
+        "A group joins, and the first one leaves and is killed; all keys stay readable and writable.",
         "TestJoinLeave shardkv",
         8,
         &[],
@@ -30,7 +30,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "shards-snapshot",
-        "Short logs while shards move, and then all groups are killed: who owns what is part of a snapshot.",
+        "Shards migrate with short logs and then all groups are killed; snapshots preserve ownership.",
         "TestSnapshot shardkv",
         12,
         SHORT,
@@ -38,7 +38,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "miss-change",
-        "A node of each group is down over several configurations, and is needed afterwards, as another one goes.",
+        "One node per group misses several configurations, and is then needed for a majority.",
         "TestMissChange shardkv",
         20,
         SHORT,
@@ -46,7 +46,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "challenge1-delete",
-        "Thirty keys of a thousand bytes move in circles; what was moved is deleted where it was.",
+        "Thirty keys of 1000 bytes migrate repeatedly; donors delete their copies.",
         "TestChallenge1Delete shardkv",
         25,
         SHORTEST,
@@ -54,7 +54,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "challenge2-unaffected",
-        "A group that is to leave is down: what others own already is served meanwhile.",
+        "While a leaving group is down, the other group's shards stay available.",
         "TestChallenge2Unaffected shardkv",
         12,
         SHORT,
@@ -62,7 +62,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
     scenario(
         "challenge2-partial",
-        "Two groups are to leave and one of them is down: what came of the other is served at once.",
+        "Two groups leave while one of them is down; the other's shards are served as soon as they migrate.",
         "TestChallenge2Partial shardkv",
         12,
         SHORT,
@@ -70,227 +70,237 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ),
 ];
 
-/// As with one of 1: what a group holds is its snapshot. Of eight entries the last four are kept.
+/// Like a `maxraftstate` of 1: nearly all state is in the snapshot. Four of every eight entries are kept.
 const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
 /// 8 × 1000 bytes, as in the suite.
 const LOG_BYTES_MAX: f64 = 8_000.0;
-/// What a move of ten short keys may take: the suite sleeps so long, and shuts the old group down.
+/// The limit for migrating ten short keys. The suite sleeps this long and then kills the donor.
 const MOVED_IN: Duration = Duration::from_secs(1);
 
-fn static_shards(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A, B])?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 8)?;
-    stage.check_all(&book)?;
-    stage.shut(&[B])?;
-    stage.answered_only_by(&book, &[A])?;
-    stage.start(&[B])?;
-    stage.check_all(&book)
+fn static_shards(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A, B])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 8)?;
+    testbed.check_all(&expected)?;
+    testbed.kill_groups(&[B])?;
+    testbed.answered_only_by(&expected, &[A])?;
+    testbed.restart_groups(&[B])?;
+    testbed.check_all(&expected)
 }
 
-fn join_leave(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 8)?;
-    stage.check_all(&book)?;
-    stage.join(&[B])?;
-    stage.check_and_append(&mut book)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.leave(&[A])?;
-    stage.settles("the old group is not needed", MOVED_IN)?;
-    stage.check_and_append(&mut book)?;
-    stage.shut(&[A])?;
-    stage.check_all(&book)
+fn join_leave(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 8)?;
+    testbed.check_all(&expected)?;
+    testbed.join(&[B])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.leave(&[A])?;
+    testbed.settle_as("the donor is no longer needed", MOVED_IN)?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.kill_groups(&[A])?;
+    testbed.check_all(&expected)
 }
 
-fn snapshot(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let mut book = Book::default();
-    let keys = stage.keys_of_each_shard(3);
-    stage.append_to(&mut book, &keys, 20)?;
-    stage.check_all(&book)?;
-    stage.join(&[B])?;
-    stage.join(&[C])?;
-    stage.leave(&[A])?;
-    stage.check_and_append(&mut book)?;
-    stage.leave(&[B])?;
-    stage.join(&[A])?;
-    stage.check_and_append(&mut book)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)?;
-    has_short_logs(stage)?;
-    stage.shut(&[A, B, C])?;
-    stage.start(&[A, B, C])?;
-    stage.check_all(&book)
+fn snapshot(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.keys_of_each_shard(3);
+    testbed.append_to(&mut expected, &keys, 20)?;
+    testbed.check_all(&expected)?;
+    testbed.join(&[B])?;
+    testbed.join(&[C])?;
+    testbed.leave(&[A])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.leave(&[B])?;
+    testbed.join(&[A])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)?;
+    has_short_logs(testbed)?;
+    testbed.kill_groups(&[A, B, C])?;
+    testbed.restart_groups(&[A, B, C])?;
+    testbed.check_all(&expected)
 }
 
-/// suite: looked at after everything is quiet. The logs of the data groups, and that there were snapshots at all; a part of a shard that
-/// arrives is one entry, so that under load a log is longer by as much as moved.
-fn has_short_logs(stage: &mut Stage<'_>) -> Step {
+/// Checks that data groups have taken snapshots and have short logs. As in the suite this waits until they
+/// are idle, because migration chunks lengthen a log.
+fn has_short_logs(testbed: &mut Testbed<'_>) -> Step {
     let since = Instant::now();
     let (longest, newest) = loop {
-        let views = stage.watch.look();
-        let longest = views.values().flat_map(|view| view.data().map(|of| of.log_bytes)).max().unwrap_or(0);
-        let newest = views.values().flat_map(|view| view.data().map(|of| of.snapshot)).max().unwrap_or(0);
+        let views = testbed.monitor.poll();
+        let longest =
+            views.values().flat_map(|view| view.data().map(|replica| replica.log_bytes)).max().unwrap_or(0);
+        let newest =
+            views.values().flat_map(|view| view.data().map(|replica| replica.snapshot)).max().unwrap_or(0);
         if longest as f64 <= LOG_BYTES_MAX || since.elapsed() > 2 * ELECTION {
             break (longest, newest);
         }
-        stage.pause(Duration::from_millis(50))?;
+        testbed.pause(Duration::from_millis(50))?;
     };
-    stage.at_most("longest log", longest as f64, LOG_BYTES_MAX, "bytes");
-    stage.at_least("newest snapshot", newest as f64, 1.0, "");
-    let under_load = stage.watch.ledger().log_bytes_max;
-    stage.note("longest log under load", under_load as f64, "bytes");
+    testbed.at_most("longest log", longest as f64, LOG_BYTES_MAX, "bytes");
+    testbed.at_least("newest snapshot", newest as f64, 1.0, "");
+    let under_load = testbed.monitor.invariants().log_bytes_max;
+    testbed.note("longest log under load", under_load as f64, "bytes");
     Ok(())
 }
 
-fn miss_change(stage: &mut Stage<'_>) -> Step {
+fn miss_change(testbed: &mut Testbed<'_>) -> Step {
     let groups = [A, B, C];
-    stage.only(&[A])?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 20)?;
-    stage.check_all(&book)?;
-    stage.join(&[B])?;
-    let away: Vec<_> = groups.iter().map(|&group| stage.nodes_of(group)[0]).collect();
-    stage.crash_all(&away)?;
-    stage.join(&[C])?;
-    stage.leave(&[B])?;
-    stage.leave(&[A])?;
-    stage.check_and_append(&mut book)?;
-    stage.join(&[B])?;
-    stage.check_and_append(&mut book)?;
-    stage.restart_all(&away)?;
-    stage.check_and_append(&mut book)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    // Who was away is one of the two that are left.
-    let away: Vec<_> = groups.iter().map(|&group| stage.nodes_of(group)[1]).collect();
-    stage.crash_all(&away)?;
-    stage.join(&[A])?;
-    stage.leave(&[C])?;
-    stage.check_and_append(&mut book)?;
-    stage.restart_all(&away)?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    testbed.keep_only(&[A])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 20)?;
+    testbed.check_all(&expected)?;
+    testbed.join(&[B])?;
+    let down: Vec<_> = groups.iter().map(|&group| testbed.nodes_of(group)[0]).collect();
+    testbed.crash_all(&down)?;
+    testbed.join(&[C])?;
+    testbed.leave(&[B])?;
+    testbed.leave(&[A])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.join(&[B])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.restart_all(&down)?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    // Each group's majority now depends on the node that was down.
+    let down: Vec<_> = groups.iter().map(|&group| testbed.nodes_of(group)[1]).collect();
+    testbed.crash_all(&down)?;
+    testbed.join(&[A])?;
+    testbed.leave(&[C])?;
+    testbed.check_and_append(&mut expected)?;
+    testbed.restart_all(&down)?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
 
-/// suite: 27 keys of 1000 bytes at three servers each; for each server 3 more, which clients may have been told last; and 6000 of
-/// anything else.
+/// suite: for each of three replicas, 27 keys of 1000 bytes, 2 × 3 more for cached replies, and 6000 bytes of
+/// overhead.
 const HELD_BYTES_MAX: f64 = 3.0 * (27.0 * 1000.0 + 2.0 * 3.0 * 1000.0 + 6000.0);
 
-fn challenge1_delete(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    let mut book = Book::default();
-    let keys = stage.keys_of_each_shard(3);
-    stage.append_to(&mut book, &keys, 990)?;
+fn challenge1_delete(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.keys_of_each_shard(3);
+    testbed.append_to(&mut expected, &keys, 990)?;
     for _ in 0..2 {
-        stage.join(&[B])?;
-        stage.leave(&[A])?;
-        stage.join(&[C])?;
-        stage.settle(MOVES_TIME_MAX)?;
-        stage.check_all(&book)?;
-        stage.leave(&[B])?;
-        stage.join(&[A])?;
-        stage.leave(&[C])?;
-        stage.settle(MOVES_TIME_MAX)?;
-        stage.check_all(&book)?;
+        testbed.join(&[B])?;
+        testbed.leave(&[A])?;
+        testbed.join(&[C])?;
+        testbed.settle(MOVES_TIME_MAX)?;
+        testbed.check_all(&expected)?;
+        testbed.leave(&[B])?;
+        testbed.join(&[A])?;
+        testbed.leave(&[C])?;
+        testbed.settle(MOVES_TIME_MAX)?;
+        testbed.check_all(&expected)?;
     }
-    stage.join(&[B])?;
-    stage.join(&[C])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)?;
-    held_bytes(stage)
+    testbed.join(&[B])?;
+    testbed.join(&[C])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)?;
+    held_bytes(testbed)
 }
 
-/// Snapshots of all nine servers. Its own arithmetic has 27 keys of a thousand bytes at three servers each as 81 of at most 117 kB: a second
-/// copy of half of them would be too much.
+/// Checks the total snapshot size of all nine data nodes. The limit of 117 kB is exceeded if half of the keys
+/// have a second copy.
 ///
-/// suite: a server takes a snapshot with every entry, and its log counts too. Ours takes one when the log has grown by a quarter of the
-/// last, so some is written to each group first, and logs are not counted; and there are 30 keys, three of every shard.
-fn held_bytes(stage: &mut Stage<'_>) -> Step {
-    stage.write_until_snapshots()?;
+/// suite: a server takes a snapshot after every entry, and its log counts too. This store takes one when the
+/// log has grown by a quarter of the last, so the script writes to each group first and does not count logs.
+/// It uses 30 keys, three per shard.
+fn held_bytes(testbed: &mut Testbed<'_>) -> Step {
+    testbed.write_until_snapshots()?;
     let since = Instant::now();
     let (snapshots, logs, keys) = loop {
-        let views = stage.watch.look();
-        let sum = |of: fn(&GroupView) -> u64| views.values().flat_map(NodeView::data).map(of).sum::<u64>();
-        let snapshots = sum(|of| of.snapshot_bytes);
+        let views = testbed.monitor.poll();
+        let sum =
+            |metric: fn(&GroupView) -> u64| views.values().flat_map(NodeView::data).map(metric).sum::<u64>();
+        let snapshots = sum(|replica| replica.snapshot_bytes);
         if snapshots as f64 <= HELD_BYTES_MAX || since.elapsed() > 4 * ELECTION {
-            break (snapshots, sum(|of| of.log_bytes), sum(|of| of.keys));
+            break (snapshots, sum(|replica| replica.log_bytes), sum(|replica| replica.keys));
         }
-        stage.pause(Duration::from_millis(100))?;
+        testbed.pause(Duration::from_millis(100))?;
     };
-    stage.at_most("snapshots", snapshots as f64, HELD_BYTES_MAX, "bytes");
-    stage.note("logs beside them", logs as f64, "bytes");
-    // With the one of each shard that is written often.
-    stage.at_most("keys held by all nodes", keys as f64, (30.0 + 10.0) * 3.0, "");
+    testbed.at_most("snapshots", snapshots as f64, HELD_BYTES_MAX, "bytes");
+    testbed.note("logs", logs as f64, "bytes");
+    // Includes the key per shard that was written to force snapshots.
+    testbed.at_most("keys held by all nodes", keys as f64, (30.0 + 10.0) * 3.0, "");
     Ok(())
 }
 
-/// A put, a get, a put and a get of each of these.
-fn are_served(stage: &mut Stage<'_>, book: &mut Book, keys: &[String]) -> Step {
+/// Checks that reads and appends on these keys succeed promptly.
+fn are_served(testbed: &mut Testbed<'_>, expected: &mut ExpectedValues, keys: &[String]) -> Step {
     if keys.is_empty() {
-        return Halt::is_late("there is nothing to serve: no shard has moved");
+        return Halt::limit_missed("no shard has migrated, so there is nothing to check");
     }
     let since = Instant::now();
-    stage.check_keys(book, keys)?;
+    testbed.check_keys(expected, keys)?;
     for _ in 0..2 {
-        stage.append_to(book, keys, 2)?;
-        stage.check_keys(book, keys)?;
+        testbed.append_to(expected, keys, 2)?;
+        testbed.check_keys(expected, keys)?;
     }
-    let each = since.elapsed() / u32::try_from(5 * keys.len()).expect("a handful");
-    stage.at_most("time of an operation meanwhile", crate::scenario::context::ms(each), SERVED_MS_MAX, "ms");
+    let each = since.elapsed() / u32::try_from(5 * keys.len()).expect("a small count");
+    testbed.at_most(
+        "mean latency during the blocked migration",
+        crate::scenario::context::ms(each),
+        SERVED_MS_MAX,
+        "ms",
+    );
     Ok(())
 }
 
-/// Far below any time-out of a client, and far above a commit on a busy machine.
+/// Well below the client timeout, and well above a commit on a busy machine.
 const SERVED_MS_MAX: f64 = 100.0;
 
-/// Those of these keys whose shard a group owns now.
-fn owned_by(stage: &mut Stage<'_>, keys: &[String], group: u32) -> Step<Vec<String>> {
-    let now = stage.desk()?.newest()?;
-    let is = |key: &&String| now.owner(stage.shard_of(key)).is_some_and(|owner| owner.group.0 == group);
-    Ok(keys.iter().filter(is).cloned().collect())
+/// Returns the keys whose shard `group` currently owns.
+fn owned_by(testbed: &mut Testbed<'_>, keys: &[String], group: u32) -> Step<Vec<String>> {
+    let now = testbed.admin()?.newest()?;
+    let is_owned =
+        |key: &&String| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group.0 == group);
+    Ok(keys.iter().filter(is_owned).cloned().collect())
 }
 
-fn challenge2_unaffected(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A])?;
-    stage.unreliable_for_all(true)?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 2)?;
-    stage.join(&[B])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    let own = owned_by(stage, &keys, B)?;
-    stage.append_to(&mut book, &own, 2)?;
-    stage.unreliable_for_all(false)?;
-    stage.shut(&[A])?;
-    stage.leave(&[A])?;
-    stage.stays_unsettled(ELECTION)?;
-    are_served(stage, &mut book, &own)?;
-    // suite: ends here. What the group had is there when it comes back.
-    stage.start(&[A])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+fn challenge2_unaffected(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A])?;
+    testbed.unreliable_for_all(true)?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 2)?;
+    testbed.join(&[B])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    let own = owned_by(testbed, &keys, B)?;
+    testbed.append_to(&mut expected, &own, 2)?;
+    testbed.unreliable_for_all(false)?;
+    testbed.kill_groups(&[A])?;
+    testbed.leave(&[A])?;
+    testbed.stays_unsettled(ELECTION)?;
+    are_served(testbed, &mut expected, &own)?;
+    // suite: ends here. This also checks the group's data after its restart.
+    testbed.restart_groups(&[A])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
 
-fn challenge2_partial(stage: &mut Stage<'_>) -> Step {
-    stage.only(&[A, B, C])?;
-    stage.unreliable_for_all(true)?;
-    let mut book = Book::default();
-    let keys = stage.key_of_each_shard();
-    stage.append_to(&mut book, &keys, 2)?;
-    let of_c = owned_by(stage, &keys, C)?;
-    stage.unreliable_for_all(false)?;
-    stage.shut(&[A])?;
-    stage.leave(&[A, C])?;
+fn challenge2_partial(testbed: &mut Testbed<'_>) -> Step {
+    testbed.keep_only(&[A, B, C])?;
+    testbed.unreliable_for_all(true)?;
+    let mut expected = ExpectedValues::default();
+    let keys = testbed.key_of_each_shard();
+    testbed.append_to(&mut expected, &keys, 2)?;
+    let of_c = owned_by(testbed, &keys, C)?;
+    testbed.unreliable_for_all(false)?;
+    testbed.kill_groups(&[A])?;
+    testbed.leave(&[A, C])?;
     for key in &of_c {
-        stage.is_of(stage.shard_of(key), B)?;
+        testbed.wait_for_owner(testbed.shard_of(key), B)?;
     }
-    stage.stays_unsettled(ELECTION)?;
-    are_served(stage, &mut book, &of_c)?;
-    stage.start(&[A])?;
-    stage.settle(MOVES_TIME_MAX)?;
-    stage.check_all(&book)
+    testbed.stays_unsettled(ELECTION)?;
+    are_served(testbed, &mut expected, &of_c)?;
+    testbed.restart_groups(&[A])?;
+    testbed.settle(MOVES_TIME_MAX)?;
+    testbed.check_all(&expected)
 }
