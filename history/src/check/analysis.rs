@@ -1,6 +1,7 @@
 //! The model-independent result of a check.
 
 use super::isolation::IsolationReport;
+use super::maelstrom::{SetStatistics, Violation};
 use super::report::{Counts, Verdict};
 
 /// A verdict with its counterexample. Operation ids are those of [`crate::display::Row`].
@@ -25,6 +26,10 @@ pub struct Analysis {
     pub warnings: Vec<String>,
     /// The details of an isolation check.
     pub isolation: Option<IsolationReport>,
+    /// The named anomalies of a model that is checked without a search.
+    pub violations: Vec<Violation>,
+    /// The figures of an eventually consistent set.
+    pub set: Option<SetStatistics>,
     /// The duration of the check.
     pub elapsed_ms: u64,
 }
@@ -43,6 +48,8 @@ impl Analysis {
             explanation: Vec::new(),
             warnings: Vec::new(),
             isolation: None,
+            violations: Vec::new(),
+            set: None,
             elapsed_ms: 0,
         }
     }

@@ -11,6 +11,7 @@ pub(crate) mod explain;
 mod fast;
 pub(crate) mod guarantees;
 pub mod isolation;
+mod maelstrom;
 pub mod objects;
 pub mod online;
 mod pipeline;
@@ -35,6 +36,7 @@ use rayon::prelude::*;
 
 pub use analysis::Analysis;
 pub use explain::proof::Proof;
+pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};

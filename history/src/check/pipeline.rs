@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::isolation::ConsistencyModel;
 use super::objects::Objects;
 use super::report::{Report, Verdict};
-use super::{Analysis, Budget, Progress, transactions};
+use super::{Analysis, Budget, Progress, Strictness, maelstrom, transactions};
 use crate::display::{self, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
@@ -33,6 +33,8 @@ pub struct Pipeline {
     pub consistency_models: Vec<ConsistencyModel>,
     /// The limits of the search.
     pub budget: Budget,
+    /// The treatment of anomalies that Maelstrom does not look for.
+    pub strictness: Strictness,
 }
 
 /// The result of a [`Pipeline`].
@@ -73,7 +75,7 @@ impl Pipeline {
     ///
     /// # Errors
     /// If the file is unreadable or its format unknown.
-    pub fn new(input: Input, model: Option<ModelKind>) -> Result<Pipeline, FormatError> {
+    pub fn new(mut input: Input, model: Option<ModelKind>) -> Result<Pipeline, FormatError> {
         let rules = input.rules()?;
         let model = match model.unwrap_or(ModelKind::KeyValue) {
             model if !model.is_key_value() => model,
@@ -81,12 +83,16 @@ impl Pipeline {
             _ if rules.is_versioned => ModelKind::VersionedRegister,
             model => model,
         };
+        if model.has_rules() {
+            input.independent.get_or_insert(false);
+        }
         Ok(Pipeline {
             input,
             model,
             keys: Vec::new(),
             consistency_models: Vec::new(),
             budget: Budget::default(),
+            strictness: Strictness::default(),
         })
     }
 
@@ -109,6 +115,8 @@ impl Pipeline {
         caveats.apply(history, &mut report);
         if report.verdict == Verdict::Invalid {
             imported.loaded.warnings.extend(self.initial_hint(initial_candidates(history, &report)));
+        } else if self.strictness == Strictness::Maelstrom {
+            imported.loaded.warnings.extend(self.strict_warning(history.clone()));
         }
         Ok(Checked::Keys(Box::new(imported), caveats, report))
     }
@@ -126,6 +134,9 @@ impl Pipeline {
         }
         if self.model != ModelKind::KeyValue {
             operations.iter().try_for_each(|operation| self.require_call(operation.id, &operation.call))?;
+        }
+        if self.strictness == Strictness::Strict {
+            maelstrom::observe_errors(&mut imported.loaded.history);
         }
         Ok((imported, caveats))
     }
@@ -172,6 +183,10 @@ impl Pipeline {
         };
         let (mut analysis, remarks, candidates) = match by_graph.filter(is_final) {
             Some(result) => result?,
+            None if self.model.has_rules() => {
+                let (analysis, remarks) = maelstrom::check(self)?;
+                (analysis, remarks, Vec::new())
+            }
             None => {
                 let (mut ops, remarks) = self.input.operations(self.model.is_transactional())?;
                 ops.retain(|op| op.status != Status::Failed);
@@ -197,6 +212,14 @@ impl Pipeline {
         analysis.warnings.splice(..0, remarks.warnings);
         analysis.elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         Ok(analysis)
+    }
+
+    /// Returns a warning if a strict check rejects a key-value history.
+    fn strict_warning(&self, mut history: History) -> Option<String> {
+        let budget =
+            maelstrom::observe_errors(&mut history).then(|| maelstrom::warning_budget(&self.budget))?;
+        let anomaly = super::check(&history, &budget, &|_| {}).anomalies.into_iter().next()?;
+        Some(maelstrom::warning(&format!("{} in an error reply", anomaly.kind), &anomaly.sentence))
     }
 
     /// Returns a hint if one of the candidates, as the initial value, makes the history valid.

@@ -1,7 +1,7 @@
 //! Streams the transactions of a file into the dependency-graph checker. No parsed form outlives its transaction.
 
 use super::isolation::{self, Atom, Header, InputError, Transactions};
-use super::{Analysis, CheckError, Pipeline};
+use super::{Analysis, CheckError, Pipeline, Strictness, maelstrom};
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
@@ -62,8 +62,24 @@ impl From<InputError> for CheckError {
 }
 
 fn analyze(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis, InputError> {
-    let report = isolation::check(txns, &pipeline.consistency_models, &pipeline.budget)?;
+    let (models, is_lenient) = (&pipeline.consistency_models, pipeline.strictness == Strictness::Maelstrom);
+    let mut report = isolation::check_with(txns, models, &pipeline.budget, is_lenient)?;
     let mut analysis = Analysis::new(report.verdict, &report.summary());
+    if is_lenient && report.verdict == Verdict::Valid {
+        let full = isolation::check(txns, models, &maelstrom::warning_budget(&pipeline.budget))?;
+        if full.verdict != Verdict::Valid {
+            let reason =
+                format!("Maelstrom's checks find no anomaly in {} transactions", full.counts.operations);
+            analysis = Analysis::new(Verdict::Valid, &reason);
+            analysis.warnings.push(match full.anomalies.first() {
+                Some(anomaly) => maelstrom::warning(&anomaly.kind, &anomaly.sentence),
+                None => full.summary(),
+            });
+            (analysis.counts, analysis.keys) = (full.counts, full.keys);
+            return Ok(analysis);
+        }
+        report = full;
+    }
     (analysis.counts, analysis.keys) = (report.counts, report.keys);
     analysis.counterexample =
         report.anomalies.iter().take(1).flat_map(|anomaly| &anomaly.transactions).map(|txn| txn.id).collect();

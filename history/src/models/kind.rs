@@ -39,9 +39,19 @@ pub enum ModelKind {
     RwRegister,
     /// etcd's key-value and lease API.
     Etcd,
+    /// Requests that return their payload.
+    Echo,
+    /// A generator of unique ids.
+    UniqueIds,
+    /// An eventually consistent grow-only set, which also models broadcast.
+    GSet,
+    /// An eventually consistent counter.
+    PnCounter,
+    /// Kafka-style logs.
+    Kafka,
 }
 
-static NAMES: [(&str, ModelKind); 15] = [
+static NAMES: [(&str, ModelKind); 20] = [
     ("key-value", ModelKind::KeyValue),
     ("register", ModelKind::Register),
     ("cas-register", ModelKind::CasRegister),
@@ -57,6 +67,11 @@ static NAMES: [(&str, ModelKind); 15] = [
     ("list-append", ModelKind::ListAppend),
     ("rw-register", ModelKind::RwRegister),
     ("etcd", ModelKind::Etcd),
+    ("echo", ModelKind::Echo),
+    ("unique-ids", ModelKind::UniqueIds),
+    ("g-set", ModelKind::GSet),
+    ("pn-counter", ModelKind::PnCounter),
+    ("kafka", ModelKind::Kafka),
 ];
 
 impl ModelKind {
@@ -70,6 +85,11 @@ impl ModelKind {
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         matches!(self, Self::Txn | Self::ListAppend | Self::RwRegister)
+    }
+
+    /// Whether it is checked by the rules of a Maelstrom workload, without a search.
+    pub(crate) fn has_rules(&self) -> bool {
+        matches!(self, Self::Echo | Self::UniqueIds | Self::GSet | Self::PnCounter | Self::Kafka)
     }
 
     /// Whether a key-value model has this call. To a register, a delete is a write of nil.
@@ -95,6 +115,8 @@ impl FromStr for ModelKind {
                 balances.split(',').map(|text| text.parse().ok()).collect::<Option<_>>().map(Self::Bank)
             }
             ("kv", _) => Some(Self::KeyValue),
+            ("broadcast", _) => Some(Self::GSet),
+            ("g-counter", _) => Some(Self::PnCounter),
             ("multi-register", _) => Some(Self::Txn),
             _ => NAMES.iter().find(|(known, _)| *known == name).map(|(_, model)| model.clone()),
         };

@@ -55,14 +55,32 @@ impl Recorder {
     /// # Errors
     /// [`RecordError`] when the file exists, or cannot be created or written.
     pub fn create_at(path: &Path, header: &Header, origin: Instant) -> Result<Self, RecordError> {
-        let error = |detail: String| RecordError { path: path.to_owned(), detail };
-        let mut file =
-            OpenOptions::new().append(true).create_new(true).open(path).map_err(|e| error(e.to_string()))?;
-        let mut line = serde_json::to_vec(header).map_err(|e| error(e.to_string()))?;
-        line.push(b'\n');
-        file.write_all(&line).map_err(|e| error(e.to_string()))?;
+        let recorder = Self::create_empty(path, origin)?;
+        recorder.append(serde_json::to_string(header).expect("a header has a JSON form"))?;
+        Ok(recorder)
+    }
+
+    /// Creates an empty file for a history in another format, whose lines are written with [`Recorder::append`].
+    ///
+    /// # Errors
+    /// [`RecordError`] when the file exists or cannot be created.
+    pub fn create_empty(path: &Path, origin: Instant) -> Result<Self, RecordError> {
+        let file = OpenOptions::new().append(true).create_new(true).open(path);
+        let file = file.map_err(|error| RecordError { path: path.to_owned(), detail: error.to_string() })?;
         let state = State { file, next_op: 0, failed: None, tap: None };
         Ok(Recorder { path: path.to_owned(), origin, state: Mutex::new(state) })
+    }
+
+    /// Appends a line, to which it adds the line ending.
+    ///
+    /// # Errors
+    /// [`RecordError`].
+    pub fn append(&self, mut line: String) -> Result<(), RecordError> {
+        line.push('\n');
+        let mut state = self.lock();
+        self.healthy(&state)?;
+        let result = state.file.write_all(line.as_bytes());
+        self.note(&mut state, result)
     }
 
     /// Returns the nanoseconds since the origin.

@@ -59,6 +59,17 @@ pub fn check(
     models: &[ConsistencyModel],
     budget: &Budget,
 ) -> Result<IsolationReport, InputError> {
+    check_with(txns, models, budget, false)
+}
+
+/// Like [`check`]. If `is_lenient`, finds only what Maelstrom does: there is no search for a version order, and
+/// registers cannot violate read uncommitted by a cycle.
+pub(super) fn check_with(
+    txns: &Transactions,
+    models: &[ConsistencyModel],
+    budget: &Budget,
+    is_lenient: bool,
+) -> Result<IsolationReport, InputError> {
     let started = Instant::now();
     let mut models: Vec<_> = ConsistencyModel::all().filter(|model| models.contains(model)).collect();
     if models.is_empty() {
@@ -70,7 +81,8 @@ pub fn check(
     let (mut violated, mut shown) = (Vec::new(), Vec::new());
     for &model in &models {
         let budget = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
-        match checker.violations(model, &budget) {
+        let result = if is_lenient { Ok(checker.evident(model)) } else { checker.violations(model, &budget) };
+        match result {
             Ok(violations) => {
                 violated.extend((!violations.is_empty()).then_some(model));
                 shown.retain(|example| !violations.contains(example));
@@ -154,6 +166,18 @@ impl<'a> Checker<'a> {
             .chain(cycles.iter().map(|cycle| Example::of_cycle(txns, cycle)))
             .collect();
         Ok(Checker { txns, inferred, observed })
+    }
+
+    /// Returns the counterexamples to `model` that Maelstrom would find too.
+    fn evident(&self, model: ConsistencyModel) -> Vec<Example> {
+        let misses_cycles =
+            model.suspect_cycles() == Class::G0 && self.txns.keys.iter().all(|key| !key.is_list);
+        let is_missed = |example: &Example| misses_cycles && matches!(example.kind, Kind::Cycle(..));
+        self.observed
+            .iter()
+            .filter(|example| example.violates(model) && !is_missed(example))
+            .cloned()
+            .collect()
     }
 
     /// Returns the counterexamples to `model`, none if it holds, or the reason why it is undecided.

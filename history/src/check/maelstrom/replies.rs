@@ -1,0 +1,59 @@
+//! The checks of single replies: an echo returns its payload, and no id is returned twice.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::{Checker, Findings, Witness, brief, function, unexpected};
+use crate::check::Analysis;
+use crate::check::report::Verdict;
+use crate::formats::jepsen::line::Line;
+use crate::formats::jepsen::operations::Op;
+
+pub(super) struct Echo;
+
+impl Checker for Echo {
+    fn add(&mut self, op: &Op, line: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
+        if function(op) != "echo" {
+            return Err(unexpected(op, "echo"));
+        }
+        let sent = || format!("{at} sent {}", brief(&op.argument));
+        match (op.ok(), line.other("error")) {
+            (Some(result), _) if !result.equals(&op.argument) => {
+                findings.violation("wrong echo", &[&at], || format!("{} and got {}", sent(), brief(result)));
+            }
+            // A node that was killed or paused cannot reply.
+            (None, Some(error)) if line.other("excused?").is_none() => {
+                findings.violation("missing echo", &[&at], || format!("{} and got {}", sent(), brief(error)));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, _: &mut Findings) -> Analysis {
+        Analysis::new(Verdict::Valid, "every echo returned its payload")
+    }
+}
+
+#[derive(Default)]
+pub(super) struct UniqueIds(HashMap<String, Witness>);
+
+impl Checker for UniqueIds {
+    fn add(&mut self, op: &Op, _: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
+        if function(op) != "generate" {
+            return Err(unexpected(op, "generate"));
+        }
+        let Some(id) = op.ok() else { return Ok(()) };
+        match self.0.entry(format!("{id:#}")) {
+            Entry::Vacant(entry) => drop(entry.insert(at)),
+            Entry::Occupied(first) => findings.violation("duplicate id", &[&at, first.get()], || {
+                format!("{at} got the id {}, which {} had got before", brief(id), first.get())
+            }),
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, _: &mut Findings) -> Analysis {
+        Analysis::new(Verdict::Valid, &format!("all {} ids are unique", self.0.len()))
+    }
+}

@@ -1,0 +1,183 @@
+//! One small history for each rule.
+
+use std::io::Write;
+
+use super::Strictness;
+use crate::check::{Analysis, Checked, Pipeline};
+use crate::formats::Input;
+
+/// Writes sequential operations, each `TYPE F ARGUMENT RESULT [FIELDS]`, 10 ms apart. The type `final` is a final
+/// read that succeeds.
+fn run(model: &str, levels: &str, script: &str, strictness: Strictness) -> Checked {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    let mut process = 0;
+    for (at, line) in script.split(';').enumerate() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [kind, f, argument, result, fields @ ..] = &words[..] else { panic!("{line}") };
+        let fields = String::from_iter(fields.iter().map(|field| format!(",{field}")));
+        let (kind, is_final) = if *kind == "final" { ("ok", true) } else { (*kind, false) };
+        for (kind, value, ms) in [("invoke", argument, 10 * at), (kind, result, 10 * at + 1)] {
+            let entry = format!(
+                "{{'process':{process},'type':'{kind}','f':'{f}','value':{value},'final?':{is_final},\
+                 'time':{}{fields}}}",
+                ms * 1_000_000
+            );
+            writeln!(file, "{}", entry.replace('\'', "\"")).unwrap();
+        }
+        process += usize::from(kind == "info");
+    }
+    let mut pipeline = Pipeline::new(Input::new(file.path(), None), model.parse().ok()).unwrap();
+    pipeline.consistency_models = levels.split_whitespace().map(|name| name.parse().unwrap()).collect();
+    pipeline.strictness = strictness;
+    pipeline.run(&|_| {}).unwrap()
+}
+
+fn analysis(model: &str, script: &str, strictness: Strictness) -> Analysis {
+    let (model, levels) = model.split_once(' ').unwrap_or((model, ""));
+    match run(model, levels, script, strictness) {
+        Checked::Other(analysis) => *analysis,
+        Checked::Keys(imported, _, report) => Analysis {
+            warnings: imported.loaded.warnings,
+            ..Analysis::new(report.verdict, &report.sentence())
+        },
+    }
+}
+
+/// Each case expects `valid`, `unknown`, `invalid: KIND`, or `strict: KIND` for a warning that `--strict` rejects.
+fn check(model: &str, cases: &[(&str, &str)]) {
+    for (script, expected) in cases {
+        let [lenient, strict] =
+            [Strictness::Maelstrom, Strictness::Strict].map(|it| analysis(model, script, it));
+        let warnings = lenient.warnings.join("\n");
+        let verdicts = [&lenient, &strict].map(|it| it.verdict.to_string());
+        let (verdict, kind) = expected.split_once(": ").unwrap_or((expected, ""));
+        if verdict == "strict" {
+            assert_eq!(verdicts, ["valid", "invalid"], "{script}");
+            assert!(warnings.contains(&format!("--strict would fail: {kind}")), "{script}: {warnings}");
+        } else {
+            assert_eq!(verdicts, [verdict; 2], "{script}: {} / {}", lenient.sentence, strict.sentence);
+            let kinds = Vec::from_iter(lenient.violations.iter().map(|violation| violation.kind));
+            assert!(kinds.is_empty() || kinds.contains(&kind), "{script}: {kinds:?}");
+        }
+    }
+}
+
+#[test]
+fn echoes_and_ids() {
+    check(
+        "echo",
+        &[
+            ("ok echo 'a' 'a'", "valid"),
+            ("ok echo 'a' 'b'", "invalid: wrong echo"),
+            ("ok echo 'a' 'a'; info echo 'b' 'b' 'error':'timeout'", "invalid: missing echo"),
+            ("ok echo 'a' 'a'; info echo 'b' 'b' 'error':'timeout' 'excused?':true", "valid"),
+        ],
+    );
+    let large = "ok generate null 340282366920938463463374607431768211454; \
+                 ok generate null 340282366920938463463374607431768211455";
+    check(
+        "unique-ids",
+        &[
+            ("ok generate null 1; ok generate null '1'; ok generate null ['n1',1]", "valid"),
+            (large, "valid"),
+            ("ok generate null {'a':1,'b':2}; ok generate null {'b':2,'a':1}", "invalid: duplicate id"),
+        ],
+    );
+}
+
+#[test]
+fn sets() {
+    let stale = "ok add 1 1; ok add 2 2; ok read null [2]; ok read null [2]; final read null [1,2]";
+    check(
+        "g-set",
+        &[
+            (stale, "valid"),
+            ("ok add 1 1; info add 2 2; final read null [1]", "valid"),
+            ("ok add 1 1; ok add 2 2; final read null [2]", "invalid: lost element"),
+            ("ok add 1 1; final read null []; final read null [1]", "invalid: lost element"),
+            ("info add 1 1; ok read null [1]; final read null []", "invalid: lost element"),
+            ("ok add 1 1; ok read null []", "unknown"),
+            ("info add 1 1; final read null []", "unknown"),
+            ("ok add 1 1; final read null [1,1]", "strict: duplicate element"),
+            ("ok add 1 1; final read null [1,7]", "strict: phantom element"),
+            ("fail add 1 1; final read null [1]", "strict: failed add visible"),
+            ("ok add 1 1; final read null [1]; info read null null 'node':'n1'", "valid"),
+        ],
+    );
+    let statistics = analysis("g-set", stale, Strictness::Maelstrom).set.unwrap();
+    assert_eq!((statistics.stale, statistics.stable_latencies_ms), (1, vec![0, 29]));
+}
+
+#[test]
+fn counters() {
+    let adds = "ok add 3 3; info add 4 4; info add -2 -2; fail add 1 1";
+    for value in 0..=8 {
+        let expected = if [1, 3, 5, 7].contains(&value) { "valid" } else { "invalid: wrong final value" };
+        check("pn-counter", &[(&format!("{adds}; final read null {value}"), expected)]);
+    }
+    check(
+        "pn-counter",
+        &[
+            ("ok add 3 3; ok read null 0; final read null 3", "valid"),
+            ("ok add 3 3; ok read null 3", "unknown"),
+            ("ok read null 3; ok add 3 3; final read null 3", "strict: impossible read"),
+            ("info add 3 3; final read null 3; final read null 0", "strict: divergent final reads"),
+        ],
+    );
+}
+
+#[test]
+fn logs() {
+    let sends = "ok send 1 {'offset':0} 'key':'k'; ok send 2 {'offset':5} 'key':'k'";
+    let all = "final poll {'k':0} {'k':[[0,1],[5,2]]}";
+    let list = "ok list_committed_offsets {'keys':['k']}";
+    let cases = [
+        (all.to_owned(), "valid"),
+        (format!("ok poll {{'k':0}} {{'k':[[0,1]]}}; {list} {{}}; {all}"), "valid"),
+        ("ok poll {'k':0} {}".to_owned(), "unknown"),
+        ("final poll {'k':0} {'k':[[5,2]]}".to_owned(), "invalid: lost message"),
+        ("final poll {'k':0} {'k':[[0,1]]}; final poll {'k':1} {}".to_owned(), "invalid: unseen message"),
+        ("final poll {'k':0} {'k':[[0,2],[5,2]]}".to_owned(), "invalid: inconsistent offset"),
+        ("final poll {'k':0} {'k':[[0,1],[5,2],[6,2]]}".to_owned(), "invalid: duplicate message"),
+        (format!("{all}; final poll {{'k':6}} {{'k':[[5,2]]}}"), "invalid: nonmonotonic poll"),
+        ("ok send 3 {'offset':4} 'key':'k'".to_owned(), "invalid: nonmonotonic send"),
+        (
+            "ok send 3 {'offset':6} 'key':'k'; ok poll {'k':0} {'k':[[0,1]]}; ok poll {'k':1} {'k':[[6,3]]}"
+                .to_owned(),
+            "invalid: poll skip",
+        ),
+        (format!("ok poll {{'k':0}} {{'k':[[5,2]]}}; {list} {{}}; {all}"), "strict: misplaced poll"),
+        ("final poll {'k':0} {'k':[[0,1],[5,2],[6,9]]}".to_owned(), "strict: phantom message"),
+        (format!("ok commit_offsets {{'k':5}} null; {list} {{'k':5}}; {all}"), "valid"),
+        (format!("ok commit_offsets {{'k':5}} null; {list} {{}}; {all}"), "strict: stale commit"),
+        (format!("{list} {{'k':3}}; {all}"), "strict: phantom commit"),
+    ];
+    for (script, expected) in cases {
+        check("kafka", &[(&format!("{sends}; {script}"), expected)]);
+    }
+}
+
+#[test]
+fn errors_of_a_register_are_observations_only_if_strict() {
+    let missing = "fail read null null 'key':0 'error':'key-does-not-exist'";
+    let mismatch = "fail cas [1,2] [1,2] 'key':0 'error':'precondition-failed'";
+    check(
+        "cas-register",
+        &[
+            (&format!("{missing}; ok write 3 3 'key':0; {mismatch}"), "valid"),
+            (&format!("ok write 1 1 'key':0; {missing}"), "strict: "),
+            (&format!("ok write 1 1 'key':0; {mismatch}"), "strict: "),
+        ],
+    );
+}
+
+#[test]
+fn isolation_anomalies_that_elle_misses_are_warnings() {
+    let txn = |ops: &str| format!("ok txn {ops} {ops}");
+    let stale = ["[['w',1,1]]", "[['w',1,2]]", "[['r',1,1]]"].map(txn).join(";");
+    let unwritten = ["[['w',1,1]]", "[['r',1,null]]"].map(txn).join(";");
+    check("rw-register", &[(&stale, "strict: G-single"), (&unwritten, "invalid")]);
+    let cycle = ["[['w',1,1],['r',2,1],['w',2,2]]", "[['w',2,1],['r',1,1],['w',1,2]]"].map(txn).join(";");
+    check("rw-register read-uncommitted", &[(&cycle, "strict: G0")]);
+    check("rw-register read-committed", &[(&cycle, "invalid")]);
+}
