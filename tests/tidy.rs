@@ -49,7 +49,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("system", &["lab"]),
     ("cluster", &["lab", "system"]),
     ("plan", &["lab", "cluster", "rng"]),
-    ("workload", &["system", "plan", "rng", "latch"]),
+    ("workload", &["system", "lab", "plan", "rng", "latch"]),
     ("artifacts", &["plan", "cluster", "lab"]),
     ("verdict", &["plan", "artifacts", "cluster", "lab", "exit"]),
     ("report", &["plan", "artifacts", "cluster", "lab", "verdict", "exit"]),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RunDir, Summary};
+use super::{Results, RunDir, Summary};
 
 /// How hard a run tested the system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,11 +84,13 @@ pub(crate) struct Covered<'a> {
     summary: &'a Summary,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) coverage: Option<Coverage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    maelstrom: Option<Results>,
 }
 
 impl RunDir {
     pub(crate) fn covered<'a>(&self, summary: &'a Summary) -> Covered<'a> {
-        Covered { summary, coverage: self.read_coverage() }
+        Covered { summary, coverage: self.read_coverage(), maelstrom: self.read_results() }
     }
 }
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Coverage, Event, Requirement, StoreError, Summary, read_events};
+use super::{Coverage, Event, Requirement, Results, StoreError, Summary, read_events};
+use crate::lab::router::NetworkCounts;
 use crate::plan::{Options, Plan, Script};
 
 pub(super) const PLAN: &str = "plan.json";
@@ -18,6 +19,8 @@ const HISTORY: &str = "history.jsonl";
 pub(super) const EVENTS: &str = "events.jsonl";
 const VERDICT: &str = "verdict.json";
 const COVERAGE: &str = "coverage.json";
+const NETWORK: &str = "network.json";
+const RESULTS: &str = "results.json";
 const REPORT: &str = "report.html";
 const NODES: &str = "nodes";
 const STOPPED: &str = "stopped";
@@ -213,6 +216,24 @@ impl RunDir {
 
     pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
         write_json(&self.path.join(COVERAGE), coverage)
+    }
+
+    /// Reads the router's counts. Only a Maelstrom test has them.
+    pub(crate) fn read_network_counts(&self) -> Option<NetworkCounts> {
+        read_json(&self.path.join(NETWORK)).ok()
+    }
+
+    pub(crate) fn write_network_counts(&self, counts: &NetworkCounts) -> Result<(), StoreError> {
+        write_json(&self.path.join(NETWORK), counts)
+    }
+
+    /// Reads the figures of a Maelstrom test.
+    pub(crate) fn read_results(&self) -> Option<Results> {
+        read_json(&self.path.join(RESULTS)).ok()
+    }
+
+    pub(crate) fn write_results(&self, results: &Results) -> Result<(), StoreError> {
+        write_json(&self.path.join(RESULTS), results)
     }
 
     /// Writes the report.

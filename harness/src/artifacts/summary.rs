@@ -163,6 +163,14 @@ pub struct AnomalyRecord {
 impl Summary {
     /// A system that is broken is broken a thousandfold; the first ones show how.
     pub const ANOMALIES_MAX: usize = 50;
+
+    /// Returns the verdict for display. Not every workload is checked for linearizability.
+    pub(crate) fn verdict_name(&self) -> String {
+        match self.verdict {
+            Word::NotLinearizable if !self.settings.workload.is_linearizable() => "invalid".to_owned(),
+            verdict => verdict.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for Word {

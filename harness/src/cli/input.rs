@@ -13,7 +13,7 @@ use clap::Args;
 use clap::builder::BoolishValueParser;
 use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{CheckError, Checked, Pipeline};
+use ordeal_history::check::{CheckError, Checked, Pipeline, Strictness};
 use ordeal_history::display::{Timeline, printable, shell_word};
 use ordeal_history::formats::{Format, Input, is_report};
 use ordeal_history::models::ModelKind;
@@ -22,7 +22,7 @@ use super::{Failure, StoreArgs, time};
 use crate::artifacts::{FaultSpan, RunDir, Store, spans};
 use crate::exit::Cause;
 use crate::run::progress::{Screen, say};
-use crate::verdict::{Shown, isolation};
+use crate::verdict::{Shown, isolation, maelstrom};
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
@@ -32,6 +32,9 @@ pub(super) struct HistoryArgs {
     /// The isolation levels that transactions must satisfy [default: strict-serializable]
     #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
     consistency_models: Vec<ConsistencyModel>,
+    /// Fail on the anomalies that Maelstrom does not look for, which are otherwise warnings
+    #[arg(long)]
+    strict: bool,
     /// The initial value of each key or object, as EDN or JSON [default: absent or empty]
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     initial: Option<String>,
@@ -67,6 +70,7 @@ impl HistoryArgs {
     /// Whether the flags ask another question than the one that a run has stored the answer to.
     pub(super) fn is_custom(&self) -> bool {
         self.model.is_some()
+            || self.strict
             || self.initial.is_some()
             || !self.key.is_empty()
             || !self.consistency_models.is_empty()
@@ -83,6 +87,18 @@ impl HistoryArgs {
         {
             levels = stored;
         }
+        let own = run
+            .as_ref()
+            .map(maelstrom::pipeline)
+            .transpose()
+            .map_err(Failure::of(Cause::BadInput))?
+            .flatten();
+        if let Some(own) = &own
+            && *model.get_or_insert_with(|| own.model.clone()) == own.model
+            && levels.is_empty()
+        {
+            levels.clone_from(&own.consistency_models);
+        }
         let model = match model {
             Some(model) if !levels.is_empty() && !model.is_transactional() => {
                 let error = anyhow!(
@@ -94,9 +110,12 @@ impl HistoryArgs {
             model => model,
         };
         let mut input = Input::new(&path, self.format);
-        (input.independent, input.initial) = (self.independent, self.initial.clone());
+        (input.independent, input.initial) =
+            (self.independent.or(own.as_ref().and_then(|own| own.input.independent)), self.initial.clone());
         let mut pipeline = Pipeline::new(input, model).map_err(Failure::of(Cause::BadInput))?;
         (pipeline.keys, pipeline.consistency_models) = (self.key.clone(), levels);
+        pipeline.strictness =
+            if self.strict { Strictness::Strict } else { own.map(|own| own.strictness).unwrap_or_default() };
         pipeline.budget = Budget { time: self.timeout, memory_bytes: self.memory.saturating_mul(1 << 20) };
         let spans = run
             .as_ref()

@@ -78,7 +78,7 @@ fn row(run: &RunDir) -> Row {
                 }
                 _ => String::new(),
             };
-            let verdict = format!("{}{because}", summary.verdict);
+            let verdict = format!("{}{because}", summary.verdict_name());
             (verdict, Some(summary.operations.completed), Some(summary.exit))
         }
         Err(_) => ("damaged".to_owned(), None, None),

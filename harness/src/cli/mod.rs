@@ -9,6 +9,7 @@ mod check;
 mod convert;
 mod input;
 mod list;
+mod maelstrom;
 mod nightly;
 mod output;
 mod place;
@@ -39,6 +40,8 @@ pub enum HarnessCommand {
     Run(Box<run::RunArgs>),
     /// Test unattended for a time budget, group the failures and write one report
     Nightly(Box<nightly::NightlyArgs>),
+    /// Test a node that was written for Maelstrom or Gossip Glomers
+    Maelstrom(Box<maelstrom::MaelstromArgs>),
     /// Play a stored run again and again: how often does it end in the same way?
     Replay(replay::ReplayArgs),
     /// Make the schedule of a failing run short: the few faults that matter
@@ -70,6 +73,7 @@ impl HarnessCommand {
         let done = match self {
             HarnessCommand::Run(args) => run::execute(&args),
             HarnessCommand::Nightly(args) => nightly::execute(&args),
+            HarnessCommand::Maelstrom(args) => maelstrom::execute(&args),
             HarnessCommand::Replay(args) => replay::execute(&args),
             HarnessCommand::Shrink(args) => shrink::execute(&args),
             HarnessCommand::Catalog(args) => catalog::execute(&args),

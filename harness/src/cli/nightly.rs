@@ -15,6 +15,7 @@ use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::store::{Store, is_in_last_night, read_records};
 use crate::nightly::{profiles, runner};
+use crate::plan::{WorkloadKind, maelstrom};
 use crate::run::progress::{explain, say};
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
@@ -94,12 +95,19 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// A name from `ordeal system list`, or a system file [default: the built-in store]
+    /// A name from `ordeal system list`, a system file, or maelstrom for the node in --node-bin [default: the
+    /// built-in store]
     #[arg(long, value_name = "NAME|FILE")]
     system: Option<String>,
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "system")]
     set: Vec<String>,
+    /// Workload of a Maelstrom node [default: lin-kv]
+    #[arg(long, value_name = "NAME", requires = "system", value_parser = super::maelstrom::workloads())]
+    workload: Option<WorkloadKind>,
+    /// Isolation levels that the transactions of a Maelstrom node must satisfy
+    #[arg(long, value_name = "MODELS", requires = "workload")]
+    consistency_models: Option<String>,
     /// Executable of the nodes [default: this one]
     #[arg(long, value_name = "PATH")]
     node_bin: Option<PathBuf>,
@@ -284,6 +292,10 @@ impl Target {
         let Some(name) = &self.system else {
             return Ok(("ordeal".to_owned(), profiles::for_store(&self.node_arg)));
         };
+        if name == maelstrom::SYSTEM {
+            let workload = self.workload.unwrap_or(WorkloadKind::LinKv);
+            return Ok((format!("{name} {workload}"), profiles::for_maelstrom()));
+        }
         let summary = super::system::load(name, &self.set)?.summary();
         Ok((summary.name.clone(), profiles::for_system(&summary)))
     }
@@ -293,6 +305,8 @@ impl Target {
         if let Some(path) = &self.node_bin {
             args.push(format!("--node-bin={}", resolve(path)?));
         }
+        args.extend(self.workload.map(|workload| format!("--workload={workload}")));
+        args.extend(self.consistency_models.iter().map(|models| format!("--consistency-models={models}")));
         args.extend(self.set.iter().map(|set| format!("--set={set}")));
         args.extend(self.node_arg.iter().map(|arg| format!("--node-arg={arg}")));
         Ok(args)

@@ -11,7 +11,7 @@ use crate::artifacts::{LATEST, Store, Summary};
 use crate::exit::{Cause, code_of};
 use crate::lab::NetChoice;
 use crate::run::progress::say;
-use crate::run::replay::{Again, Entry, enter, has};
+use crate::run::replay::{Again, Entry, enter_for, has};
 use crate::shrink::Rate;
 
 /// Flags of `ordeal replay`.
@@ -63,7 +63,9 @@ struct Outcome {
 pub(super) fn execute(args: &ReplayArgs) -> Done {
     // Before a lab is built for nothing.
     let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
-    let choice = match enter(args.net).map_err(Failure::of(Cause::SetUp))? {
+    // `Again::of` reports a damaged schedule.
+    let options = run.read_options().unwrap_or_default();
+    let choice = match enter_for(&options, args.net).map_err(Failure::of(Cause::SetUp))? {
         Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
         Entry::Here(choice) => choice,
     };

@@ -16,7 +16,7 @@ use super::place::{fill, is_stdout};
 use super::{Done, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
-use crate::report::{GENERATOR, Paper, analysis_page, html, html_of_file};
+use crate::report::{GENERATOR, Paper, analysis_page, html_around, html_of_file};
 use crate::verdict::{Concluded, Known, conclude, packets_around, recall};
 
 /// In so many bytes at its beginning a report says that it is one.
@@ -45,7 +45,7 @@ pub struct ReportArgs {
     /// Regenerate the report even if it exists
     #[arg(long)]
     again: bool,
-    /// Show the packets around this moment of the run, e.g. 12.55s, where they were recorded
+    /// Show the packets or messages around this moment of the run, e.g. 12.55s, where they were recorded
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "again")]
     around: Option<u64>,
     #[command(flatten)]
@@ -144,7 +144,7 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
             bail!("run {} is not over\nhint: wait for it, or look at `ordeal show`", run.name())
         }
     };
-    if let Some(around_ns) = around_ns {
+    if let Some(around_ns) = around_ns.filter(|_| !concluded.plan.settings.workload.is_maelstrom()) {
         let packets = packets_around(run, around_ns);
         concluded.packets = Some(packets.with_context(|| {
             format!(
@@ -153,7 +153,7 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
             )
         })?);
     }
-    Ok(run.write_report(&html(&concluded))?)
+    Ok(run.write_report(&html_around(&concluded, around_ns))?)
 }
 
 fn open(report: &Path) -> anyhow::Result<()> {

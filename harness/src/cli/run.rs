@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
 use ordeal_history::Budget;
 
@@ -13,8 +14,9 @@ use super::{Done, Failure, StoreArgs, time};
 use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::lab::NetChoice;
+use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written,
+    Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
     has_episodes, kinds, swarm,
 };
 use crate::report::text;
@@ -145,6 +147,10 @@ pub(super) fn execute(args: &RunArgs) -> Done {
 }
 
 impl RunArgs {
+    pub(super) fn in_store(self, store: &StoreArgs) -> RunArgs {
+        RunArgs { store: store.clone(), ..self }
+    }
+
     pub(super) fn order(&self) -> Result<(Order, Options), Failure> {
         let (asked, mut options, mut written) = self.merged()?;
         let external = load_system(&options)?;
@@ -156,10 +162,18 @@ impl RunArgs {
             None => self.faults.clone(),
         };
         let is_uniform = written.is_none() && !options.is_aimed();
-        let means = setup::capabilities(&settings, self.net, external.as_ref(), &wanted);
+        let means = match options.is_maelstrom() {
+            true => setup::maelstrom_capabilities(&settings, &wanted),
+            false => setup::capabilities(&settings, self.net, external.as_ref(), &wanted),
+        };
         let resolved = wanted.resolve_for(&means, is_uniform);
         let left_out;
         (settings.faults, left_out) = resolved.map_err(Failure::of(Cause::Usage))?;
+        let nodes = setup::nodes(&settings, &options).map_err(Failure::of(Cause::Usage))?;
+        if is_uniform && options.is_maelstrom() {
+            written =
+                Some(Parameters::of(&options).map_err(Failure::of(Cause::Usage))?.draw(&settings, &nodes));
+        }
         if written.is_none() && wanted == FaultSet::Swarm {
             let faults = swarm(&settings);
             settings.faults = kinds(&faults);
@@ -172,21 +186,8 @@ impl RunArgs {
         options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));
         episodes::validate(faults, &settings).map_err(Failure::of(Cause::Usage))?;
         are_measured(&self.require, &settings.faults)?;
-        if self.pcap && self.net == NetChoice::Proxy {
-            let error = anyhow::anyhow!(
-                "--pcap: the proxy lab sees no packets\nhint: leave out --pcap, or --net proxy"
-            );
-            return Err(Failure { cause: Cause::Usage, error });
-        }
-        if self.stop_at_violation && settings.workload != WorkloadKind::Register {
-            let error = anyhow::anyhow!(
-                "--stop-at-violation: workload {} cannot be judged while it goes\nhint: --workload register can",
-                settings.workload
-            );
-            return Err(Failure { cause: Cause::Usage, error });
-        }
-        check_written(written.as_deref().unwrap_or_default(), &settings)
-            .map_err(Failure::of(Cause::Usage))?;
+        self.check_flags(settings.workload).map_err(Failure::of(Cause::Usage))?;
+        check_written_for(faults, &settings, &nodes).map_err(Failure::of(Cause::Usage))?;
         let order = Order {
             settings,
             written,
@@ -204,6 +205,22 @@ impl RunArgs {
         Ok((order, options))
     }
 
+    fn check_flags(&self, workload: WorkloadKind) -> anyhow::Result<()> {
+        ensure!(
+            !self.pcap || !workload.is_maelstrom(),
+            "--pcap: Maelstrom nodes send no packets\nhint: leave it out; messages.log has every message"
+        );
+        ensure!(
+            !self.pcap || self.net != NetChoice::Proxy,
+            "--pcap: the proxy lab sees no packets\nhint: leave out --pcap, or --net proxy"
+        );
+        ensure!(
+            !self.stop_at_violation || workload == WorkloadKind::Register,
+            "--stop-at-violation: workload {workload} cannot be checked online\nhint: --workload register can"
+        );
+        Ok(())
+    }
+
     /// Merges the flags, the schedule file and the strategy's defaults, in that order of precedence.
     fn merged(&self) -> Result<(Asked, Options, Option<Vec<PlannedFault>>), Failure> {
         let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
@@ -211,7 +228,7 @@ impl RunArgs {
         let mut asked = self.asked.clone().or(set.unwrap_or_default());
         let mut options = self.options.clone().or(stored.unwrap_or_default());
         if !options.consistency_models.is_empty()
-            && *asked.workload.get_or_insert(WorkloadKind::ListAppend) != WorkloadKind::ListAppend
+            && !asked.workload.get_or_insert(WorkloadKind::ListAppend).has_isolation_levels()
         {
             let error = anyhow::anyhow!(
                 "--consistency-models applies only to the list-append workload\nhint: use --workload list-append"
@@ -221,8 +238,11 @@ impl RunArgs {
         if self.stop_at_violation {
             asked.workload.get_or_insert(WorkloadKind::Register);
         }
-        (asked, options) = setup::apply_file(load_system(&options)?.as_ref(), asked, options)
-            .map_err(Failure::of(Cause::Usage))?;
+        (asked, options) = match options.is_maelstrom() {
+            true => setup::apply_maelstrom(asked, options),
+            false => setup::apply_file(load_system(&options)?.as_ref(), asked, options),
+        }
+        .map_err(Failure::of(Cause::Usage))?;
         let seed = *asked.seed.get_or_insert_with(fresh_seed);
         let is_uniform = match &written {
             Some(faults) => !has_episodes(faults),
@@ -289,7 +309,12 @@ fn say_when_longer(faults: &[PlannedFault], asked: &Asked) {
 }
 
 fn load_system(options: &Options) -> Result<Option<ExternalSystem>, Failure> {
-    options.system.as_ref().map(|name| super::system::load(name, &options.set)).transpose()
+    options
+        .system
+        .as_ref()
+        .filter(|_| !options.is_maelstrom())
+        .map(|name| super::system::load(name, &options.set))
+        .transpose()
 }
 
 fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {

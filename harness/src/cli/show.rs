@@ -7,7 +7,7 @@ use clap::Args;
 use ordeal_history::check::Checked;
 use ordeal_history::display::{self, Status, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
-use ordeal_history::{ClientId, OpId, Operation, Verdict, read_file};
+use ordeal_history::{ClientId, OpId, Operation, Verdict};
 use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, is_history, warn};
@@ -18,7 +18,7 @@ use crate::exit::Cause;
 use crate::plan::Plan;
 use crate::report::{asked, came, text};
 use crate::run::progress::say;
-use crate::verdict::{anomalies, failing, figures, full_stop, window};
+use crate::verdict::{anomalies, failing, figures, full_stop, recorded, window};
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;
@@ -110,10 +110,7 @@ fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
 /// What there is of a run that has no verdict.
 fn show_prefix(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], state: &str) -> Done {
     let (history, warnings) = match run.history().exists() {
-        true => {
-            let loaded = read_file(&run.history()).map_err(Failure::of(Cause::BadInput))?;
-            (loaded.history, loaded.warnings)
-        }
+        true => recorded(run).map_err(Failure::of(Cause::BadInput))?,
         false => Default::default(),
     };
     let operations = figures(&history, window(events, &history)).operations;

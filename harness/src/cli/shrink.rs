@@ -14,7 +14,7 @@ use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{Script, kinds};
 use crate::run::progress::{explain, say};
-use crate::run::replay::{Again, Entry, enter, has, shown_ms};
+use crate::run::replay::{Again, Entry, enter_for, has, shown_ms};
 use crate::shrink::{Oracle, Seen, shrink};
 
 /// Flags of `ordeal shrink`.
@@ -62,7 +62,9 @@ struct Player {
 
 pub(super) fn execute(args: &ShrinkArgs) -> Done {
     let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
-    let choice = match enter(args.net).map_err(Failure::of(Cause::SetUp))? {
+    // `Again::of` reports a damaged schedule.
+    let options = run.read_options().unwrap_or_default();
+    let choice = match enter_for(&options, args.net).map_err(Failure::of(Cause::SetUp))? {
         Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
         Entry::Here(choice) => choice,
     };

@@ -51,14 +51,13 @@ impl NodeLog {
         self.write(format!("--- {line} ---\n").as_bytes())
     }
 
-    /// Appends a line of output, including its line ending.
-    pub(super) fn add(&mut self, line: &[u8]) -> io::Result<()> {
-        let text = String::from_utf8_lossy(line);
-        self.last.push_back(printable(text.trim_end()));
-        if self.last.len() > LAST_LINES {
-            self.last.pop_front();
-        }
-        self.write(line)
+    /// Appends lines of output, including their line endings.
+    pub(super) fn add(&mut self, lines: &[u8]) -> io::Result<()> {
+        let text = String::from_utf8_lossy(lines);
+        let last = Vec::from_iter(text.lines().rev().take(LAST_LINES));
+        self.last.extend(last.into_iter().rev().map(|line| printable(line.trim_end())));
+        self.last.drain(..self.last.len().saturating_sub(LAST_LINES));
+        self.write(lines)
     }
 
     /// Returns the last lines since the node started.

@@ -1,7 +1,7 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
-//! [`running`] starts, queries and stops the cluster; `external` does the start-up for system files. `faults`
-//! performs each [`Action`]. `process` supervises one node, using `spawner`, `tree`, `log` and the `/proc`
+//! [`running`] starts, queries and stops the cluster; `external` does the start-up for system files, and
+//! `routed` for Maelstrom nodes. `faults` performs each [`Action`]. `process` supervises one node, using `spawner`, `tree`, `log` and the `/proc`
 //! readers in `proof`. `freeze` stops all nodes for inspection.
 
 mod external;
@@ -10,6 +10,7 @@ mod freeze;
 mod log;
 mod process;
 mod proof;
+mod routed;
 pub mod running;
 mod spawner;
 mod tree;

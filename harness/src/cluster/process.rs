@@ -21,6 +21,7 @@ use super::NodeState;
 use super::log::NodeLog;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
+use crate::lab::router::{Router, Supervisor};
 use crate::node_id::NodeId;
 use crate::system::{System, printable, quote_tail};
 
@@ -131,10 +132,7 @@ impl Process {
         may_refuse: bool,
         on_end: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
-        let mut life = self.life();
-        if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
-            bail!("it runs already, as pid {pid}");
-        }
+        let mut life = self.stopped_life()?;
         let ((lines, stdout), (open, drained), (exited, exits)) =
             (mpsc::channel(), mpsc::channel(), mpsc::channel());
         let mut children: Vec<Child> = Vec::new();
@@ -164,9 +162,7 @@ impl Process {
         }
         let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
         let pid = roots[0];
-        life.state = NodeState::Up { pid };
-        life.generation += 1;
-        life.current = Incarnation { roots, may_refuse, ..Incarnation::default() };
+        life.begin(roots, may_refuse);
         let this = Arc::clone(self);
         self.thread("reap", move || {
             let first = this.await_exit(&exits);
@@ -176,6 +172,19 @@ impl Process {
             this.reap(children, first);
         })?;
         Ok((pid, stdout))
+    }
+
+    /// Starts the node and hands it to a router, which reads its output and notices its exit.
+    pub(super) fn start_routed(
+        self: &Arc<Self>,
+        spawn: impl FnOnce() -> anyhow::Result<Child>,
+        router: &Router,
+    ) -> anyhow::Result<()> {
+        let (mut life, child) = (self.stopped_life()?, spawn()?);
+        let _ = self.log().begin(&format!("{} starts as pid {}", self.node, child.id()));
+        life.begin(vec![child.id().cast_signed()], false);
+        router.attach(self.node, child, Box::new(Arc::clone(self)));
+        Ok(())
     }
 
     /// Waits for the node's ready line and returns its address. A node that hangs is killed and has crashed.
@@ -446,6 +455,14 @@ impl Process {
         Ok(())
     }
 
+    fn stopped_life(&self) -> anyhow::Result<MutexGuard<'_, Life>> {
+        let life = self.life();
+        if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
+            bail!("it runs already, as pid {pid}");
+        }
+        Ok(life)
+    }
+
     fn life(&self) -> MutexGuard<'_, Life> {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -455,7 +472,24 @@ impl Process {
     }
 }
 
+impl Supervisor for Arc<Process> {
+    fn stderr(&self, lines: &[u8]) {
+        // A log that cannot be written must not block the node.
+        let _ = self.log().add(lines);
+    }
+
+    fn exited(&self, child: Child) {
+        self.reap(vec![child], 0);
+    }
+}
+
 impl Life {
+    fn begin(&mut self, roots: Vec<i32>, may_refuse: bool) {
+        self.state = NodeState::Up { pid: roots[0] };
+        self.generation += 1;
+        self.current = Incarnation { roots, may_refuse, ..Incarnation::default() };
+    }
+
     fn is_excused(&self) -> bool {
         let Incarnation { may_refuse, excuses, excused_until, .. } = &self.current;
         self.corrupted

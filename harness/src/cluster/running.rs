@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub struct Cluster {
     pub(super) lab: Arc<dyn Lab>,
     pub(super) system: Arc<dyn System>,
     pub(super) clock: Clock,
-    spawner: Spawner,
+    pub(super) spawner: Spawner,
     pub(super) seats: BTreeMap<NodeId, Seat>,
     /// Serializes network changes and their verification.
     pub(super) network: Mutex<()>,
@@ -121,6 +122,10 @@ impl Cluster {
             cluster.boot_external(system, give_up)?;
             return Ok(cluster);
         }
+        if let Some(system) = cluster.system.maelstrom() {
+            cluster.start_routed(system, cluster.nodes(), give_up)?;
+            return Ok(cluster);
+        }
         let started: Vec<_> = std::thread::scope(|scope| {
             let start = |&node: &NodeId| {
                 scope.spawn({
@@ -173,7 +178,13 @@ impl Cluster {
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
         let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));
         let spawns = commands.iter().enumerate().map(|(index, command)| {
-            self.spawner.start(command, namespace.as_deref(), non_root, pages.get(index).cloned())
+            self.spawner.start(
+                command,
+                Stdio::null(),
+                namespace.as_deref(),
+                non_root,
+                pages.get(index).cloned(),
+            )
         });
         seat.births.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
         let started = seat.process.start(spawns, may_refuse, move || lab.ended(node))?;
@@ -324,6 +335,10 @@ impl Cluster {
     /// Like [`shutdown`](Self::shutdown), but states, logs and crashes remain readable. No node can start
     /// afterwards.
     pub fn stop(&self) {
+        if self.system.maelstrom().is_some() {
+            self.stop_routed();
+            return self.spawner.end();
+        }
         let patience = if self.system.external().is_some() { EXTERNAL_TERM_TIME_MAX } else { TERM_TIME_MAX };
         std::thread::scope(|scope| {
             for seat in self.seats.values() {

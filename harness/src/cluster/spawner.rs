@@ -46,6 +46,7 @@ impl Spawner {
     pub(super) fn start(
         &self,
         command: &Command,
+        stdin: Stdio,
         namespace: Option<&Path>,
         non_root: bool,
         clocks: Option<Arc<Page>>,
@@ -58,7 +59,7 @@ impl Spawner {
             let launch = Launch { namespace, non_root, clocks: clocks.as_deref().map(Page::path) };
             let mut command = launch.wrap(command);
             // In its own group, a node does not receive the terminal's Ctrl-C.
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+            command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
             orders.send(Order { command, clocks, answer }).context("the spawner thread has ended")?;
         }
         child.recv().context("the spawner thread has ended")?.with_context(|| format!("start {name}"))

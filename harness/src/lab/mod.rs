@@ -1,13 +1,15 @@
 //! The mechanisms of fault injection.
 //!
 //! [`net`] has the two network backends behind the [`Lab`] trait. [`disk`], [`clocks`], [`limits`] and
-//! [`corruption`] provide the other faults, and [`sandbox`] the namespaces that make root unnecessary.
+//! [`corruption`] provide the other faults, and [`sandbox`] the namespaces that make root unnecessary. `router`
+//! is the network of Maelstrom nodes.
 
 pub mod clocks;
 pub mod corruption;
 pub mod disk;
 pub mod limits;
 pub mod net;
+pub(crate) mod router;
 pub mod sandbox;
 
 // Paths of the first release.

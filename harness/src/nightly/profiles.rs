@@ -30,7 +30,9 @@ pub(crate) fn for_store(node_args: &[String]) -> Config {
     if node_args.iter().all(|arg| flag_name(arg) != "--reads") {
         profiles.push(optional("lease-reads", 1.0, "--node-arg=--reads=lease"));
     }
-    let others = WorkloadKind::value_variants().iter().filter(|kind| **kind != WorkloadKind::Mixed);
+    let others = WorkloadKind::value_variants()
+        .iter()
+        .filter(|kind| **kind != WorkloadKind::Mixed && !kind.is_maelstrom());
     profiles.extend(others.map(|kind| workload(&kind.to_string(), 0.5)));
     profiles.push(Profile { scenarios: vec!["all".to_owned()], ..optional("scenarios", 2.0, "") });
     let canary = words("--read-level=stale --faults=partition --nodes=3 --stop-at-violation");
@@ -53,6 +55,18 @@ pub(crate) fn for_system(system: &SystemSummary) -> Config {
     }
     profiles.push(optional("swarm", 1.0, "--faults=swarm"));
     Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }
+}
+
+/// The defaults for a Maelstrom node, which use no fault that Maelstrom does not have.
+pub(crate) fn for_maelstrom() -> Config {
+    let profiles = [
+        ("default", 4.0, "--nodes=3 --clients=6 --rate=100 --set=nemesis-interval=3"),
+        ("five-nodes", 2.0, "--nodes=5 --clients=10 --rate=100 --set=nemesis-interval=3"),
+        ("latency", 2.0, "--nodes=3 --clients=12 --rate=100 --set=latency=20 --set=latency-dist=exponential"),
+        ("no-faults", 1.0, "--nodes=3 --clients=12 --rate=300 --faults=none"),
+    ];
+    let profiles = profiles.map(|(name, weight, args)| required(name, weight, words(args))).into();
+    Config { canary: Some(Vec::new()), profiles, ..Config::default() }
 }
 
 /// Rolling upgrades from an older binary, without and with shard migration.

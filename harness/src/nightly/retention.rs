@@ -80,7 +80,7 @@ pub(super) fn prune(store: &Store, records: &[Record], max_bytes: u64) -> u64 {
 /// Whether a file of a run is needed neither to read its report nor to replay it.
 pub(super) fn is_bulky(path: &Path) -> bool {
     let name = path.to_string_lossy();
-    ["nodes", "stopped", "history.", "packets."].iter().any(|prefix| name.starts_with(prefix))
+    ["nodes", "stopped", "history.", "packets.", "messages."].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The disk space of a file or a tree.

@@ -5,6 +5,7 @@
 mod faults;
 mod generate;
 mod lexer;
+pub(crate) mod maelstrom;
 mod options;
 mod overrides;
 mod script;
@@ -32,6 +33,7 @@ pub use generate::draw;
 pub use lexer::{Unread, Words};
 pub use options::{Options, Strategy};
 pub use overrides::{Asked, span};
+pub(crate) use script::check_written_for;
 pub use script::{Script, ScriptError, check_written, kinds};
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultSet, KEYS_MAX, LeftOut, Means, NODES_MAX, RATE_MAX, ReadLevel,

@@ -43,19 +43,27 @@ pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
 /// # Errors
 /// [`SettingsError`] that names the first that it has not.
 pub fn check_written(faults: &[PlannedFault], settings: &Settings) -> Result<(), SettingsError> {
-    let cluster = settings.node_ids();
+    check_written_for(faults, settings, &settings.node_ids())
+}
+
+/// Like [`check_written`], for a cluster whose nodes need not count from `n1`.
+pub(crate) fn check_written_for(
+    faults: &[PlannedFault],
+    settings: &Settings,
+    cluster: &[NodeId],
+) -> Result<(), SettingsError> {
     for planned in faults {
         let (named, known) = match &planned.fault {
             Fault::Members { change: MembersChange::Joins(node) } => {
                 (vec![*node], Vec::from_iter(settings.spare()))
             }
-            Fault::Transfer { order } => (order.clone(), cluster.clone()),
+            Fault::Transfer { order } => (order.clone(), cluster.to_vec()),
             fault => {
                 let named = fault.victims().map(|victims| victims.named().to_vec());
-                (named.unwrap_or_default(), cluster.clone())
+                (named.unwrap_or_default(), cluster.to_vec())
             }
         };
-        check_anchor(planned, settings)?;
+        check_anchor(planned, settings, cluster)?;
         if let Some(stranger) = named.iter().find(|node| !known.contains(node)) {
             let known: Vec<String> = known.iter().map(NodeId::to_string).collect();
             let hint = format!("of {} nodes it can be {}", settings.nodes, known.join(", "));
@@ -66,7 +74,11 @@ pub fn check_written(faults: &[PlannedFault], settings: &Settings) -> Result<(),
 }
 
 /// What waits for somebody who is not there never comes.
-fn check_anchor(planned: &PlannedFault, settings: &Settings) -> Result<(), SettingsError> {
+fn check_anchor(
+    planned: &PlannedFault,
+    settings: &Settings,
+    cluster: &[NodeId],
+) -> Result<(), SettingsError> {
     let nodes = match &planned.anchor {
         None | Some(Anchor::Answered(_)) => return Ok(()),
         Some(Anchor::Leads { node, group }) => {
@@ -79,12 +91,12 @@ fn check_anchor(planned: &PlannedFault, settings: &Settings) -> Result<(), Setti
         Some(Anchor::Passed { link, .. }) => vec![link.from, link.to],
         Some(Anchor::BeforeSync { node, .. }) => vec![*node],
     };
-    let known: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
+    let known: Vec<NodeId> = cluster.iter().copied().chain(settings.spare()).collect();
     match nodes.iter().find(|node| !known.contains(node)) {
         None => Ok(()),
         Some(stranger) => wrong(
             format!("`{planned}` cannot wait for {stranger}"),
-            format!("its nodes are n1 to n{}", settings.nodes),
+            format!("its nodes are {} to {}", cluster[0], cluster[cluster.len() - 1]),
         ),
     }
 }

@@ -8,8 +8,8 @@ use clap::ValueEnum;
 use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
-use super::FaultKind;
 use super::faults::Needs;
+use super::{FaultKind, maelstrom};
 use crate::lab::disk::Disks;
 
 /// A laboratory on one machine: more processes than this measure the scheduler, not the cluster.
@@ -77,6 +77,56 @@ pub enum WorkloadKind {
     Mixed,
     /// Transactions that read and append to lists, checked against --consistency-models.
     ListAppend,
+    /// Maelstrom: requests that return their payload.
+    Echo,
+    /// Maelstrom: ids that must be unique.
+    #[serde(rename = "unique-ids")]
+    UniqueIds,
+    /// Maelstrom: messages that must reach every node.
+    Broadcast,
+    /// Maelstrom: an eventually consistent grow-only set.
+    #[serde(rename = "g-set")]
+    GSet,
+    /// Maelstrom: an eventually consistent counter that only grows.
+    #[serde(rename = "g-counter")]
+    GCounter,
+    /// Maelstrom: an eventually consistent counter.
+    #[serde(rename = "pn-counter")]
+    PnCounter,
+    /// Maelstrom: a linearizable key-value store.
+    #[serde(rename = "lin-kv")]
+    LinKv,
+    /// Maelstrom: append-only logs with offsets.
+    Kafka,
+    /// Maelstrom: transactions on lists.
+    #[serde(rename = "txn-list-append")]
+    TxnListAppend,
+    /// Maelstrom: transactions on registers.
+    #[serde(rename = "txn-rw-register")]
+    TxnRwRegister,
+}
+
+impl WorkloadKind {
+    /// Whether it is one of Maelstrom's workloads, which only Maelstrom nodes take.
+    pub(crate) fn is_maelstrom(self) -> bool {
+        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
+        !matches!(self, Register | Append | Cas | Bank | Mixed | ListAppend)
+    }
+
+    /// Whether it is checked against `--consistency-models`.
+    pub(crate) fn has_isolation_levels(self) -> bool {
+        matches!(self, Self::ListAppend | Self::TxnListAppend | Self::TxnRwRegister)
+    }
+
+    /// Whether it is checked for linearizability.
+    pub(crate) fn is_linearizable(self) -> bool {
+        self == Self::LinKv || !(self.is_maelstrom() || self.has_isolation_levels())
+    }
+
+    /// Whether it is one of Maelstrom's workloads that wait for the nodes to converge and then read them all.
+    pub(crate) fn has_final_reads(self) -> bool {
+        matches!(self, Self::Broadcast | Self::GSet | Self::GCounter | Self::PnCounter | Self::Kafka)
+    }
 }
 
 /// How fresh reads must be.
@@ -152,6 +202,11 @@ pub struct SettingsError {
 }
 
 impl FaultSet {
+    /// Whether a kind was asked for by name.
+    pub(crate) fn names(&self, kind: FaultKind) -> bool {
+        matches!(self, FaultSet::Named(kinds) | FaultSet::AllAnd(kinds) if kinds.contains(&kind))
+    }
+
     /// The kinds, and those of `all` that are left out with the reason.
     ///
     /// # Errors
@@ -203,8 +258,12 @@ impl Settings {
     /// # Errors
     /// [`SettingsError`] that names the first that does not, and its limits.
     pub fn check(&self) -> Result<(), SettingsError> {
-        within("--nodes", u64::from(self.nodes), 1, u64::from(NODES_MAX))?;
-        within("--clients", u64::from(self.clients), 1, u64::from(CLIENTS_MAX))?;
+        let (nodes_max, clients_max, keys_min) = match self.workload.is_maelstrom() {
+            true => (maelstrom::NODES_MAX, maelstrom::CLIENTS_MAX, 1),
+            false => (NODES_MAX, CLIENTS_MAX, self.clients.div_ceil(CLIENTS_PER_KEY_MAX)),
+        };
+        within("--nodes", u64::from(self.nodes), 1, u64::from(nodes_max))?;
+        within("--clients", u64::from(self.clients), 1, u64::from(clients_max))?;
         within("--rate", u64::from(self.rate), 1, u64::from(RATE_MAX))?;
         within("--groups", u64::from(self.groups), 1, u64::from(GROUPS_MAX))?;
         if let Some(replicas) = self.replicas {
@@ -230,7 +289,6 @@ impl Settings {
                 "leave --read-level out, or use --workload register",
             );
         }
-        let keys_min = self.clients.div_ceil(CLIENTS_PER_KEY_MAX);
         within("--keys", u64::from(self.keys), u64::from(keys_min), u64::from(KEYS_MAX))
     }
 

@@ -12,6 +12,7 @@ use super::entry::{Entry, class};
 use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
+use crate::artifacts::AnomalyRecord;
 use crate::verdict::{Failing, full_stop};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.
@@ -50,6 +51,10 @@ impl Counterexample {
             anomaly.transactions.iter().map(|txn| txn.id).collect(),
             &reasons,
         )
+    }
+
+    pub fn of_record(record: &AnomalyRecord) -> Self {
+        Self::new(&record.kind, &record.sentence, record.operations.clone(), &[])
     }
 
     pub fn of_analysis(analysis: &Analysis) -> Option<Self> {

@@ -2,7 +2,7 @@
 //!
 //! `page` assembles the HTML from sections: `counterexample` and `cycle` explain a failure, `timeline` embeds the
 //! operations for an interactive drawing, `plots` shows latency and throughput, and `run`, `availability`,
-//! `packets` and `stopped` describe a run. Sections see operations as an `entry` and faults as `bands`, so they
+//! `packets`, `messages` and `stopped` describe a run. Sections see operations as an `entry` and faults as `bands`, so they
 //! serve every model. All external text passes through `escape`, and every section is bounded in size.
 
 mod availability;
@@ -12,16 +12,19 @@ mod cycle;
 mod entry;
 pub(crate) mod escape;
 mod markup;
+mod messages;
 mod packets;
 mod page;
 mod plots;
 mod run;
+mod sequence;
 mod stopped;
 mod svg;
 pub mod text;
 mod timeline;
 
 pub use entry::{asked, came};
+pub(crate) use page::html_around;
 pub use page::{GENERATOR, Paper, analysis_page, html, html_of_file};
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ use super::counterexample::Counterexample;
 use super::entry::Entry;
 use super::markup::{self, cell};
 use super::timeline::{self, Scene};
-use super::{availability, cycle, packets, plots, run, stopped};
+use super::{availability, cycle, messages, packets, plots, run, stopped};
 use crate::artifacts::{AnomalyRecord, Word, spans};
-use crate::plan::seconds;
+use crate::plan::{Settings, seconds};
 use crate::verdict::{self, Concluded, failing, full_stop, promise_words, word};
 
 /// The tag that identifies a file as one of our reports.
@@ -38,27 +38,57 @@ pub struct Paper<'a> {
 /// Returns the report of a run. Coverage and consistency models are read from the run's directory.
 #[must_use]
 pub fn html(of: &Concluded) -> String {
+    html_around(of, None)
+}
+
+/// Like [`html`]. The report of a Maelstrom test shows the messages around `around_ns`, if that is given.
+pub(crate) fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let Concluded { summary, history, report, events, .. } = of;
     let (dir, spans) = (summary.run_dir(), spans(events));
     let coverage = dir.read_coverage();
-    let isolation = verdict::isolation::check(&dir, history, &Budget::default()).ok().flatten();
-    let heading = Heading::new(summary.verdict, summary.exit == 0, isolation.is_some());
+    let Settings { workload, nodes, clients, .. } = summary.settings;
+    let isolation = match workload.is_maelstrom() {
+        true => summary.anomalies.first().and_then(|_| verdict::maelstrom::isolation(&dir)),
+        false => verdict::isolation::check(&dir, history, &Budget::default()).ok().flatten(),
+    };
+    let mut heading = Heading::new(summary.verdict, summary.exit == 0, isolation.is_some());
+    if isolation.is_none() {
+        heading.verdict = summary.verdict_name();
+    }
     let mut page = heading.begin(&summary.run, &summary.sentence);
     run::settings(&mut page, summary);
     let episodes = coverage.iter().flat_map(Band::of_episodes);
+    if workload.is_maelstrom() {
+        messages::logs(&mut page, &dir, nodes);
+    }
+    // For these workloads, `history` has only times and outcomes.
+    let has_rows = workload.is_maelstrom() && !workload.is_linearizable();
+    let rows = has_rows.then(|| verdict::maelstrom::rows(&dir).unwrap_or_default());
+    let operations = match &rows {
+        Some(rows) => Scene {
+            entries: rows.iter().map(|row| row as &dyn Entry).collect(),
+            counterexamples: summary.anomalies.iter().map(Counterexample::of_record).collect(),
+            ..Scene::default()
+        },
+        None => key_value_scene(history, report, &summary.anomalies),
+    };
     let scene = Scene {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
-        workers: Some(summary.settings.clients),
-        ..key_value_scene(history, report, &summary.anomalies)
+        workers: Some(if workload.is_maelstrom() { clients.max(nodes) } else { clients }),
+        ..operations
     };
-    drawings(&mut page, scene, isolation.as_ref());
+    let mut diagram = String::new();
+    if workload.is_maelstrom() {
+        messages::diagram(&mut diagram, summary, history, around_ns);
+    }
+    drawings(&mut page, scene, isolation.as_ref(), &diagram);
     run::warnings(&mut page, summary);
     run::metrics(&mut page, summary);
     if let Some(coverage) = &coverage {
         run::coverage(&mut page, coverage);
     }
-    if isolation.is_none() {
+    if isolation.is_none() && !has_rows {
         guarantees(&mut page, history, report, &summary.anomalies, summary.anomalies_count);
     }
     stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
@@ -82,7 +112,7 @@ pub fn html_of_file(of: &Paper<'_>) -> String {
     let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
     file_summary(&mut page, name, report.counts, report.elapsed_ms);
     let scene = Scene { bands: Band::of_notes(of.notes), ..key_value_scene(history, report, &anomalies) };
-    drawings(&mut page, scene, None);
+    drawings(&mut page, scene, None, "");
     markup::list(&mut page, "Warnings", of.warnings);
     guarantees(&mut page, history, report, &anomalies, report.anomalies.len());
     page + END
@@ -92,7 +122,11 @@ pub fn html_of_file(of: &Paper<'_>) -> String {
 #[must_use]
 pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> String {
     let isolation = analysis.isolation.as_ref();
-    let heading = Heading::new(word(analysis.verdict, analysis.counts.known()), true, isolation.is_some());
+    let mut heading =
+        Heading::new(word(analysis.verdict, analysis.counts.known()), true, isolation.is_some());
+    if !analysis.violations.is_empty() {
+        heading.verdict = analysis.verdict.to_string();
+    }
     let mut page = heading.begin(name, &full_stop(&analysis.sentence));
     file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
     let scene = Scene {
@@ -101,7 +135,7 @@ pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> St
         bands: Band::of_notes(&timeline.faults),
         ..Scene::default()
     };
-    drawings(&mut page, scene, isolation);
+    drawings(&mut page, scene, isolation, "");
     markup::list(&mut page, "Warnings", &analysis.warnings);
     page + END
 }
@@ -164,8 +198,9 @@ fn key_value_scene<'a>(history: &'a History, report: &Report, anomalies: &[Anoma
     }
 }
 
-/// Writes the counterexample, the timeline and the plots. Without a counterexample the plots come first.
-fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>) {
+/// Writes the counterexample, the timeline, a diagram of `messages` and the plots. Without a counterexample the
+/// timeline comes last.
+fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>, messages: &str) {
     if let Some(anomalies @ [first, others @ ..]) = isolation.map(|result| result.anomalies.as_slice()) {
         scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
         cycle::section(page, first);
@@ -180,6 +215,7 @@ fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&Isolatio
             &format!("Found, but not prohibited at this level: {}.", result.allowed.join(", ")),
         );
     }
+    page.push_str(messages);
     plots::section(page, &scene.entries, &scene.bands);
     if scene.counterexamples.is_empty() {
         scene.section(page);

@@ -12,6 +12,7 @@ const FAULTS_MAX: usize = 300;
 pub(super) fn settings(page: &mut String, summary: &Summary) {
     let settings = &summary.settings;
     let network = match summary.lab {
+        _ if settings.workload.is_maelstrom() => "message router",
         Some(LabKind::Kernel) => "kernel network",
         Some(LabKind::Proxy) => "proxy network",
         None => "unknown network",
@@ -20,10 +21,10 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
         Some(name) => (format!("scenario {name}"), format!("run --scenario {name} --seed {}", settings.seed)),
         None => {
             let (clients, time) = (settings.clients, seconds(settings.time_ms));
-            let load = format!(
-                "{clients} clients, {time}, workload {}, {} reads",
-                settings.workload, settings.read_level
-            );
+            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload);
+            if !settings.workload.is_maelstrom() {
+                load += &format!(", {} reads", settings.read_level);
+            }
             (load, format!("replay {}", summary.run))
         }
     };
@@ -61,6 +62,10 @@ pub(super) fn metrics(page: &mut String, summary: &Summary) {
         ("to check", seconds(summary.check_ms)),
     ];
     markup::figures(page, figures);
+    if let Some(results) = summary.run_dir().read_results() {
+        let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
+        markup::table(page, ["Maelstrom's figure", "value"], rows);
+    }
     let limits =
         summary.measures.iter().map(|limit| format!("{} {limit}", if limit.holds() { "✓" } else { "✗" }));
     let frames = summary.wire.iter().map(|wire| format!("frames on the wire: {}", wire.frames));

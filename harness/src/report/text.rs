@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use crate::artifacts::{
-    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary, Word,
+    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary,
 };
 use crate::exit::Cause;
-use crate::plan::{WorkloadKind, seconds};
+use crate::plan::seconds;
 use crate::verdict::full_stop;
 
 /// The size of the default summary.
@@ -43,14 +43,9 @@ pub fn brief(summary: &Summary) -> String {
         ),
         row("faults", &kinds_text),
     ];
-    lines.extend(
-        summary
-            .run_dir()
-            .read_coverage()
-            .iter()
-            .flat_map(Coverage::rows)
-            .map(|(label, value)| row(label, &value)),
-    );
+    let results = summary.run_dir().read_results().map(|results| results.rows());
+    let figures = results.or_else(|| Some(summary.run_dir().read_coverage()?.rows()));
+    lines.extend(figures.iter().flatten().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
     let verdict = wrap(&verdict_line(summary), 4);
@@ -142,6 +137,9 @@ fn numbers(summary: &Summary) -> String {
     for (label, value) in summary.run_dir().read_coverage().iter().flat_map(Coverage::rows) {
         row(label, value);
     }
+    for (label, value) in summary.run_dir().read_results().iter().flat_map(|results| results.rows()) {
+        row(label, value);
+    }
     if let Some(wire) = &summary.wire {
         row("frames", wire.frames.to_string());
     }
@@ -180,10 +178,7 @@ pub fn availability(availability: &Availability) -> Vec<String> {
 /// The verdict's word and its sentence, the word once.
 #[must_use]
 pub fn verdict_line(summary: &Summary) -> String {
-    // An isolation level other than the default is not linearizability.
-    let is_isolation =
-        summary.verdict == Word::NotLinearizable && summary.settings.workload == WorkloadKind::ListAppend;
-    let word = if is_isolation { "invalid".to_owned() } else { summary.verdict.to_string() };
+    let word = summary.verdict_name();
     let sentence = &summary.sentence;
     if sentence.to_lowercase().starts_with(&format!("{word}:")) {
         let rest = sentence[word.len() + 1..].trim_start();

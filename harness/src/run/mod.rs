@@ -1,11 +1,13 @@
 //! A run, from its settings to its verdict.
 //!
-//! `session` is the lifecycle that plans and scenarios share, and [`perform`] drives it from a plan. Beside the
+//! `session` is the lifecycle that plans and scenarios share, and [`perform`] drives it from a plan, as `maelstrom`
+//! does for Maelstrom nodes. Beside the
 //! workload, [`nemesis`] injects faults and `monitor` checks what the nodes report. `setup` resolves the system
 //! under test, `record` stores the schedule, and [`replay`] runs a stored schedule again.
 
 mod capabilities;
 pub mod interrupt;
+mod maelstrom;
 mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
@@ -125,7 +127,7 @@ pub fn execute(order: &Order) -> anyhow::Result<Ended> {
 /// # Errors
 /// As [`execute`].
 pub fn execute_with(order: &Order, options: &Options) -> anyhow::Result<Ended> {
-    match replay::enter(order.net)? {
+    match replay::enter_for(options, order.net)? {
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
         Entry::Here(choice) => {
             let system = setup::system(order, options)?;
@@ -169,7 +171,10 @@ fn carry_out(
         require_ops: order.require_ops,
         ..Known::default()
     };
-    run.session.report_error(run.perform(&mut known.course));
+    run.session.report_error(match run.session.system.maelstrom() {
+        Some(system) => run.perform_routed(system.router()),
+        None => run.perform(&mut known.course),
+    });
     run.session.report_error(run.write_executed().map_err(Into::into));
     let summary = run.session.conclude(known, Some(run.coverage().clone()), &order.budget)?;
     screen.clear();
@@ -197,6 +202,10 @@ fn first_line(choice: &Choice, order: &Order) -> String {
     };
     let names: Vec<String> = order.settings.faults.iter().map(FaultKind::to_string).collect();
     let faults = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    if order.settings.workload.is_maelstrom() {
+        let Settings { workload, nodes, clients, .. } = order.settings;
+        return format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}");
+    }
     let left_out: Vec<String> =
         order.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")).collect();
     let left_out = match left_out.is_empty() {

@@ -21,7 +21,7 @@ use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, NodeView, SystemClient};
 use crate::verdict::Course;
-use crate::workload::{KeyPool, Lanes, LanesConfig, final_reads};
+use crate::workload::{Clients, KeyPool, Lanes, LanesConfig, final_reads};
 
 /// From the last healing until the cluster serves again.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -62,7 +62,10 @@ impl Run<'_> {
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
-    fn require_progress(&self, (completed, failed, unknown): (u64, u64, u64)) -> anyhow::Result<()> {
+    pub(super) fn require_progress(
+        &self,
+        (completed, failed, unknown): (u64, u64, u64),
+    ) -> anyhow::Result<()> {
         let session = &self.session;
         if session.has_findings() || session.interrupt.asked() {
             return Ok(());
@@ -119,11 +122,7 @@ impl Run<'_> {
         let tally = Arc::clone(lanes.tally());
         let lanes = lanes.stop();
         self.session.report_error(self.require_progress(tally.counts()));
-        self.session.phase("heal")?;
-        cluster.mend_disks();
-        for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
-            self.session.report(cause, format!("could not be undone: {failed}"));
-        }
+        self.heal(cluster)?;
         let (lanes, pending) = (lanes?, watched??);
         self.session.check_clients()?;
         // Whoever ends the harness may have ended its nodes, too: they do not come back.
@@ -157,7 +156,17 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// What the nodes say of themselves, held against all that they said before.
+    /// Undoes every fault that is still active.
+    pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        self.session.phase("heal")?;
+        cluster.mend_disks();
+        for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
+            self.session.report(cause, format!("could not be undone: {failed}"));
+        }
+        Ok(())
+    }
+
+    /// Fetches the status of each node and passes it to the invariant monitor.
     fn look(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
         let views = cluster.views();
         views.values().for_each(|view| self.monitor.observe(&self.session, view));
@@ -178,11 +187,11 @@ impl Run<'_> {
         }
     }
 
-    /// Watches nodes, clients and user while faults go on, until time and faults are over or one of them ends it early.
+    /// Waits until the time and the faults are over, or until a crash, an error or an interrupt ends the run early.
     pub(super) fn watch(
         &self,
         cluster: &Cluster,
-        lanes: &Lanes,
+        clients: &dyn Clients,
         start: Instant,
         faults_over: &Latch,
     ) -> anyhow::Result<()> {
@@ -196,7 +205,9 @@ impl Run<'_> {
             if stopped || over {
                 return Ok(());
             }
-            if self.session.report_crashes(cluster) || lanes.failed() || self.session.check_clients().is_err()
+            if self.session.report_crashes(cluster)
+                || clients.failed()
+                || self.session.check_clients().is_err()
             {
                 return Ok(());
             }
@@ -207,7 +218,7 @@ impl Run<'_> {
             if tick % TICKS_PER_VIEW == 0 {
                 self.look(cluster);
             }
-            self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), lanes));
+            self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), clients));
         }
         Ok(())
     }
@@ -246,8 +257,8 @@ fn is_served(client: &mut dyn SystemClient, number: u32) -> bool {
     matches!(client.call(&format!("probe-{number}"), &call), (Outcome::Ok(..), _))
 }
 
-fn progress_line(elapsed: Duration, time: Duration, lanes: &Lanes) -> String {
-    let (ok, failed, unknown) = lanes.tally().counts();
+fn progress_line(elapsed: Duration, time: Duration, clients: &dyn Clients) -> String {
+    let (ok, failed, unknown) = clients.tally().counts();
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (elapsed, time) = (seconds(ms(elapsed) / 100 * 100), seconds(ms(time)));
     format!("{elapsed} of {time}: {ok} operations completed, {failed} failed, {unknown} unknown")

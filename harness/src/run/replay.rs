@@ -10,7 +10,7 @@ use super::{Order, carry_out, setup};
 use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written, kinds};
+use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written_for, kinds};
 use crate::system::external::FILE_NAME;
 
 /// Where a command goes on that plays runs.
@@ -33,7 +33,16 @@ pub fn enter(net: NetChoice) -> anyhow::Result<Entry> {
     Ok(Entry::Here(choice))
 }
 
-/// A stored run that can be played again.
+/// Like [`enter`], but Maelstrom nodes need no namespaces.
+pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Entry> {
+    if !options.is_maelstrom() {
+        return enter(net);
+    }
+    let why = "the router of Maelstrom messages".to_owned();
+    Ok(Entry::Here(Choice { kind: LabKind::Proxy, why, pids: false, untreated: None }))
+}
+
+/// A stored run that can be replayed.
 #[derive(Debug)]
 pub struct Again {
     /// Its exit code: whatever ends with the same is the same.
@@ -80,7 +89,7 @@ impl Again {
         let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let (script, mut options) =
             Script::with_options(&text).with_context(|| path.display().to_string())?;
-        if let Some(system) = &mut options.system {
+        if let (false, Some(system)) = (options.is_maelstrom(), &mut options.system) {
             // The original file may have changed since.
             *system = std::path::absolute(dir.path().join(FILE_NAME))?.display().to_string();
         }
@@ -99,7 +108,7 @@ impl Again {
         };
         let settings = script.asked.settings(0, kinds);
         settings.check()?;
-        check_written(&script.faults, &settings)?;
+        check_written_for(&script.faults, &settings, &setup::nodes(&settings, &self.options)?)?;
         let node_bin = match &script.asked.node_bin {
             Some(path) => path.clone(),
             None => std::env::current_exe()?,

@@ -64,8 +64,12 @@ impl<'a> Session<'a> {
         header.notes.insert("seed".to_owned(), seed.to_string());
         header.notes.extend(plan.scenario.clone().map(|name| ("scenario".to_owned(), name)));
         let origin = Instant::now();
+        let recorder = match system.maelstrom() {
+            Some(_) => Recorder::create_empty(&dir.history(), origin)?,
+            None => Recorder::create_at(&dir.history(), &header, origin)?,
+        };
         Ok(Session {
-            recorder: Arc::new(Recorder::create_at(&dir.history(), &header, origin)?),
+            recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
             findings: Mutex::default(),
             reported_crashes: Mutex::default(),
@@ -87,8 +91,9 @@ impl<'a> Session<'a> {
     ) -> anyhow::Result<()> {
         self.phase("start")?;
         let (settings, origin) = (&self.plan.settings, self.origin);
+        let routed = self.system.maelstrom().map(|system| system.router().nodes());
         let config = ClusterConfig {
-            nodes: settings.node_ids(),
+            nodes: routed.map_or_else(|| settings.node_ids(), |it| it.iter().map(|(id, _)| *id).collect()),
             spares: Vec::from_iter(settings.spare()),
             dir: self.dir.nodes(),
             ready_timeout: READY_TIMEOUT,
@@ -143,8 +148,9 @@ impl<'a> Session<'a> {
         Ok(concluded.summary)
     }
 
-    /// Fails once an external client has broken the protocol.
+    /// Fails once an external client or a Maelstrom node has broken the protocol.
     pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
+        self.system.maelstrom().map_or(Ok(()), |system| system.router().check())?;
         self.system.external().map_or(Ok(()), |system| system.check_clients())
     }
 

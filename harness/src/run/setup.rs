@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 
 use super::{Order, means};
 use crate::lab::NetChoice;
+use crate::lab::router::RouterConfig;
+use crate::node_id::NodeId;
+use crate::plan::maelstrom::Parameters;
 use crate::plan::{
     Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, Means, Options, PlannedFault, ReadLevel,
-    Settings, WorkloadKind, has_episodes,
+    Settings, Strategy, WorkloadKind, has_episodes,
 };
 use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
 use crate::system::ordeal::certificates::Certificates;
-use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
+use crate::system::{ExternalSystem, MaelstromSystem, OrdealOptions, OrdealSystem, System};
 
 /// The flags for which a system file can give defaults.
 const DEFAULT_FLAGS: [&str; 10] = [
@@ -32,6 +35,11 @@ const DEFAULT_FLAGS: [&str; 10] = [
 
 /// Returns the system under test.
 pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn System>> {
+    if options.is_maelstrom() {
+        return Ok(Arc::new(maelstrom_system(order, &Parameters::of(options)?)?));
+    }
+    let workload = order.settings.workload;
+    ensure!(!workload.is_maelstrom(), "the workload {workload} needs --system maelstrom");
     if let Some(name) = &options.system {
         let system = ExternalSystem::load(name, &options.set)?;
         system.check_installed()?;
@@ -52,6 +60,87 @@ pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn
         system = system.with_tls(Certificates::temporary(&nodes)?)?;
     }
     Ok(Arc::new(system.upgrading(options.upgrade_from.as_deref(), settings.node_ids())))
+}
+
+/// Returns the ids of the nodes, without the spare.
+pub(crate) fn nodes(settings: &Settings, options: &Options) -> anyhow::Result<Vec<NodeId>> {
+    if !options.is_maelstrom() {
+        return Ok(settings.node_ids());
+    }
+    Ok(Parameters::of(options)?.nodes(settings.nodes)?.into_iter().map(|(id, _)| id).collect())
+}
+
+fn maelstrom_system(order: &Order, parameters: &Parameters) -> anyhow::Result<MaelstromSystem> {
+    let nodes = parameters.nodes(order.settings.nodes)?;
+    let names = Vec::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
+    let topology = crate::workload::maelstrom::topology(order.settings.workload, parameters, &names);
+    let router = RouterConfig {
+        nodes,
+        latency: parameters.latency(),
+        seed: order.settings.seed,
+        log_sent: parameters.log_net_send,
+        log_received: parameters.log_net_recv,
+        log_stderr: parameters.log_stderr,
+    };
+    MaelstromSystem::new(order.node_bin.clone(), order.node_args.clone(), topology, router)
+}
+
+/// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.
+pub(crate) fn apply_maelstrom(mut asked: Asked, mut options: Options) -> anyhow::Result<(Asked, Options)> {
+    let parameters = Parameters::of(&options)?;
+    asked.node_bin.as_ref().context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
+    let workload = *asked.workload.get_or_insert(WorkloadKind::LinKv);
+    ensure!(
+        workload.is_maelstrom(),
+        "Maelstrom nodes do not support the workload {workload}\nhint: see `ordeal maelstrom test --help`"
+    );
+    refuse_store_flags(&Asked { node_bin: None, node_args: Vec::new(), ..asked.clone() }, &options)?;
+    let named = u32::try_from(parameters.nodes.len()).ok().filter(|count| *count > 0);
+    let nodes = *asked.nodes.get_or_insert(named.unwrap_or(5));
+    let mut timeout = Duration::from_secs(5);
+    if workload == WorkloadKind::LinKv {
+        timeout = (10 * parameters.latency().mean).clamp(Duration::from_secs(1), Duration::from_secs(60));
+    }
+    let defaults = Asked {
+        clients: Some(nodes),
+        time: Some(Duration::from_secs(60)),
+        rate: Some(5),
+        keys: Some(10),
+        shards: Some(1),
+        op_timeout: Some(timeout),
+        ..Asked::default()
+    };
+    options.strategy.get_or_insert(Strategy::Uniform);
+    Ok((asked.or(defaults), options))
+}
+
+/// Returns the faults that Maelstrom nodes allow. Those that Maelstrom does not have must be named.
+pub(crate) fn maelstrom_capabilities(settings: &Settings, wanted: &FaultSet) -> Means {
+    let refused = FaultKind::ALL.into_iter().filter_map(|kind| match kind {
+        FaultKind::Partition => None,
+        FaultKind::Kill | FaultKind::Pause | FaultKind::Packets => {
+            (!wanted.names(kind)).then(|| (kind, "only if named in --faults".to_owned()))
+        }
+        _ => Some((kind, "Maelstrom nodes take only kill, pause, partition and packets".to_owned())),
+    });
+    Means { refused: refused.collect(), ..Means::of(settings.nodes, 1) }
+}
+
+fn refuse_store_flags(asked: &Asked, options: &Options) -> anyhow::Result<()> {
+    let settings = asked.settings(0, Vec::new());
+    let store_flags = [
+        ("--groups", settings.groups != 1),
+        ("--replicas", settings.replicas.is_some()),
+        ("--shards", settings.shards != 1 && asked.shards.is_some()),
+        ("--read-level", settings.read_level != ReadLevel::Linearizable),
+        ("--node-bin", asked.node_bin.is_some()),
+        ("--node-arg", !asked.node_args.is_empty()),
+        ("--tls", options.tls == Some(true)),
+    ];
+    if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
+        bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");
+    }
+    Ok(())
 }
 
 /// Checks `--upgrade-from`, and makes its path absolute for the stored schedule.
@@ -81,15 +170,13 @@ pub(crate) fn capabilities(
     let Some(system) = external else { return means };
     let supported = system.summary().faults;
     for kind in FaultKind::ALL {
-        let is_named =
-            matches!(wanted, FaultSet::Named(kinds) | FaultSet::AllAnd(kinds) if kinds.contains(&kind));
         let reason = match kind {
             _ if kind.is_change() => "built-in store only".to_owned(),
             FaultKind::Damage if system.data_files().is_empty() => {
                 "the system file has no `data_files`".to_owned()
             }
             // Few systems promise to survive corruption.
-            FaultKind::Damage if !is_named => "only if named in --faults".to_owned(),
+            FaultKind::Damage if !wanted.names(kind) => "only if named in --faults".to_owned(),
             FaultKind::Damage => continue,
             _ if !supported.contains(&kind.to_string()) => "not in the system file's `faults`".to_owned(),
             FaultKind::Clocks => match system.wrapper_script() {
@@ -122,6 +209,9 @@ pub(crate) fn apply_file(
     asked: Asked,
     options: Options,
 ) -> anyhow::Result<(Asked, Options)> {
+    if let Some(workload) = asked.workload.filter(|workload| workload.is_maelstrom()) {
+        bail!("the workload {workload} is for Maelstrom nodes\nhint: use `ordeal maelstrom test`");
+    }
     let Some(system) = external else {
         ensure!(options.set.is_empty(), "--set needs --system\nhint: the built-in store takes --node-arg");
         return Ok((asked, options));
@@ -129,18 +219,7 @@ pub(crate) fn apply_file(
     let defaults = file_defaults(system)?;
     let (asked, mut options) = (asked.or(defaults.0), options.or(defaults.1));
     let (settings, summary) = (asked.settings(0, Vec::new()), system.summary());
-    let store_flags = [
-        ("--groups", settings.groups != 1),
-        ("--replicas", settings.replicas.is_some()),
-        ("--shards", settings.shards != 1 && asked.shards.is_some()),
-        ("--read-level", settings.read_level != ReadLevel::Linearizable),
-        ("--node-bin", asked.node_bin.is_some()),
-        ("--node-arg", !asked.node_args.is_empty()),
-        ("--tls", options.tls == Some(true)),
-    ];
-    if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
-        bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");
-    }
+    refuse_store_flags(&asked, &options)?;
     ensure!(
         summary.workloads.contains(&settings.workload.to_string()),
         "{} does not support the workload {}\nhint: its workloads are {}",

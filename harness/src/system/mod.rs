@@ -1,8 +1,10 @@
 //! The [`System`] trait: how to start, probe and query a system under test.
 //!
-//! [`OrdealSystem`] is the built-in store, and [`ExternalSystem`] is any system that a TOML file describes.
+//! [`OrdealSystem`] is the built-in store, [`ExternalSystem`] is any system that a TOML file describes, and
+//! [`MaelstromSystem`] is a node that was written for Maelstrom.
 
 pub(crate) mod external;
+pub(crate) mod maelstrom;
 pub mod ordeal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +17,7 @@ use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveS
 use ordeal_history::{Call, Outcome};
 
 pub use external::ExternalSystem;
+pub use maelstrom::MaelstromSystem;
 pub use ordeal::{OrdealOptions, OrdealSystem};
 
 /// A system under test.
@@ -109,6 +112,11 @@ pub trait System: Send + Sync {
     /// Returns the system file behind this system, if any. The file then decides how nodes are prepared,
     /// started and probed, in place of [`command`](Self::command) and [`ready`](Self::ready).
     fn external(&self) -> Option<&ExternalSystem> {
+        None
+    }
+
+    /// Returns this system if its nodes speak Maelstrom's protocol. Its router is then their only network.
+    fn maelstrom(&self) -> Option<&MaelstromSystem> {
         None
     }
 }

@@ -44,6 +44,29 @@ pub(super) fn record(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) 
     }
 }
 
+/// Like [`record`], for an anomaly of a model without keys. Its first operation is the culprit.
+pub(super) fn named_record(
+    kind: &str,
+    sentence: &str,
+    operations: Vec<u64>,
+    history: &History,
+    spans: &[FaultSpan],
+) -> AnomalyRecord {
+    let ids = Vec::from_iter(operations.iter().copied().map(OpId));
+    let end_ns = |id: &OpId| history.operation(*id).map(|it| it.answered_ns().unwrap_or(it.invoked_ns));
+    let anomaly = Anomaly {
+        key: "".into(),
+        kind: AnomalyKind::NotLinearizable,
+        sentence: String::new(),
+        at_ns: ids.first().and_then(end_ns).unwrap_or(0),
+        operations: ids,
+        late_ns: 0,
+    };
+    let faults = in_force_during(&format!("operation (#{})", operations[0]), &anomaly, history, spans);
+    let sentence = format!("{} {faults}", full_stop(&format!("{kind}: {sentence}"))).trim_end().to_owned();
+    AnomalyRecord { kind: kind.to_owned(), key: String::new(), sentence, operations, at_ns: anomaly.at_ns }
+}
+
 /// Ranks data loss above staleness, then by fault: the replying node was cut off, a partition, any fault.
 /// Stale reads come by the thousand, and most show only ordinary replication lag.
 fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (bool, u8, bool) {
@@ -78,9 +101,12 @@ pub fn full_stop(text: &str) -> String {
 
 /// Names the faults that were active during the culprit, or else the nearest one.
 fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
-    let culprit = culprit(anomaly, history);
-    let from_ns = culprit.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
-    let what = culprit.map_or("time", noun);
+    in_force_during(culprit(anomaly, history).map_or("time", noun), anomaly, history, spans)
+}
+
+/// Like [`in_force`], with `what` as the noun for the culprit.
+fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
+    let from_ns = culprit(anomaly, history).map_or(anomaly.at_ns, |operation| operation.invoked_ns);
     let mut active: Vec<&FaultSpan> =
         spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns)).collect();
     // A partition explains most.

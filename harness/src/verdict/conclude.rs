@@ -1,21 +1,20 @@
-//! Judging what a run recorded, and putting everything together that is known of it.
+//! Checks the history of a run, and combines the result with everything else that the run recorded.
 
 use std::path::Path;
 
-use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::formats::{Format, FormatError, load};
-use ordeal_history::{Budget, History, Progress, Report, Verdict, check};
+use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
 
 use super::availability::Asks;
 use super::check as words;
-use super::isolation;
 use super::metrics::{Figures, figures, window};
 use super::require::{Required, required};
 use super::stop::{self, Kept};
 use super::untested::{Shown, never_came};
+use super::{isolation, maelstrom};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, RunDir,
-    SUMMARY_VERSION, Summary, WireCounts, Word, spans,
+    AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, Results,
+    RunDir, SUMMARY_VERSION, Summary, WireCounts, Word, spans,
 };
 use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
@@ -84,6 +83,26 @@ pub struct Concluded {
     pub packets: Option<Window>,
 }
 
+/// The result of checking a run's history with the checker of its workload.
+pub(super) struct RunCheck {
+    pub(super) judged: Judged,
+    pub(super) anomalies: Vec<AnomalyRecord>,
+    /// Describes the first anomaly, or else states the verdict.
+    pub(super) headline: String,
+    pub(super) keys: usize,
+    /// Reasons for a failure besides the checker's verdict.
+    pub(super) causes: Vec<(Cause, String)>,
+    pub(super) results: Option<Results>,
+}
+
+impl RunCheck {
+    pub(super) fn of_keys(judged: Judged, anomalies: Vec<AnomalyRecord>) -> RunCheck {
+        let headline = anomalies.first().map_or_else(|| judged.report.sentence(), |it| it.sentence.clone());
+        let keys = judged.report.keys.len();
+        RunCheck { judged, anomalies, headline, keys, causes: Vec::new(), results: None }
+    }
+}
+
 /// Of a system that never answered.
 const NOTHING_KNOWN: &str = "of no operation is the outcome known";
 /// Packets around a moment: what a reader can follow with a finger.
@@ -144,19 +163,28 @@ fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> Jud
 /// When a file of the run is missing or damaged.
 pub fn conclude(
     dir: &RunDir,
-    known: Known,
+    mut known: Known,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let (judged, isolation) = check_run(dir, budget, progress)?;
+    let check = check_run(dir, &plan, &spans(&events), budget, progress)?;
+    if let Some(results) = &check.results {
+        // A full disk must not hide a finding.
+        known.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
+        // A test that ended early has not checked enough to be valid.
+        known.broke_off |= !known.causes.is_empty();
+    }
+    if !known.broke_off {
+        known.causes.extend(check.causes.iter().cloned());
+    }
+    let judged = &check.judged;
     let figures = figures(&judged.history, window(&events, &judged.history));
     let absences = absences(&plan, &events, &judged.history);
     let required = required(&dir.read_requirements()?, absences.as_deref().unwrap_or_default());
-    let mut summary =
-        summarize(dir, &plan, known, (&judged, isolation.as_ref()), &events, &figures, &required);
+    let mut summary = summarize(dir, &plan, known, &check, &events, &figures, &required);
     summary.availability = absences.map(Availability::of);
-    let (history, report, kept) = (judged.history, judged.report, stop::kept(dir));
+    let (history, report, kept) = (check.judged.history, check.judged.report, stop::kept(dir));
     let packets = telling_packets(dir, &summary, &events);
     Ok(Concluded { summary, plan, history, events, figures, report, kept, packets })
 }
@@ -168,7 +196,7 @@ pub fn conclude(
 /// When a file of the run is missing or damaged.
 pub fn recall(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let (Judged { history, report, .. }, _) = check_run(dir, &Budget::default(), &|_| {})?;
+    let Judged { history, report, .. } = check_run(dir, &plan, &[], &Budget::default(), &|_| {})?.judged;
     // The run may have been moved since.
     summary.dir = dir.path().display().to_string();
     let figures = figures(&history, window(&events, &history));
@@ -184,50 +212,51 @@ fn absences(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<Faul
     plan.scenario.is_none().then(|| asks.of_run(events))
 }
 
-/// Checks a run's history with the checker of its workload.
-fn check_run(
-    dir: &RunDir,
-    budget: &Budget,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> anyhow::Result<(Judged, Option<IsolationReport>)> {
-    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
-    let isolation = isolation::check(dir, &loaded.history, budget)?;
-    let report = match &isolation {
-        Some(result) => isolation::as_report(result, &loaded.history),
-        None => check(&loaded.history, budget, progress),
-    };
-    Ok((with_warnings(loaded.history, report, loaded.warnings), isolation))
+/// Reads the operations of a run without checking them, and the warnings about its history.
+pub(crate) fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
+    if dir.read_plan()?.settings.workload.is_maelstrom() {
+        return Ok((maelstrom::outline(&maelstrom::rows(dir)?), Vec::new()));
+    }
+    let loaded = read_file(&dir.history())?;
+    Ok((loaded.history, loaded.warnings))
 }
 
-/// Returns the anomalies, and a headline that describes the first of them or else states the verdict.
-fn describe(
-    judged: &Judged,
-    isolation: Option<&IsolationReport>,
+fn check_run(
+    dir: &RunDir,
+    plan: &Plan,
     spans: &[FaultSpan],
-) -> (Vec<AnomalyRecord>, String) {
-    let anomalies = match isolation {
-        Some(result) => isolation::anomalies(result, &judged.history, spans),
-        None => words::anomalies(&judged.report, &judged.history, spans),
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    if plan.settings.workload.is_maelstrom() {
+        return maelstrom::check(dir, spans, budget, progress);
+    }
+    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
+    let Some(result) = isolation::check(dir, &loaded.history, budget)? else {
+        let judged = judge(loaded.history, loaded.warnings, budget, progress);
+        let anomalies = words::anomalies(&judged.report, &judged.history, spans);
+        return Ok(RunCheck::of_keys(judged, anomalies));
     };
-    let headline = match (isolation, anomalies.first()) {
-        (Some(result), Some(first)) => format!("{} {}", words::full_stop(&result.summary()), first.sentence),
-        (Some(result), None) => result.sentence(),
-        (None, Some(first)) => first.sentence.clone(),
-        (None, None) => judged.report.sentence(),
+    let anomalies = isolation::anomalies(&result, &loaded.history, spans);
+    let headline = match anomalies.first() {
+        Some(first) => format!("{} {}", words::full_stop(&result.summary()), first.sentence),
+        None => result.sentence(),
     };
-    (anomalies, headline)
+    let report = isolation::as_report(&result, &loaded.history);
+    let judged = with_warnings(loaded.history, report, loaded.warnings);
+    Ok(RunCheck { headline, keys: result.keys, ..RunCheck::of_keys(judged, anomalies) })
 }
 
 fn summarize(
     dir: &RunDir,
     plan: &Plan,
     known: Known,
-    (judged, isolation): (&Judged, Option<&IsolationReport>),
+    check: &RunCheck,
     events: &[Event],
     numbers: &Figures,
     required: &Required,
 ) -> Summary {
-    let spans = spans(events);
+    let (spans, judged) = (spans(events), &check.judged);
     let safety_broken = known.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
     let word = match words::word(judged.report.verdict, judged.report.counts.known()) {
         // What nodes say of themselves is as good a proof as what clients saw.
@@ -237,9 +266,10 @@ fn summarize(
         {
             Word::NotJudged
         }
+        Word::Unknown if known.broke_off && check.results.is_some() => Word::NotJudged,
         word => word,
     };
-    let (anomalies, headline) = describe(judged, isolation, &spans);
+    let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
     let mut causes = causes(&known, &judged.report, &headline, numbers, required);
     let stopped = stop::stop_of(events);
     if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &judged.report)) {
@@ -277,13 +307,13 @@ fn summarize(
         ok_per_s: numbers.ok_per_s,
         latency_ms: numbers.latency,
         gap_longest_ms: numbers.gap_longest_ms,
-        keys: isolation.map_or(judged.report.keys.len(), |result| result.keys),
+        keys: check.keys,
         keys_unread: known.course.keys_unread,
         availability: None,
         stopped: stopped.cloned(),
         recovery_ms: known.course.recovery_ms,
         check_ms: judged.report.elapsed_ms,
-        anomalies_count: judged.report.anomalies.len(),
+        anomalies_count: judged.report.anomalies.len().max(anomalies.len()),
         anomalies,
         warnings,
         faults,

@@ -8,6 +8,7 @@ pub(crate) mod coverage;
 mod failing;
 mod guarantees;
 pub(crate) mod isolation;
+pub(crate) mod maelstrom;
 mod merge;
 mod metrics;
 mod require;
@@ -16,6 +17,7 @@ mod untested;
 
 pub use availability::Asks;
 pub use check::{anomalies, full_stop, word};
+pub(crate) use conclude::recorded;
 pub use conclude::{Concluded, Course, Judged, Known, conclude, judge, judge_file, packets_around, recall};
 pub use failing::{Failing, failing};
 pub use guarantees::promise_words;

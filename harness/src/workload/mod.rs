@@ -1,12 +1,14 @@
 //! Workloads, and the client threads that run them.
 //!
 //! A [`Workload`] generates operations, [`keys`] chooses their keys, and [`workers`] sends and records them.
-//! To add a workload, implement the trait and add it to [`WorkloadKind`].
+//! To add a workload, implement the trait and add it to [`WorkloadKind`]. The workloads of `maelstrom` are not
+//! made of key-value calls, and have clients of their own.
 
 pub mod bank;
 pub mod generator;
 pub mod keys;
 mod list_append;
+pub(crate) mod maelstrom;
 mod observers;
 mod pacer;
 mod relay;
@@ -52,6 +54,16 @@ pub trait Workload: Sync {
     }
 }
 
+/// Running clients, as the nemesis sees them.
+pub(crate) trait Clients: Sync {
+    fn observers(&self) -> &Observers;
+
+    fn tally(&self) -> &Tally;
+
+    /// Whether they have stopped by themselves, because the history cannot be recorded.
+    fn failed(&self) -> bool;
+}
+
 /// The inputs of [`Workload::next`].
 #[non_exhaustive]
 pub struct Draw<'a> {
@@ -77,6 +89,7 @@ impl WorkloadKind {
             ListAppend => &list_append::ListAppend,
             // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
             Mixed => [Append, Register, Append, Cas][slot % 4].in_slot(slot),
+            other => unreachable!("{other} has no key-value calls"),
         }
     }
 }

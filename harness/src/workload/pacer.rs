@@ -89,6 +89,16 @@ impl Pacer {
         self.changed.notify_one();
     }
 
+    /// Takes the requests of a burst, for clients that do not wait in [`Pacer::acquire`].
+    pub(super) fn take_burst(&self) -> u32 {
+        std::mem::take(&mut self.state().burst)
+    }
+
+    /// Whether the next request has been deferred beyond `now`.
+    pub(super) fn is_deferred(&self, now: Instant) -> bool {
+        self.state().due > now
+    }
+
     pub(super) fn stop(&self) {
         self.state().stopped = true;
         self.changed.notify_one();

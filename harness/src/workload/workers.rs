@@ -18,7 +18,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::observers::{Observers, Role};
 use super::pacer::Pacer;
-use super::{Draw, KeyPool};
+use super::{Clients, Draw, KeyPool};
 use crate::plan::Settings;
 use crate::rng::{Stream, generator};
 use crate::system::{System, SystemClient};
@@ -53,9 +53,9 @@ pub struct Lanes {
 /// What came of operations so far.
 #[derive(Debug, Default)]
 pub struct Tally {
-    ok: AtomicU64,
-    failed: AtomicU64,
-    unknown: AtomicU64,
+    pub(super) ok: AtomicU64,
+    pub(super) failed: AtomicU64,
+    pub(super) unknown: AtomicU64,
 }
 
 /// A lane that rests: its client number and connection go on in the final reads.
@@ -137,10 +137,6 @@ impl Lanes {
         Ok(Lanes { threads: threads.collect::<Result<_, _>>()?, observers, tally })
     }
 
-    pub(crate) fn observers(&self) -> &Observers {
-        &self.observers
-    }
-
     /// What came of operations so far.
     #[must_use]
     pub fn tally(&self) -> &Arc<Tally> {
@@ -165,6 +161,20 @@ impl Lanes {
         });
         // All of them are waited for before the first error is given.
         ended.collect::<Vec<_>>().into_iter().collect()
+    }
+}
+
+impl Clients for Lanes {
+    fn observers(&self) -> &Observers {
+        &self.observers
+    }
+
+    fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    fn failed(&self) -> bool {
+        Lanes::failed(self)
     }
 }
 

@@ -9,7 +9,7 @@ use clap::Args;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
-use ordeal_history::{Counts, Promises, read_file};
+use ordeal_history::{Counts, Promises};
 use serde::Serialize;
 
 use self::total::Total;
@@ -22,7 +22,7 @@ use crate::exit::{Cause, code_of};
 use crate::plan::{FaultKind, Settings};
 use crate::report::text::availability;
 use crate::run::progress::{explain, say};
-use crate::verdict::{Asks, Failing, Gathered, Whole, full_stop, promise_words, required, word};
+use crate::verdict::{Asks, Failing, Gathered, Whole, full_stop, promise_words, recorded, required, word};
 
 /// The most anomalies that are printed without `--verbose`.
 const PRINTED_MAX: usize = 10;
@@ -55,6 +55,8 @@ Models (docs/checking.md):
   list-append, rw-register  Elle's transactions, at any isolation level
   txn                       transactions that may have guards or repeat values
   etcd                      the report of an etcd robustness test
+  echo, unique-ids, g-set,  Maelstrom's workloads (docs/maelstrom.md)
+  pn-counter, kafka
 
 Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
 damaged, 2 a flag is wrong or a key does not occur. For several files, the first of 10, 15, 11, 3, 2, 0 that applies.")]
@@ -110,6 +112,9 @@ struct Checked {
     late: Vec<String>,
     warnings: Vec<String>,
     check_ms: u64,
+    /// Whether the violations are of a model that does not require linearizability.
+    #[serde(skip)]
+    has_violations: bool,
 }
 
 /// A file that could not be checked, as JSON.
@@ -212,10 +217,8 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
             }
             check::Checked::Other(analysis) => {
                 let mut asks = Asks::default();
-                if let Some(shards) = shards {
-                    let loaded =
-                        read_file(&subject.pipeline.input.path).map_err(Failure::of(Cause::BadInput))?;
-                    asks.add(&loaded.history, shards);
+                if let Some((run, shards)) = run.zip(shards) {
+                    asks.add(&recorded(run).map_err(Failure::of(Cause::BadInput))?.0, shards);
                 }
                 (Checked::of(&subject, *analysis), asks)
             }
@@ -257,7 +260,8 @@ impl Checked {
             counts: analysis.counts,
             keys: analysis.keys,
             anomalies: Vec::new(),
-            anomalies_count: found.unwrap_or(usize::from(verdict == Word::NotLinearizable)),
+            anomalies_count: found
+                .unwrap_or(analysis.violations.len().max((verdict == Word::NotLinearizable).into())),
             failing: Vec::new(),
             promises: None,
             core: analysis.explanation,
@@ -267,6 +271,7 @@ impl Checked {
             late: Vec::new(),
             warnings: analysis.warnings,
             check_ms: analysis.elapsed_ms,
+            has_violations: !analysis.violations.is_empty(),
         }
     }
 
@@ -305,6 +310,7 @@ impl Checked {
         let rest = self.sentence.split_once(": ").map_or(self.sentence.as_str(), |(_, rest)| rest);
         let verdict = match (&self.isolation, self.verdict) {
             (Some(report), _) => report.verdict.to_string(),
+            (None, _) if self.has_violations => "invalid".to_owned(),
             (None, Word::NotJudged) => Word::Unknown.to_string(),
             (None, verdict) => verdict.to_string(),
         };

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use ordeal_history::Budget;
-use ordeal_history::check::Pipeline;
 use ordeal_history::check::spill::Parts;
+use ordeal_history::check::{Pipeline, Strictness};
 
 use crate::artifacts::FaultSpan;
 use crate::cli::Failure;
@@ -18,7 +18,9 @@ const PART_OF_MEMORY: usize = 2;
 
 pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
     let bytes = pipeline.input.bytes_in_memory().map_err(Failure::of(Cause::BadInput))?;
-    Ok(pipeline.model.is_key_value() && bytes > pipeline.budget.memory_bytes / PART_OF_MEMORY)
+    Ok(pipeline.model.is_key_value()
+        && pipeline.strictness == Strictness::Standard
+        && bytes > pipeline.budget.memory_bytes / PART_OF_MEMORY)
 }
 
 /// Returns the result and the warnings.

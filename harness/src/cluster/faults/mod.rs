@@ -119,6 +119,10 @@ impl Cluster {
 
     pub(super) fn start_again(&self, node: NodeId) -> Proven {
         let process = &self.seat(node)?.process;
+        if let Some(system) = self.system.maelstrom() {
+            self.start_routed(system, &[node], &|| false)?;
+            return Ok(((self.clock)(), format!("{}, and has answered `init`", in_words(&process.state()))));
+        }
         let proof = match (self.start_node(node, false), self.system.external()) {
             (Ok((pid, address)), Some(system)) if !system.is_listening(address.ip()) => {
                 format!("pid {pid} is running, and has no port open yet")

@@ -27,6 +27,9 @@ impl Cluster {
         if corrupts && self.system.external().is_some_and(|system| !system.tolerates_corrupt_packets()) {
             return Err(Unmet("the system file does not set `tolerates_corrupt_packets`").into());
         }
+        if corrupts && self.system.maelstrom().is_some() {
+            return Err(Unmet("the router does not corrupt messages").into());
+        }
         let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();

@@ -207,7 +207,12 @@ impl Fault {
     }
 
     /// Returns the actions of a fault whose victims are resolved, or `None` if it is not a fixed list of actions.
-    pub(crate) fn injection(&self, settings: &Settings, running: &[NodeId]) -> Option<Injection> {
+    pub(crate) fn injection(
+        &self,
+        cluster: &[NodeId],
+        spare: Option<NodeId>,
+        running: &[NodeId],
+    ) -> Option<Injection> {
         Some(match self {
             Fault::Kill { victims } => kill::inject(victims.named()),
             Fault::Pause { victims } => pause::inject(victims.named()),
@@ -216,12 +221,10 @@ impl Fault {
             Fault::Damage { victims, harm, seed } => damage::inject(victims.named(), *harm, *seed),
             Fault::Clocks { victims, wrong } => clocks::inject(victims.named(), *wrong),
             Fault::Resources { victims, strain } => resources::inject(victims.named(), *strain),
-            Fault::Partition { .. } | Fault::Cut { .. } => {
-                partition::inject(self.cut(&settings.node_ids(), settings.spare())?)
-            }
+            Fault::Partition { .. } | Fault::Cut { .. } => partition::inject(self.cut(cluster, spare)?),
             Fault::Packets { treatment, seed, .. } => {
                 // The spare node may vote and lead.
-                let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
+                let nodes: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
                 packets::inject(self.treated(&nodes)?, *treatment, *seed)
             }
             Fault::Members { .. }

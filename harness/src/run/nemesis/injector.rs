@@ -85,7 +85,7 @@ impl<'a> Injector<'a> {
         fault: &Fault,
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
-        let injection = fault.injection(self.settings, &running(self.stage));
+        let injection = fault.injection(&self.nodes(), self.settings.spare(), &running(self.stage));
         self.apply(
             number,
             fault.kind(),
@@ -145,7 +145,7 @@ impl<'a> Injector<'a> {
     /// The fault with its victims in place: nodes that have the role that is asked for, or stand in.
     pub(super) fn resolve(&self, planned: &Fault) -> Result<Fault, String> {
         let mut fault = planned.clone();
-        let cluster = self.settings.node_ids();
+        let cluster = self.nodes();
         let Some(victims) = fault.victims_mut() else { return Ok(fault) };
         let Found { mut nodes, by_role } = roles::find(victims, self.stage, &cluster);
         if let Fault::Partition { .. } = planned {
@@ -186,6 +186,11 @@ impl<'a> Injector<'a> {
             return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
         }
         Ok(chosen)
+    }
+
+    /// The nodes without the spare. Those of a Maelstrom test need not count from `n1`.
+    fn nodes(&self) -> Vec<NodeId> {
+        self.stage.states().into_keys().filter(|node| Some(*node) != self.settings.spare()).collect()
     }
 
     fn steps(&self) -> impl Iterator<Item = &(Action, Action)> {

@@ -23,7 +23,7 @@ use crate::cluster::{Cluster, Evidence};
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::{FaultKind, has_episodes};
-use crate::workload::Lanes;
+use crate::workload::Clients;
 use active::Trouble;
 use admin::{CALM_TIME_MAX, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
@@ -40,23 +40,23 @@ impl Run<'_> {
     pub(super) fn faults_until_over(
         &self,
         cluster: &Cluster,
-        lanes: &Lanes,
+        clients: &dyn Clients,
     ) -> anyhow::Result<Option<Pending>> {
         let start = Instant::now();
         let over = Latch::new();
-        let stage = Observed { cluster, tally: lanes.tally() };
+        let stage = Observed { cluster, tally: clients.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
                 let ended = if has_episodes(&self.session.plan.faults) || self.options.upgrade_from.is_some()
                 {
-                    vec![Some(episodes::run(self, cluster, lanes.observers(), start).map(|()| None))]
+                    vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
                 } else {
                     self.all_faults(&stage, start)
                 };
                 over.set();
                 ended
             });
-            let watched = self.watch(cluster, lanes, start, &over);
+            let watched = self.watch(cluster, clients, start, &over);
             self.session.stop.set();
             let ended = faults.join().unwrap_or_else(|_| vec![None]);
             watched?;

@@ -227,7 +227,13 @@ impl Context<'_> {
             time_ms: 30_000,
             ..self.run.order.settings.clone()
         };
-        plan::draw(&settings).faults.choose(&mut self.rng).expect("every kind has a generator").fault.clone()
+        plan::draw(&settings)
+            .faults
+            .choose(&mut self.rng)
+            .expect("every kind has a generator")
+            .fault
+            .clone()
+            .renumbered(self.cluster.nodes())
     }
 
     /// Kills nodes or cuts their power, whichever is allowed. Undoing the fault restarts them.

@@ -1,0 +1,191 @@
+//! `ordeal maelstrom test`: Maelstrom's command line, translated into that of `ordeal run`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
+use ordeal_history::check::isolation::ConsistencyModel;
+
+use super::run::{self, RunArgs};
+use super::{Done, Failure, StoreArgs};
+use crate::exit::Cause;
+use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, number};
+use crate::plan::{FaultKind, KEYS_MAX, WorkloadKind};
+use crate::run::progress::say;
+use crate::system::maelstrom::check_executable;
+
+const EXAMPLES: &str = "Examples:
+  ordeal maelstrom test -w echo --bin ./node --node-count 1 --time-limit 10
+      the first challenge of Gossip Glomers
+  ordeal maelstrom test -w lin-kv --bin ./node --rate 100 --nemesis partition
+      a linearizable key-value store under partitions
+  ordeal maelstrom test -w broadcast --bin ./node --nemesis loss,pause --strict
+      faults and checks that Maelstrom does not have
+
+A test is an ordinary run: `ordeal show`, `report`, `replay` and `shrink` take it. docs/maelstrom.md lists the \
+differences from Maelstrom.
+
+Exit codes: 0 valid, 10 invalid, 11 unknown, 12 a node exited, 13 a node did not start or broke the protocol, \
+15 --availability was missed, 130 interrupted.";
+
+/// Arguments of `ordeal maelstrom`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct MaelstromArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a workload against a node that was written for Maelstrom
+    #[command(after_help = EXAMPLES, args_override_self = true)]
+    Test(TestArgs),
+}
+
+#[derive(Debug, Args)]
+struct TestArgs {
+    /// Executable of the nodes
+    #[arg(long, value_name = "FILE")]
+    bin: PathBuf,
+    /// Operations that clients send
+    #[arg(short, long, value_name = "NAME", default_value = "lin-kv", value_parser = workloads())]
+    workload: WorkloadKind,
+    /// Number of nodes, named from n0; overrides --nodes
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
+    node_count: Option<u32>,
+    /// Number of clients; 2n means two for each node
+    #[arg(long, value_name = "N", default_value = "1n", value_parser = concurrency)]
+    concurrency: (u32, bool),
+    /// Duration of the workload, in seconds
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = |text: &str| number(text, 1.0, 86_400.0))]
+    time_limit: f64,
+    /// Number of tests; the first that fails is the last
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
+    test_count: u64,
+    /// Isolation levels that transactions must satisfy [default: strict-serializable]
+    #[arg(long, value_name = "MODELS", value_delimiter = ',')]
+    consistency_models: Vec<ConsistencyModel>,
+    /// Active keys of a transactional or kafka workload [default: 10]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(KEYS_MAX)))]
+    key_count: Option<u32>,
+    #[command(flatten)]
+    parameters: Parameters,
+    /// Seed of every random choice [default: random, and printed]
+    #[arg(long, value_name = "S")]
+    seed: Option<u64>,
+    #[command(flatten, next_help_heading = "Output")]
+    store: StoreArgs,
+    /// Print the schedule and start nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the result of each test as one line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Print the full summary
+    #[arg(short, long)]
+    verbose: bool,
+    /// Arguments for every node; put -- before any that start with a dash
+    #[arg(value_name = "ARG", help_heading = "Arguments")]
+    args: Vec<String>,
+}
+
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct RunLine {
+    #[command(flatten)]
+    args: RunArgs,
+}
+
+pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &MaelstromArgs) -> Done {
+    let flags = args.flags()?;
+    for number in 0..args.test_count {
+        let seed = args.seed.map(|seed| format!("--seed={}", seed.wrapping_add(number)));
+        let line = RunLine::try_parse_from(flags.iter().chain(&seed)).map_err(Failure::of(Cause::Usage))?;
+        let code = run::execute(&line.args.in_store(&args.store))?;
+        if code != ExitCode::SUCCESS {
+            return Ok(code);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl TestArgs {
+    /// Returns the flags of `ordeal run`, without the seed and the store.
+    fn flags(&self) -> Result<Vec<String>, Failure> {
+        let mut parameters = self.parameters.clone();
+        if self.node_count.is_some() {
+            parameters.nodes.clear();
+        } else if parameters.nodes.is_empty() {
+            parameters.nodes = (1..=5).map(|id| format!("n{id}")).collect();
+        }
+        let nodes = self.node_count.unwrap_or(u32::try_from(parameters.nodes.len()).unwrap_or(u32::MAX));
+        let first = parameters.nodes.first().map_or("n0", String::as_str);
+        let bin = check_executable(&self.bin).and_then(|()| {
+            self.bin.to_str().context("the path is not UTF-8\nhint: rename the file, or link to it")
+        });
+        let bin = bin.with_context(|| format!("start {first}")).map_err(Failure::of(Cause::SetUp))?;
+        let (count, is_per_node) = self.concurrency;
+        let clients = if is_per_node { count.saturating_mul(nodes) } else { count };
+        if clients > CLIENTS_MAX {
+            let error = anyhow!("--concurrency gives {clients} clients\nhint: the limit is {CLIENTS_MAX}");
+            return Err(Failure { cause: Cause::Usage, error });
+        }
+        let is_aimed = parameters.nemesis.contains(&Nemesis::Episodes);
+        let mut flags = vec![
+            format!("--system={SYSTEM}"),
+            format!("--node-bin={bin}"),
+            format!("--workload={}", self.workload),
+            format!("--nodes={nodes}"),
+            format!("--clients={clients}"),
+            format!("--time={:.0}ms", self.time_limit * 1e3),
+            format!("--faults={}", faults(&parameters.nemesis, nodes)),
+            format!("--strategy={}", if is_aimed { "aimed" } else { "uniform" }),
+        ];
+        // A whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
+        flags
+            .extend(parameters.rate.take_if(|rate| rate.fract() == 0.0).map(|rate| format!("--rate={rate}")));
+        flags.extend(self.key_count.map(|count| format!("--keys={count}")));
+        let models = self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels());
+        flags.extend(models.map(|model| format!("--consistency-models={model}")));
+        flags.extend(parameters.assignments().iter().map(|assignment| format!("--set={assignment}")));
+        flags.extend(self.args.iter().map(|arg| format!("--node-arg={arg}")));
+        let switches = [("--dry-run", self.dry_run), ("--json", self.json), ("--verbose", self.verbose)];
+        flags.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned()));
+        Ok(flags)
+    }
+}
+
+/// Returns the value of `--faults`.
+fn faults(nemesis: &[Nemesis], nodes: u32) -> String {
+    let mut kinds = BTreeSet::from_iter(nemesis.iter().filter_map(|it| it.kind()));
+    if kinds.is_empty() && !nemesis.is_empty() {
+        kinds.extend([FaultKind::Partition, FaultKind::Packets, FaultKind::Pause]);
+    }
+    // Maelstrom accepts partitions of one node.
+    kinds.retain(|kind| {
+        let reason = kind.unsupported(nodes, 1);
+        reason.inspect(|reason| say(&format!("warning: no {kind} faults: {reason}"))).is_none()
+    });
+    if kinds.is_empty() {
+        "none".to_owned()
+    } else {
+        Vec::from_iter(kinds.iter().map(ToString::to_string)).join(",")
+    }
+}
+
+pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadKind> {
+    let kinds = WorkloadKind::value_variants().iter().filter(|kind| kind.is_maelstrom());
+    PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value))
+        .try_map(|name| WorkloadKind::from_str(&name, false))
+}
+
+/// Parses `12` or `2n`. Returns the number, and whether it is per node.
+fn concurrency(text: &str) -> Result<(u32, bool), String> {
+    let digits = text.strip_suffix('n').unwrap_or(text);
+    let count = digits.parse().ok().filter(|count| *count > 0);
+    Ok((count.ok_or("expected a positive number like 10, or one per node like 2n")?, digits != text))
+}

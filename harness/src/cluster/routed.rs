@@ -1,0 +1,52 @@
+//! Starts and stops Maelstrom nodes. The router's thread watches their pipes and exits, so they need none of
+//! their own.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use nix::sys::signal::Signal;
+
+use super::Cluster;
+use super::process::describe;
+use super::running::KILL_TIME_MAX;
+use crate::node_id::NodeId;
+use crate::system::MaelstromSystem;
+
+impl Cluster {
+    /// Starts nodes, and waits until each has answered `init`.
+    pub(super) fn start_routed(
+        &self,
+        system: &MaelstromSystem,
+        nodes: &[NodeId],
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<()> {
+        let spawn = |node| {
+            let command = self.system.command(&self.place(node));
+            let spawn = || self.spawner.start(&command, Stdio::piped(), None, false, None);
+            self.seat(node)?.process.start_routed(spawn, system.router())
+        };
+        system.start(nodes, spawn, &|node| {
+            ensure!(!give_up(), "interrupted during start-up");
+            let process = &self.seat(node)?.process;
+            let Some(status) = process.wait_for_end(Duration::ZERO) else { return Ok(()) };
+            // What it printed last may be the better explanation.
+            system.router().check()?;
+            bail!(
+                "{node} exited during start-up: {}{}\n\
+                 hint: a node reads stdin until it is killed, and a script starts with a #! line that names an \
+                 installed interpreter; the log is {}",
+                describe(status),
+                process.log_tail(),
+                self.log_file(node).display()
+            )
+        })
+    }
+
+    /// Kills all nodes at once, as Maelstrom does.
+    pub(super) fn stop_routed(&self) {
+        for timeout in [Duration::ZERO, KILL_TIME_MAX] {
+            self.seats.values().for_each(|seat| _ = seat.process.end(Signal::SIGKILL, timeout));
+        }
+    }
+}

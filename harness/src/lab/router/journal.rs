@@ -1,0 +1,93 @@
+//! The log of messages, `messages.log`. Each line has these fields, separated by tabs: the nanoseconds at which a
+//! message was sent and at which its fate was decided, the sender, the recipient, the fate, and the start of the body.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+/// The name of the log in a run directory, and its name after rotation.
+const FILES: [&str; 2] = ["messages.log", "messages.log.old"];
+/// The size at which the log is rotated.
+const FILE_BYTES_MAX: usize = 64 << 20;
+/// The bytes of a body that are kept.
+const BODY_BYTES_MAX: usize = 240;
+
+/// The fate of a message that arrived as sent.
+pub(crate) const DELIVERED: &str = "delivered";
+/// The fate of the extra copy of a message.
+pub(crate) const DUPLICATED: &str = "duplicated";
+
+/// One message of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Record<'a> {
+    pub(crate) sent_ns: u64,
+    pub(crate) ended_ns: u64,
+    pub(crate) from: &'a str,
+    pub(crate) to: &'a str,
+    /// [`DELIVERED`], [`DUPLICATED`], or the reason why it was dropped.
+    pub(crate) fate: &'a str,
+    pub(crate) body: &'a str,
+}
+
+pub(super) struct Journal {
+    dir: PathBuf,
+    origin: Instant,
+    file: BufWriter<File>,
+    bytes: usize,
+}
+
+impl Journal {
+    pub(super) fn create(dir: &Path, origin: Instant) -> io::Result<Journal> {
+        let file = BufWriter::with_capacity(1 << 16, File::create(dir.join(FILES[0]))?);
+        Ok(Journal { dir: dir.to_owned(), origin, file, bytes: 0 })
+    }
+
+    pub(super) fn ns(&self, time: Instant) -> u64 {
+        u64::try_from(time.saturating_duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn write(&mut self, record: &Record<'_>) -> io::Result<()> {
+        if self.bytes >= FILE_BYTES_MAX {
+            self.flush()?;
+            std::fs::rename(self.dir.join(FILES[0]), self.dir.join(FILES[1]))?;
+            *self = Journal::create(&self.dir, self.origin)?;
+        }
+        let Record { sent_ns, ended_ns, from, to, fate, body } = *record;
+        let start = &body[..body.floor_char_boundary(BODY_BYTES_MAX)];
+        let cut = if start.len() < body.len() { "…" } else { "" };
+        let line = format!("{sent_ns}\t{ended_ns}\t{from}\t{to}\t{fate}\t{start}{cut}\n");
+        self.bytes += line.len();
+        self.file.write_all(line.as_bytes())
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+/// Passes the messages of a run to `visit` in the order in which they ended, until it returns `false`. Damaged
+/// lines are skipped.
+pub(crate) fn scan(dir: &Path, mut visit: impl FnMut(Record<'_>) -> bool) {
+    for file in FILES.iter().rev().filter_map(|name| File::open(dir.join(name)).ok()) {
+        let (mut file, mut line) = (BufReader::new(file), String::new());
+        while file.read_line(&mut line).is_ok_and(|bytes| bytes > 0) {
+            if parse(line.trim_end()).is_some_and(|record| !visit(record)) {
+                return;
+            }
+            line.clear();
+        }
+    }
+}
+
+fn parse(line: &str) -> Option<Record<'_>> {
+    let mut fields = line.splitn(6, '\t');
+    Some(Record {
+        sent_ns: fields.next()?.parse().ok()?,
+        ended_ns: fields.next()?.parse().ok()?,
+        from: fields.next()?,
+        to: fields.next()?,
+        fate: fields.next()?,
+        body: fields.next()?,
+    })
+}

@@ -1,0 +1,349 @@
+//! Plays all clients on one thread. Each client is bound to one node and has at most one open request.
+//!
+//! Requests arrive at the given rate and go to a random idle client. After an unknown outcome a client continues
+//! under a new name, as in Jepsen. The names below the number of nodes belong to the start-up of the nodes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt::Write;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use ordeal_history::Recorder;
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
+use serde_json::json;
+
+use super::reply::{self, Checked};
+use super::{Completion, Generator, Operation};
+use crate::lab::router::{Origin, Reply, Request, Router};
+use crate::latch::Latch;
+use crate::node_id::NodeId;
+use crate::plan::maelstrom::Parameters;
+use crate::plan::{FaultKind, WorkloadKind};
+use crate::rng::{Stream, generator};
+use crate::system::maelstrom::stray_reply;
+use crate::workload::observers::Role;
+use crate::workload::{Clients, KeyPool, LanesConfig, Observers, Tally};
+
+/// The longest wait before the driver looks at its stop flag and at the nemesis's requests.
+const TICK: Duration = Duration::from_millis(5);
+/// How far the clients may fall behind their rate and still catch up.
+const CATCH_UP_MAX: Duration = Duration::from_millis(100);
+/// How long final operations are started, and the pause after one that did not succeed.
+const FINAL_TIME_MAX: Duration = Duration::from_secs(10);
+const FINAL_BACKOFF: Duration = Duration::from_millis(200);
+
+type Channel<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
+
+/// The running clients of a Maelstrom workload.
+pub(crate) struct MaelstromClients {
+    thread: JoinHandle<anyhow::Result<Driver>>,
+    stop: Arc<Latch>,
+    observers: Arc<Observers>,
+    tally: Arc<Tally>,
+}
+
+/// The clients between two phases.
+pub(crate) struct Driver {
+    router: Arc<Router>,
+    recorder: Arc<Recorder>,
+    observers: Arc<Observers>,
+    tally: Arc<Tally>,
+    generator: Box<dyn Generator>,
+    rng: Pcg64Mcg,
+    /// At least one for each node, so that the final reads reach all nodes.
+    clients: Vec<Client>,
+    idle: Vec<usize>,
+    /// The clients with open requests, by name and by deadline.
+    open: HashMap<u64, Open>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    replies: Channel<(u64, Reply)>,
+    timeout: Duration,
+    /// Whether nodes are killed or paused, so that a request may go unanswered.
+    stops_nodes: bool,
+    is_final: bool,
+}
+
+struct Client {
+    /// The number in its name, which is its process in the history.
+    name: u64,
+    node: (NodeId, String),
+    requests: u64,
+}
+
+struct Open {
+    client: usize,
+    operation: Operation,
+    deadline: Instant,
+    stray: Option<Origin>,
+}
+
+/// An operation that has ended: its client, and whether it succeeded.
+type Ended = Option<(usize, bool)>;
+
+impl MaelstromClients {
+    pub(crate) fn start(
+        settings: &crate::plan::Settings,
+        parameters: &Parameters,
+        system: &Arc<dyn crate::system::System>,
+        recorder: &Arc<Recorder>,
+    ) -> anyhow::Result<MaelstromClients> {
+        let router = Arc::clone(system.maelstrom().expect("the workload fits the system").router());
+        let nodes = router.nodes();
+        // The episodes steer and observe these clients like any others that are pinned to a node.
+        let config = LanesConfig {
+            settings: settings.clone(),
+            members: nodes.iter().cloned().collect(),
+            read_level: settings.read_level.into(),
+            system: Arc::clone(system),
+            recorder: Arc::clone(recorder),
+            keys: Arc::new(KeyPool::shared(0, WorkloadKind::Register)),
+        };
+        let roles = Vec::from_iter(nodes.iter().map(|(node, _)| Role::Pinned(*node)));
+        let (observers, tally) = (Arc::new(Observers::new(&config, &roles)?), Arc::<Tally>::default());
+        let names = (nodes.len() as u64..).take(settings.clients.max(settings.nodes) as usize);
+        let client =
+            |(name, node): (u64, &(NodeId, String))| Client { name, node: node.clone(), requests: 0 };
+        let mut driver = Driver {
+            clients: names.zip(nodes.iter().cycle()).map(client).collect(),
+            recorder: config.recorder,
+            observers: Arc::clone(&observers),
+            tally: Arc::clone(&tally),
+            generator: super::generator(settings, parameters),
+            rng: generator(settings.seed, Stream::Lane(0)),
+            idle: (0..settings.clients as usize).collect(),
+            open: HashMap::new(),
+            deadlines: BTreeSet::new(),
+            replies: mpsc::channel(),
+            timeout: Duration::from_millis(settings.op_timeout_ms),
+            stops_nodes: settings
+                .faults
+                .iter()
+                .any(|kind| matches!(kind, FaultKind::Kill | FaultKind::Pause)),
+            is_final: false,
+            router,
+        };
+        let interval = Duration::from_secs_f64(1.0 / parameters.rate.unwrap_or(settings.rate.into()));
+        let stop = Arc::new(Latch::new());
+        let stopped = Arc::clone(&stop);
+        let thread = std::thread::Builder::new().name("clients".to_owned());
+        let thread = thread.spawn(move || driver.run(interval, &stopped).map(|()| driver))?;
+        Ok(MaelstromClients { thread, stop, observers, tally })
+    }
+
+    /// Starts no more operations, and waits for the open ones unless `give_up` returns true.
+    pub(crate) fn stop(self, give_up: &dyn Fn() -> bool) -> anyhow::Result<Driver> {
+        self.stop.set();
+        let mut driver = self.thread.join().map_err(|_| anyhow::anyhow!("the client thread panicked"))??;
+        while !driver.open.is_empty() && !give_up() {
+            driver.step(TICK)?;
+        }
+        Ok(driver)
+    }
+}
+
+impl Clients for MaelstromClients {
+    fn observers(&self) -> &Observers {
+        &self.observers
+    }
+
+    fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    fn failed(&self) -> bool {
+        self.thread.is_finished()
+    }
+}
+
+impl Driver {
+    /// Runs the workload's final operations on all clients, each under a new name.
+    pub(crate) fn finish(mut self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        self.is_final = true;
+        (0..self.clients.len()).for_each(|client| self.rename(client));
+        let (end, mut successes) = (Instant::now() + FINAL_TIME_MAX, vec![0; self.clients.len()]);
+        let mut due: HashMap<usize, (Operation, Instant)> = HashMap::new();
+        let mut ended = Vec::from_iter((0..self.clients.len()).map(|client| (client, Duration::ZERO)));
+        while !give_up() {
+            let now = Instant::now();
+            for (client, backoff) in ended.drain(..).filter(|_| now < end) {
+                let next = self.generator.last(client, successes[client]);
+                due.extend(next.map(|(operation, delay)| (client, (operation, now + delay + backoff))));
+            }
+            for (client, (operation, _)) in due.extract_if(|_, (_, at)| *at <= now) {
+                self.invoke(client, operation)?;
+            }
+            if self.open.is_empty() && due.is_empty() {
+                break;
+            }
+            if let Some((client, is_ok)) = self.step(TICK)? {
+                successes[client] += usize::from(is_ok);
+                ended.push((client, if is_ok { Duration::ZERO } else { FINAL_BACKOFF }));
+            }
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, interval: Duration, stop: &Latch) -> anyhow::Result<()> {
+        let (mut due, mut bursts_due) = (Instant::now(), Instant::now());
+        while !stop.is_set() {
+            let now = Instant::now();
+            if now >= bursts_due {
+                bursts_due = now + TICK;
+                self.send_bursts()?;
+            }
+            if now >= due && !self.idle.is_empty() {
+                let at = self.rng.random_range(0..self.idle.len());
+                let node = self.clients[self.idle[at]].node.0;
+                if !self.observers.pacers[&Role::Pinned(node)].is_deferred(now) {
+                    self.start_idle(at)?;
+                }
+                let earliest = now.checked_sub(CATCH_UP_MAX).unwrap_or(due);
+                due = due.max(earliest) + interval.mul_f64(self.rng.random_range(0.0..2.0));
+            }
+            let wait = if self.idle.is_empty() { TICK } else { TICK.min(due.saturating_duration_since(now)) };
+            let ended = self.step(wait)?;
+            self.idle.extend(ended.map(|(client, _)| client));
+        }
+        Ok(())
+    }
+
+    /// Sends the extra requests that an episode has asked for.
+    fn send_bursts(&mut self) -> anyhow::Result<()> {
+        for (role, pacer) in &Arc::clone(&self.observers).pacers {
+            for _ in 0..pacer.take_burst() {
+                let at =
+                    self.idle.iter().rposition(|&client| role.node() == Some(self.clients[client].node.0));
+                at.map_or(Ok(()), |at| self.start_idle(at))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn start_idle(&mut self, at: usize) -> anyhow::Result<()> {
+        let client = self.idle.swap_remove(at);
+        let operation = self.generator.next(client, &mut self.rng);
+        self.invoke(client, operation)
+    }
+
+    fn invoke(&mut self, client: usize, operation: Operation) -> anyhow::Result<()> {
+        self.record(client, &operation, "invoke", None, None)?;
+        let Client { name, node: (node, _), requests } = &mut self.clients[client];
+        *requests += 1;
+        let mut body = operation.fields.clone();
+        (body["type"], body["msg_id"]) = (operation.kind.into(), (*requests).into());
+        if operation.is_read() {
+            self.observers.nodes[node].reads_sent.fetch_add(1, Ordering::Relaxed);
+        }
+        let (body, replies, deadline) =
+            (body.to_string(), self.replies.0.clone(), Instant::now() + self.timeout);
+        self.router.call(Request {
+            client: *name,
+            node: *node,
+            msg_id: *requests,
+            body,
+            is_handshake: false,
+            replies,
+        });
+        self.deadlines.insert((deadline, *name));
+        self.open.insert(*name, Open { client, operation, deadline, stray: None });
+        Ok(())
+    }
+
+    /// Handles one reply or timeout. Returns the client if that leaves it idle.
+    fn step(&mut self, wait: Duration) -> anyhow::Result<Ended> {
+        let (name, reply) = match (self.replies.1.recv_timeout(wait), self.deadlines.first()) {
+            (Ok((name, reply)), _) => (name, Some(reply)),
+            (Err(_), Some(&(deadline, name))) if deadline <= Instant::now() => (name, None),
+            (Err(_), _) => return Ok(None),
+        };
+        let Some(open) = self.open.get_mut(&name) else { return Ok(None) };
+        let unanswered = |completion, error: &str| Checked { completion, text: Some(error.to_owned()) };
+        let checked = match reply {
+            Some(Reply::Stray(origin)) => {
+                open.stray = Some(origin);
+                return Ok(None);
+            }
+            Some(Reply::Answer(body, origin)) => reply::check(&open.operation, &body).map_err(|problem| {
+                let problem = format!("sent a malformed reply to `{}`: {problem}", open.operation.kind);
+                origin.error(&problem, &reply::schema(&open.operation))
+            }),
+            Some(Reply::Refused) => Ok(unanswered(Completion::Failed, "node-down")),
+            None => match &open.stray {
+                Some(origin) => Err(stray_reply(origin, open.operation.kind)),
+                None => Ok(unanswered(Completion::Unknown, "timeout")),
+            },
+        };
+        let Open { client, operation, deadline, .. } = self.open.remove(&name).expect("it was found above");
+        self.deadlines.remove(&(deadline, name));
+        match checked {
+            Ok(checked) => self.complete(client, &operation, &checked),
+            // The operation stays open in the history, and the run ends.
+            Err(error) => {
+                self.router.fail(error);
+                Ok(None)
+            }
+        }
+    }
+
+    fn complete(&mut self, client: usize, operation: &Operation, checked: &Checked) -> anyhow::Result<Ended> {
+        let (text, tally) = (checked.text.as_deref(), Arc::clone(&self.tally));
+        let (kind, result, error, counter) = match checked.completion {
+            Completion::Ok(_) => ("ok", text, None, &tally.ok),
+            Completion::Failed => ("fail", None, text, &tally.failed),
+            Completion::Unknown => ("info", None, text, &tally.unknown),
+        };
+        self.record(client, operation, kind, result, error)?;
+        counter.fetch_add(1, Ordering::Relaxed);
+        let is_ok = matches!(checked.completion, Completion::Ok(_));
+        if is_ok && !operation.is_read() {
+            self.observers.writes.fetch_add(1, Ordering::Relaxed);
+            self.observers.nodes[&self.clients[client].node.0]
+                .writes_acknowledged
+                .fetch_add(1, Ordering::Relaxed);
+        }
+        if matches!(checked.completion, Completion::Unknown) {
+            self.rename(client);
+        }
+        match self.generator.complete(client, operation, &checked.completion) {
+            Some(next) => self.invoke(client, next).map(|()| None),
+            None => Ok(Some((client, is_ok))),
+        }
+    }
+
+    fn rename(&mut self, client: usize) {
+        let count = self.clients.len() as u64;
+        let Client { name, requests, .. } = &mut self.clients[client];
+        self.router.cancel(*name);
+        (*name, *requests) = (*name + count, 0);
+    }
+
+    /// Writes one line of the history. A `result` is raw JSON, so that large integers keep their digits.
+    fn record(
+        &self,
+        client: usize,
+        operation: &Operation,
+        kind: &str,
+        result: Option<&str>,
+        error: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let (Client { name, node: (_, node), .. }, f) = (&self.clients[client], operation.kind);
+        let mut line = format!(r#"{{"process":{name},"type":"{kind}","f":"{f}","#);
+        if let Some(key) = operation.fields.get("key") {
+            write!(line, r#""key":{key},"#)?;
+        }
+        match result {
+            Some(result) => write!(line, r#""value":{result},"#)?,
+            None => write!(line, r#""value":{},"#, operation.argument)?,
+        }
+        if let Some(error) = error {
+            write!(line, r#""error":{},"#, json!(error))?;
+            line += if self.stops_nodes { r#""excused?":true,"# } else { "" };
+        }
+        line += if self.is_final { r#""final?":true,"# } else { "" };
+        write!(line, r#""node":"{node}","time":{}}}"#, self.recorder.now_ns())?;
+        Ok(self.recorder.append(line)?)
+    }
+}

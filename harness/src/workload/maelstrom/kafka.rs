@@ -1,0 +1,130 @@
+//! The kafka workload. A client sends to any key, polls the keys assigned to it, and commits what it has polled.
+//!
+//! As in Maelstrom, a new assignment lists the committed offsets but starts at offset 0. At the end every client
+//! polls every key from the start, until it has seen the last acknowledged message.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
+
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
+use serde_json::{Value, json};
+
+use super::keyed::Keys;
+use super::{Completion, Generator, Operation, Shape};
+
+/// One operation in this many changes the assignment.
+const OPERATIONS_PER_ASSIGNMENT: u32 = 16;
+const KEYS_PER_ASSIGNMENT_MAX: u32 = 4;
+/// The keys in one final poll, and the pause after one that returned nothing.
+const FINAL_KEYS_MAX: usize = 8;
+const FINAL_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The next offset to poll on each key.
+type Offsets = BTreeMap<String, i64>;
+
+pub(super) struct Kafka {
+    keys: Keys,
+    /// The highest offsets that were acknowledged and that were polled.
+    acknowledged: Offsets,
+    polled: Offsets,
+    assignments: HashMap<usize, Offsets>,
+    finals: HashMap<usize, FinalPolls>,
+}
+
+struct FinalPolls {
+    /// The keys that the client has yet to catch up on, each with its next offset.
+    queue: VecDeque<(String, i64)>,
+    is_stalled: bool,
+}
+
+impl Kafka {
+    pub(super) fn new(keys: Keys) -> Kafka {
+        let (acknowledged, polled, assignments, finals) = Default::default();
+        Kafka { keys, acknowledged, polled, assignments, finals }
+    }
+
+    /// Advances a client past the messages of a poll, and returns their commit unless the poll is final.
+    fn advance(&mut self, client: usize, messages: &Value) -> Option<Operation> {
+        let highest = |pairs: &Value| pairs.as_array()?.iter().filter_map(|pair| pair[0].as_i64()).max();
+        let keys = messages.as_object().into_iter().flatten();
+        let highest: Offsets = keys.filter_map(|(key, pairs)| Some((key.clone(), highest(pairs)?))).collect();
+        let next =
+            |key: &str, offset: i64| highest.get(key).map_or(offset, |it| offset.max(it.saturating_add(1)));
+        if let Some(FinalPolls { queue, is_stalled }) = self.finals.get_mut(&client) {
+            let asked = Vec::from_iter(queue.drain(..queue.len().min(FINAL_KEYS_MAX)));
+            *is_stalled = asked.iter().all(|(key, offset)| next(key, *offset) == *offset);
+            let advanced = asked.into_iter().map(|(key, offset)| (next(&key, offset), key));
+            queue.extend(
+                advanced.filter(|(at, key)| *at <= self.acknowledged[key]).map(|(at, key)| (key, at)),
+            );
+            return None;
+        }
+        for (key, offset) in self.assignments.entry(client).or_default() {
+            *offset = next(key, *offset);
+        }
+        highest.iter().for_each(|(key, offset)| raise(&mut self.polled, key, *offset));
+        (!highest.is_empty()).then(|| Operation::with("commit_offsets", "offsets", json!(highest)))
+    }
+}
+
+impl Generator for Kafka {
+    fn next(&mut self, client: usize, rng: &mut Pcg64Mcg) -> Operation {
+        let assignment = self.assignments.entry(client).or_default();
+        if assignment.is_empty() || rng.random_ratio(1, OPERATIONS_PER_ASSIGNMENT) {
+            let keys =
+                (0..rng.random_range(1..=KEYS_PER_ASSIGNMENT_MAX)).map(|_| self.keys.read(rng).to_string());
+            *assignment = keys.map(|key| (key.clone(), assignment.get(&key).copied().unwrap_or(0))).collect();
+            let keys = json!({"keys": Vec::from_iter(assignment.keys())});
+            return Operation::new("list_committed_offsets", keys.clone(), keys)
+                .returning("offsets", Shape::Offsets);
+        }
+        if rng.random() {
+            return poll(assignment);
+        }
+        let (key, message) = self.keys.write(rng);
+        Operation::new("send", json!({"key": key.to_string(), "msg": message}), message.into())
+            .returning("offset", Shape::Integer)
+    }
+
+    fn complete(
+        &mut self,
+        client: usize,
+        operation: &Operation,
+        completion: &Completion,
+    ) -> Option<Operation> {
+        match (operation.kind, completion) {
+            ("poll", Completion::Ok(messages)) => return self.advance(client, messages),
+            ("send", Completion::Ok(offset)) => {
+                raise(&mut self.acknowledged, operation.fields["key"].as_str()?, offset.as_i64()?);
+            }
+            // The client continues under a new name, which has no assignment.
+            (_, Completion::Unknown) => drop(self.assignments.remove(&client)),
+            _ => {}
+        }
+        None
+    }
+
+    fn last(&mut self, client: usize, _: usize) -> Option<(Operation, Duration)> {
+        let polls = self.finals.entry(client).or_insert_with(|| {
+            let mut keys = Vec::from_iter(self.acknowledged.keys().map(|key| (key.clone(), 0)));
+            // If time runs out, it matters most that each message was polled by some client.
+            let shift = (client * 7_919).checked_rem(keys.len()).unwrap_or(0);
+            keys.rotate_left(shift);
+            keys.sort_by_key(|(key, _)| self.polled.get(key) >= self.acknowledged.get(key));
+            FinalPolls { queue: keys.into(), is_stalled: false }
+        });
+        let offsets: Offsets = polls.queue.iter().take(FINAL_KEYS_MAX).cloned().collect();
+        let delay = if polls.is_stalled { FINAL_BACKOFF } else { Duration::ZERO };
+        (!offsets.is_empty()).then(|| (poll(&offsets), delay))
+    }
+}
+
+fn poll(offsets: &Offsets) -> Operation {
+    Operation::with("poll", "offsets", json!(offsets)).returning("msgs", Shape::Messages)
+}
+
+fn raise(offsets: &mut Offsets, key: &str, offset: i64) {
+    let highest = offsets.entry(key.to_owned()).or_insert(offset);
+    *highest = offset.max(*highest);
+}
