@@ -87,16 +87,20 @@ fn lives_and_remembers(net: &str) {
     assert!(cluster.cluster(&["pause", "n2"]).exits(0).stdout.contains("state T"));
     cluster.asked(&["put", "other", "1"]).exits(0);
     cluster.cluster(&["resume", "n2"]).exits(0);
-    cluster.cluster(&["packets", "all", "delay=5ms"]).exits(0);
+    let can_delay = can_delay(net);
+    if can_delay {
+        cluster.cluster(&["packets", "all", "delay=5ms"]).exits(0);
+    }
     assert!(cluster.cluster(&["partition", "n3 | n1 n2"]).exits(0).stdout.contains("silent"));
     let status = cluster.cluster(&["status"]).exits(0).stdout;
-    assert!(status.contains("in force: partition n3 | n1 n2") && status.contains("delay=5ms"), "{status}");
+    assert!(status.contains("in force: partition n3 | n1 n2"), "{status}");
+    assert_eq!(status.contains("delay=5ms"), can_delay, "{status}");
     cluster.asked(&["cas", "other", "2", "--expect", "1"]).exits(0);
     cluster.asked(&["txn", "--if", "other = 1", "--then", "put other 3", "--else", "get other"]).exits(1);
     let keys =
         ["--then", "get a", "--then", "get b", "--then", "get c", "--then", "get d", "--then", "get e"];
     cluster.kv(&[&["txn", "--timeout", "60s"], &keys[..]].concat()).exits(5).explains("{tag}");
-    assert!(cluster.cluster(&["heal"]).exits(0).stdout.contains("clear packet faults"));
+    assert_eq!(cluster.cluster(&["heal"]).exits(0).stdout.contains("clear packet faults"), can_delay);
     assert!(!cluster.cluster(&["status"]).exits(0).stdout.contains("in force"));
     cluster.cluster(&["kill", "n7"]).exits(13).explains("n7");
     cluster.cluster(&["partition", "n1"]).exits(13).explains("cuts nothing");
@@ -133,6 +137,19 @@ fn clears_little_memory_at_once(dir: &Path) {
     });
     let large: Vec<_> = large.flatten().collect();
     assert!(large.len() >= 3 && !large.contains(&true), "{large:?}");
+}
+
+/// The proxy can always delay; the kernel backend needs NFQUEUE.
+fn can_delay(net: &str) -> bool {
+    let plans = |faults| {
+        done(&mut ordeal(["run", "--dry-run", "--net", "kernel", "--faults", faults])).code == Some(0)
+    };
+    let is_proxy = net == "proxy" || json(&done(&mut ordeal(["doctor", "--json"])).stdout)["net"] != "kernel";
+    let can_delay = is_proxy || plans("packets");
+    if !can_delay {
+        eprintln!("skipped: packet faults are not available");
+    }
+    can_delay
 }
 
 fn refuses_a_second(dir: &Path) {
