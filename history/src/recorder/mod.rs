@@ -78,9 +78,9 @@ impl Recorder {
     pub fn append(&self, mut line: String) -> Result<(), RecordError> {
         line.push('\n');
         let mut state = self.lock();
-        self.healthy(&state)?;
+        self.check_healthy(&state)?;
         let result = state.file.write_all(line.as_bytes());
-        self.note(&mut state, result)
+        self.record_error(&mut state, result)
     }
 
     /// Returns the nanoseconds since the origin.

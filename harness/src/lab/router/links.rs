@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use crate::lab::net::impairment::road::{Fate, Road};
+use crate::lab::net::impairment::model::{Fate, LinkModel};
 use crate::lab::{Impairments, Link, Treatment};
 use crate::rng::{Stream, derive};
 
@@ -34,7 +34,7 @@ pub(super) enum Passage {
 
 pub(super) struct Links {
     pub(super) cut: HashSet<Link>,
-    impaired: HashMap<Link, (Treatment, Road)>,
+    impaired: HashMap<Link, (Treatment, LinkModel)>,
     latency: Latency,
     rng: Pcg64Mcg,
 }
@@ -58,7 +58,8 @@ impl Links {
         for (link, (treatment, seed)) in links {
             let seed = derive(seed, Stream::Link(link.from.0, link.to.0));
             let kept = before.remove(&link).filter(|(old, _)| *old == treatment);
-            self.impaired.insert(link, kept.unwrap_or_else(|| (treatment, Road::new(treatment, seed, now))));
+            self.impaired
+                .insert(link, kept.unwrap_or_else(|| (treatment, LinkModel::new(treatment, seed, now))));
         }
     }
 
