@@ -17,7 +17,10 @@ use crate::merge::{LINE_BYTES_MAX, Resources, RunWriter, Segment, merge, prefix}
 const BUFFER_BYTES_MAX: usize = 2 << 30;
 /// Small enough to stay in the processor's cache.
 const CACHE_SLOTS_MAX: usize = 1 << 17;
+const BATCH_LINES: usize = 64;
 const ENTRY_BYTES: usize = 24;
+/// Entry indexes need only 27 bits. The rest of a cache slot holds more of the hash.
+const TAG_MASK: u32 = !0 << 27;
 
 /// Receives a partition, a line without its newline, and the line's number of copies.
 type Emit<'a> = &'a mut dyn FnMut(u32, &[u8], u32) -> io::Result<()>;
@@ -26,11 +29,12 @@ pub(crate) struct Sorter<'a> {
     partitions: u32,
     resources: Resources<'a>,
     /// Entries grow from the front and lines from the back, so any mix of lengths can fill it. It is mapped
-    /// directly, because an allocator would keep freed buffers and exceed the memory limit.
+    /// directly, because an allocator may keep a freed buffer, which would count against the limit.
     buffer: MmapMut,
     entries: usize,
     lines_start: usize,
-    /// A direct-mapped cache from a line's hash to its entry's index. Every hit is verified.
+    /// A direct-mapped cache from a line's hash to its entry's index. The tag spares most misses a slow read of
+    /// that entry, and every hit is verified.
     recent: Vec<u32>,
     /// The start of a line whose end has not arrived yet.
     partial: Vec<u8>,
@@ -38,6 +42,14 @@ pub(crate) struct Sorter<'a> {
     spill: Option<Rc<File>>,
     /// For each run, the offsets of its partitions and of its end.
     runs: Vec<Vec<u64>>,
+}
+
+/// A line on its way into the buffer.
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    bytes: &'a [u8],
+    prefix: u64,
+    hash: u64,
 }
 
 /// A line in the buffer.
@@ -71,16 +83,20 @@ impl<'a> Sorter<'a> {
 
     /// Adds a chunk of text.
     pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let mut start = 0;
+        let (mut start, mut batch) = (0, Vec::with_capacity(BATCH_LINES));
         for end in memchr::memchr_iter(b'\n', chunk) {
             if self.partial.is_empty() {
-                self.push(&chunk[start..end], prefix(&chunk[start..], end - start))?;
+                batch.push(Line::new(&chunk[start..], end - start));
             } else {
                 self.extend_partial(&chunk[..end])?;
                 self.push_partial()?;
             }
+            if batch.len() == BATCH_LINES {
+                self.push_batch(&mut batch)?;
+            }
             start = end + 1;
         }
+        self.push_batch(&mut batch)?;
         self.extend_partial(&chunk[start..])
     }
 
@@ -113,15 +129,29 @@ impl<'a> Sorter<'a> {
 
     fn push_partial(&mut self) -> io::Result<()> {
         let line = std::mem::take(&mut self.partial);
-        self.push(&line, prefix(&line, line.len()))
+        self.push(Line::new(&line, line.len()))
+    }
+
+    /// Lookups are bound by memory latency. A first pass without dependent branches overlaps their cache misses.
+    fn push_batch(&mut self, batch: &mut Vec<Line<'_>>) -> io::Result<()> {
+        let (buffer, mut touched) = (&self.buffer[..], 0);
+        for line in batch.iter() {
+            let index = self.candidate(line).min(self.entries.saturating_sub(1));
+            let entry = Entry::decode(&buffer.as_chunks().0[index]);
+            touched ^= buffer.get(entry.start as usize).unwrap_or(&0);
+        }
+        std::hint::black_box(touched);
+        batch.drain(..).try_for_each(|line| self.push(line))
+    }
+
+    /// Returns the index of the entry that may equal `line`. After a tag mismatch it is out of range.
+    fn candidate(&self, line: &Line<'_>) -> usize {
+        (self.recent[line.slot(self.recent.len())] ^ line.tag()) as usize
     }
 
     #[inline]
-    fn push(&mut self, line: &[u8], prefix: u64) -> io::Result<()> {
-        let suffix = line.last_chunk().map_or(0, |last| u64::from_le_bytes(*last));
-        let hash = (prefix ^ (prefix >> 29) ^ suffix.rotate_left(17)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let slot = (hash >> 40) as usize & (self.recent.len() - 1);
-        let index = self.recent[slot] as usize;
+    fn push(&mut self, new: Line<'_>) -> io::Result<()> {
+        let (index, Line { bytes: line, prefix, .. }) = (self.candidate(&new), new);
         if index < self.entries {
             let entry = Entry::decode(&self.buffer.as_chunks().0[index]);
             if entry.prefix == prefix
@@ -129,14 +159,15 @@ impl<'a> Sorter<'a> {
                 && (line.len() <= 8 || entry.line(&self.buffer, 0) == line)
                 && let Some(count) = entry.count.checked_add(1)
             {
-                self.buffer.as_chunks_mut().0[index] = Entry { count, ..entry }.encode();
+                Entry::set_count(&mut self.buffer.as_chunks_mut().0[index], count);
                 return Ok(());
             }
         }
-        self.insert(line, prefix, slot)
+        self.insert(new)
     }
 
-    fn insert(&mut self, line: &[u8], prefix: u64, slot: usize) -> io::Result<()> {
+    fn insert(&mut self, new: Line<'_>) -> io::Result<()> {
+        let (slot, Line { bytes: line, prefix, .. }) = (new.slot(self.recent.len()), new);
         if ENTRY_BYTES + line.len() > self.buffer.len() {
             return self.spill(Some(line)).map(drop);
         }
@@ -149,7 +180,7 @@ impl<'a> Sorter<'a> {
         let (start, length) = (narrow(self.lines_start), narrow(line.len()));
         let entry = Entry { partition: partition(line, self.partitions), prefix, start, length, count: 1 };
         self.buffer.as_chunks_mut().0[self.entries] = entry.encode();
-        self.recent[slot] = narrow(self.entries);
+        self.recent[slot] = new.tag() | narrow(self.entries);
         self.entries += 1;
         Ok(())
     }
@@ -189,6 +220,24 @@ impl<'a> Sorter<'a> {
     }
 }
 
+impl<'a> Line<'a> {
+    /// Takes the first `length` bytes of `text`.
+    fn new(text: &'a [u8], length: usize) -> Line<'a> {
+        let (bytes, prefix) = (&text[..length], prefix(text, length));
+        let suffix = bytes.last_chunk().map_or(0, |last| u64::from_le_bytes(*last));
+        let hash = (prefix ^ (prefix >> 29) ^ suffix.rotate_left(17)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Line { bytes, prefix, hash }
+    }
+
+    fn slot(&self, slots: usize) -> usize {
+        (self.hash >> 40) as usize & (slots - 1)
+    }
+
+    fn tag(&self) -> u32 {
+        (self.hash >> 32) as u32 & TAG_MASK
+    }
+}
+
 impl Entry {
     fn encode(self) -> [u8; ENTRY_BYTES] {
         let mut bytes = [0; ENTRY_BYTES];
@@ -196,8 +245,12 @@ impl Entry {
         bytes[8..12].copy_from_slice(&self.partition.to_le_bytes());
         bytes[12..16].copy_from_slice(&self.start.to_le_bytes());
         bytes[16..20].copy_from_slice(&self.length.to_le_bytes());
-        bytes[20..].copy_from_slice(&self.count.to_le_bytes());
+        Entry::set_count(&mut bytes, self.count);
         bytes
+    }
+
+    fn set_count(bytes: &mut [u8; ENTRY_BYTES], count: u32) {
+        bytes.as_chunks_mut().0[5] = count.to_le_bytes();
     }
 
     fn decode(bytes: &[u8; ENTRY_BYTES]) -> Entry {
