@@ -118,7 +118,7 @@ struct JobArgs {
     /// Directory for part-NNNNN and _SUCCESS; must be new or empty
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
-    /// Shell command that reads input lines and writes KEY<tab>VALUE lines
+    /// Shell command that reads input lines and writes lines of a key, a tab and a value
     #[arg(long, value_name = "CMD", value_parser = command_parser())]
     mapper: OsString,
     /// Shell command that reads one partition's sorted lines and writes its output
