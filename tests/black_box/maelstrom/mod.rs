@@ -1,1 +1,78 @@
-//! `ordeal maelstrom` with correct, broken and misbehaving nodes.
+//! `ordeal maelstrom test` with the nodes of `examples/maelstrom`, and with nodes that break the protocol.
+
+mod commands;
+mod faults;
+mod protocol;
+mod workloads;
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{Done, done, json, ordeal};
+
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/maelstrom");
+
+/// A working directory in which `examples` leads to the example nodes.
+struct Fixture(tempfile::TempDir);
+
+impl Fixture {
+    /// Returns `None`, and says so, without Python.
+    fn new() -> Option<Fixture> {
+        if !Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success()) {
+            println!("skipped: no python3 here");
+            return None;
+        }
+        let fixture = Fixture(tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(EXAMPLES, fixture.path("examples")).unwrap();
+        Some(fixture)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn latest(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path("ordeal-runs/latest").join(name)).unwrap()
+    }
+
+    /// Writes the executable `node`.
+    fn script(&self, text: &str) {
+        std::fs::write(self.path("node"), text).unwrap();
+        std::fs::set_permissions(self.path("node"), PermissionsExt::from_mode(0o755)).unwrap();
+    }
+
+    /// Writes the executable `node`, which has the handlers in `code` and uses the library of the examples.
+    fn python(&self, code: &str) {
+        let imports = "import asyncio, sys\nfrom maelstrom import Node, RpcError";
+        self.script(&format!("#!/usr/bin/env python3\n{imports}\nnode = Node()\n{code}\nnode.run()\n"));
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = ordeal(line.split_whitespace());
+        command.current_dir(self.0.path()).env("PYTHONPATH", EXAMPLES).env("PYTHONDONTWRITEBYTECODE", "1");
+        command
+    }
+
+    fn run(&self, line: &str) -> Done {
+        done(&mut self.command(line))
+    }
+
+    /// Runs a short test of the executable `node`.
+    fn test(&self, flags: &str) -> Done {
+        self.run(&format!(
+            "maelstrom test --bin node --node-count 1 --time-limit 1 --recovery-time 0 {flags}"
+        ))
+    }
+
+    /// Runs a short test of a workload's example, and returns its result.
+    #[track_caller]
+    fn example(&self, workload: &str, flags: &str, code: i32) -> Value {
+        let bin = workload.replace('-', "_");
+        let defaults = "--node-count 3 --time-limit 2 --rate 100 --recovery-time 2 --seed 1 --json";
+        let line = format!("maelstrom test -w {workload} --bin examples/{bin}.py {defaults} {flags}");
+        json(&self.run(&line).exits(code).stdout)
+    }
+}

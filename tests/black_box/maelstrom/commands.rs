@@ -1,0 +1,57 @@
+//! A Maelstrom test is an ordinary run for the other commands.
+
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::Fixture;
+use crate::picture::Browser;
+use crate::{Guarded, json, soon};
+
+#[test]
+fn a_failure_is_checked_again_replayed_and_shrunk() {
+    let Some(fixture) = Fixture::new() else { return };
+    let flags = "--nemesis partition --nemesis-interval 0.4 --recovery-time 0.5 --node-count 2 broken";
+    fixture.example("broadcast", flags, 10);
+    let faults = |file: &str| {
+        let plan = json(&fixture.run(&format!("run --schedule {file} --dry-run --json")).exits(0).stdout);
+        plan["faults"].as_array().map(Vec::len)
+    };
+    fixture.run("check latest").exits(10);
+    assert_eq!(json(&fixture.run("replay latest --times 1 --json").exits(10).stdout)["same"], 1);
+    fixture.run("shrink latest --budget 15s").exits(0);
+    assert!(faults("ordeal-runs/latest/shrunk") <= faults("ordeal-runs/latest/schedule"));
+}
+
+#[test]
+fn a_night_finds_a_failure() {
+    let Some(fixture) = Fixture::new() else { return };
+    let target = "--system maelstrom --node-bin examples/echo.py --workload echo --node-arg broken";
+    let mut command = fixture.command(&format!("nightly --budget 1h --jobs 1 --run-time 1s {target}"));
+    let log = std::fs::File::create(fixture.path("log")).unwrap();
+    let mut night = Guarded(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
+    soon("a failure", || std::fs::read_to_string(fixture.path("log")).unwrap().contains("wrong echo"));
+    kill(Pid::from_raw(night.0.id().cast_signed()), Signal::SIGTERM).unwrap();
+    night.0.wait().unwrap();
+    let report = json(&fixture.run("nightly --resume --budget 1s --json").exits(10).stdout);
+    assert!(report.to_string().contains("wrong echo"), "{report}");
+}
+
+#[test]
+fn the_report_draws_the_messages_around_a_violation_and_links_the_logs() {
+    let (Some(fixture), Some(browser)) = (Fixture::new(), Browser::new()) else { return };
+    fixture.example("lin-kv", "broken", 10);
+    let page = fixture.path("ordeal-runs/latest/report.html");
+    let dom = browser.inspect(&page);
+    let (_, diagram) = dom.split_once("id=\"messages\"").expect("a diagram");
+    let (diagram, _) = diagram.split_once("</details>").unwrap();
+    for expected in ["Messages around the violation", ">seq-kv<", "packet passed shows", "read"] {
+        assert!(diagram.contains(expected), "no {expected} in {diagram}");
+    }
+    for log in ["nodes/n0/log", "nodes/n1/log", "nodes/n2/log", "messages.log"] {
+        assert!(dom.contains(&format!("href=\"{log}\"")) && !fixture.latest(log).is_empty(), "{log}");
+    }
+    fixture.run("report latest --again --around 1.5s").exits(0);
+    assert!(browser.inspect(&page).contains("Messages around 1.5"));
+}

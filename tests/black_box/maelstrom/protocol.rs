@@ -1,0 +1,136 @@
+//! Nodes that do not start, break the protocol or refuse requests.
+
+use super::Fixture;
+use crate::{json, processes_of};
+
+/// An echo node that starts quickly.
+const SED: &str = r#"#!/bin/sh
+exec sed -uE 's/"src":("[^"]*"),"dest":("[^"]*")/"src":\2,"dest":\1/; s/"msg_id"/"in_reply_to"/; s/"(init|echo)",/"\1_ok",/'
+"#;
+
+fn echo(body: &str) -> String {
+    format!("@node.handler\nasync def echo(request):\n    {body}")
+}
+
+#[test]
+fn a_file_that_cannot_run_is_named() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.test("").exits(13).explains("n0");
+    std::fs::write(fixture.path("node"), SED).unwrap();
+    fixture.test("").exits(13).explains("n0").says("chmod +x");
+    fixture.script("#!/bin/sh\r\n");
+    fixture.test("").exits(13).explains("carriage return");
+    fixture.script("#!/bin/sh\necho 'no such module' >&2\nexit 3\n");
+    fixture.test("").exits(13).says("n0").says("no such module");
+}
+
+#[test]
+fn a_node_that_never_answers_init_is_named_and_stopped() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.script("#!/bin/sh\nwhile read -r line; do :; done\n");
+    fixture.test("").exits(13).explains("n0 did not answer `init`").says("flush stdout");
+    assert_eq!(processes_of(fixture.0.path()), []);
+}
+
+#[test]
+fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
+    let Some(fixture) = Fixture::new() else { return };
+    for (body, problem, fix) in [
+        ("print('got here', flush=True)", "line 2 of its stdout: `got here`", "to stderr"),
+        ("return {}", "it has no `echo`", "must have only"),
+        ("return {'echo': request['echo'], 'extra': 1}", "unknown key `extra`", "must have only"),
+        ("node.send('n7', {'type': 'hello'})", "unknown `dest` \"n7\"", "node_ids"),
+    ] {
+        fixture.python(&echo(body));
+        fixture.test("-w echo").exits(13).explains(problem).explains("n0").says(fix);
+    }
+}
+
+#[test]
+fn a_reply_without_in_reply_to_is_not_only_a_timeout() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.script(&SED.replace(r#"s/"msg_id"/"#, r#"/init/s/"msg_id"/"#));
+    fixture.test("-w echo").exits(13).explains("line 2").says("in_reply_to");
+}
+
+#[test]
+fn a_flood_is_stopped() {
+    let Some(fixture) = Fixture::new() else { return };
+    let message = |dest: &str| format!(r#"{{"src":"n0","dest":"{dest}","body":{{"a":"{:4000}"}}}}"#, "");
+    for (flood, problem) in [
+        (format!("yes '{}'", message("n0")), "undelivered"),
+        (r#"yes '{"src":"n0","dest":"c9","body":{}}'"#.to_owned(), "no client waits for"),
+        ("tr '\\0' x </dev/zero".to_owned(), "without a newline"),
+    ] {
+        fixture.script(&format!("#!/bin/sh\nexec {flood}\n"));
+        fixture.test("-w echo").exits(13).explains("n0 floods the router").explains(problem).says("line");
+    }
+}
+
+#[test]
+fn a_node_that_exits_is_a_crash() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.python(&echo("__import__('os')._exit(7)"));
+    fixture.test("-w echo");
+    let shown = json(&fixture.run("show latest --json").stdout);
+    assert_ne!(shown["exit"], 0, "{shown}");
+    assert!(shown.to_string().contains("crash"), "{shown}");
+}
+
+#[test]
+fn refusing_requests_is_not_valid() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.python("");
+    fixture.test("-w lin-kv").exits(11);
+    fixture.python(
+        "ids = iter(range(10**9))\n@node.handler\nasync def generate(_):\n    \
+         if (id := next(ids)) % 2: raise RpcError(11)\n    return {'id': id}",
+    );
+    fixture.test("-w unique-ids --rate 100 --availability 0.4").exits(0);
+    fixture.test("-w unique-ids --rate 100 --availability total").exits(15);
+}
+
+#[test]
+fn only_an_indefinite_error_may_have_taken_effect() {
+    let Some(fixture) = Fixture::new() else { return };
+    for (code, exit) in [(13, 0), (1_000, 0), (11, 10)] {
+        fixture.python(&format!(
+            "deltas = []\n@node.handler\nasync def add(request):\n    deltas.append(request['delta'])\n    \
+             if len(deltas) % 2: raise RpcError({code})\n\
+             @node.handler\nasync def read(_):\n    return {{'value': sum(deltas)}}"
+        ));
+        fixture.test("-w g-counter --rate 100").exits(exit);
+    }
+}
+
+#[test]
+fn what_maelstrom_does_not_check_is_a_warning_unless_strict() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.python(
+        "elements = []\n@node.handler\nasync def add(request):\n    elements.append(request['element'])\n\
+         @node.handler\nasync def read(_):\n    return {'value': elements + [-1]}",
+    );
+    let lenient = fixture.test("-w g-set --rate 50").exits(0);
+    assert!((lenient.stdout + &lenient.stderr).contains("--strict"));
+    fixture.test("-w g-set --rate 50 --strict").exits(10);
+}
+
+#[test]
+fn nodes_have_no_threads() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.script(&SED.replace("exec", "ls /proc/$PPID/task >&2\nexec"));
+    fixture.test("-w echo --node-count 200 --rate 200").exits(0);
+    let threads = fixture.latest("nodes/n199/log").lines().filter(|it| it.parse::<u32>().is_ok()).count();
+    assert!((1..50).contains(&threads), "{threads}");
+}
+
+#[test]
+fn nodes_have_the_names_that_they_are_given() {
+    let Some(fixture) = Fixture::new() else { return };
+    for (flags, first) in [("", "n1 is one of 5"), ("--nodes alpha,beta", "alpha is one of 2")] {
+        fixture
+            .run(&format!("maelstrom test -w echo --bin examples/echo.py --time-limit 1 {flags}"))
+            .exits(0);
+        assert!(fixture.latest("nodes/n1/log").contains(first));
+    }
+}
