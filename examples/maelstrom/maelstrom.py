@@ -62,7 +62,7 @@ class Node:
         self.send(dest, {**body, "msg_id": msg_id})
         await asyncio.wait([future], timeout=timeout)
         del self._pending[msg_id]
-        reply = future.result() if future.done() else {"type": "error", "code": TIMEOUT}
+        reply: Body = future.result() if future.done() else {"type": "error", "code": TIMEOUT}
         if reply["type"] == "error":
             raise RpcError(reply["code"])
         return reply

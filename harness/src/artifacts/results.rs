@@ -69,8 +69,11 @@ impl Results {
             ("msgs-per-op", format!("servers {}, all {}", part(servers), part(all)))
         });
         let stable = self.workload.iter().filter(|set| set.stable_count > 0).map(|set| {
-            let quantiles = set.stable_latencies.iter().map(|(quantile, ms)| format!("{quantile}: {ms}"));
-            ("stable after", format!("{} ms, by quantile", Vec::from_iter(quantiles).join(", ")))
+            let names = [("0.5", "median"), ("0.95", "p95"), ("0.99", "p99"), ("1", "max")];
+            let quantiles = names.into_iter().filter_map(|(quantile, name)| {
+                Some(format!("{name} {} ms", set.stable_latencies.get(quantile)?))
+            });
+            ("stable after", Vec::from_iter(quantiles).join(", "))
         });
         let OkFraction { count, ok_count, ok_fraction } = self.availability;
         let availability = ("availability", format!("{ok_fraction:.4} ({ok_count} of {count} succeeded)"));

@@ -174,7 +174,7 @@ fn arrow(Record { sent_ns, ended_ns, from, to, fate, body }: Record<'_>) -> Arro
 
 /// Abbreviates a body, which may be cut short: its type, and then its fields without message ids or quotes.
 fn label(body: &str) -> String {
-    let text = body.replace(['"', ' '], "");
+    let text = body.replace("\": ", ":").replace(", ", ",").replace('"', "");
     let text = text.strip_prefix('{').unwrap_or(&text);
     let mut parts = Vec::from_iter(text.strip_suffix('}').unwrap_or(text).split(','));
     let kind =

@@ -90,11 +90,13 @@ fn culprit<'a>(anomaly: &Anomaly, history: &'a History) -> Option<&'a Operation>
     anomaly.operations.first().and_then(|&op| history.operation(op))
 }
 
-/// Capitalizes a sentence and ends it with a full stop.
+/// Capitalizes a sentence, unless it starts with a name like `n0`, and ends it with a full stop.
 #[must_use]
 pub fn full_stop(text: &str) -> String {
     let mut chars = text.chars();
-    let first = chars.next().map(|first| first.to_uppercase().collect::<String>()).unwrap_or_default();
+    let is_name = text.as_bytes().get(1).is_some_and(u8::is_ascii_digit);
+    let first = if is_name { None } else { chars.next() };
+    let first = first.map(|first| first.to_uppercase().collect::<String>()).unwrap_or_default();
     let end = if text.ends_with(['.', '!', '?']) { "" } else { "." };
     format!("{first}{}{end}", chars.as_str())
 }

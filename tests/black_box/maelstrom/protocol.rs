@@ -1,11 +1,11 @@
 //! Nodes that do not start, break the protocol or refuse requests.
 
 use super::Fixture;
-use crate::{json, processes_of};
+use crate::processes_of;
 
 /// An echo node that starts quickly.
 const SED: &str = r#"#!/bin/sh
-exec sed -uE 's/"src":("[^"]*"),"dest":("[^"]*")/"src":\2,"dest":\1/; s/"msg_id"/"in_reply_to"/; s/"(init|echo)",/"\1_ok",/'
+exec sed -uE 's/"src":("[^"]*"),"dest":("[^"]*")/"src":\2,"dest":\1/; s/"msg_id"/"in_reply_to"/; s/"type":"([a-z]*)"/"type":"\1_ok"/'
 "#;
 
 fn echo(body: &str) -> String {
@@ -28,7 +28,7 @@ fn a_file_that_cannot_run_is_named() {
 fn a_node_that_never_answers_init_is_named_and_stopped() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script("#!/bin/sh\nwhile read -r line; do :; done\n");
-    fixture.test("").exits(13).explains("n0 did not answer `init`").says("flush stdout");
+    fixture.test("").exits(13).says("n0 did not answer `init`").says("flush stdout");
     assert_eq!(processes_of(fixture.0.path()), []);
 }
 
@@ -42,7 +42,7 @@ fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
         ("node.send('n7', {'type': 'hello'})", "unknown `dest` \"n7\"", "node_ids"),
     ] {
         fixture.python(&echo(body));
-        fixture.test("-w echo").exits(13).explains(problem).explains("n0").says(fix);
+        fixture.test("-w echo").exits(13).says(problem).says("n0").says(fix);
     }
 }
 
@@ -50,20 +50,25 @@ fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
 fn a_reply_without_in_reply_to_is_not_only_a_timeout() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script(&SED.replace(r#"s/"msg_id"/"#, r#"/init/s/"msg_id"/"#));
-    fixture.test("-w echo").exits(13).explains("line 2").says("in_reply_to");
+    fixture.test("-w echo").exits(13).says("line 2").says("in_reply_to");
 }
 
 #[test]
 fn a_flood_is_stopped() {
     let Some(fixture) = Fixture::new() else { return };
-    let message = |dest: &str| format!(r#"{{"src":"n0","dest":"{dest}","body":{{"a":"{:4000}"}}}}"#, "");
+    let init_ok = r#"{"src":"n0","dest":"c0","body":{"type":"init_ok","in_reply_to":1}}"#;
     for (flood, problem) in [
-        (format!("yes '{}'", message("n0")), "undelivered"),
+        (format!(r#"yes '{{"src":"n0","dest":"n0","body":{{"a":"{:4000}"}}}}'"#, ""), "undelivered"),
         (r#"yes '{"src":"n0","dest":"c9","body":{}}'"#.to_owned(), "no client waits for"),
         ("tr '\\0' x </dev/zero".to_owned(), "without a newline"),
     ] {
-        fixture.script(&format!("#!/bin/sh\nexec {flood}\n"));
-        fixture.test("-w echo").exits(13).explains("n0 floods the router").explains(problem).says("line");
+        fixture.script(&format!("#!/bin/sh\necho '{init_ok}'\nexec {flood}\n"));
+        fixture
+            .test("-w echo --time-limit 300")
+            .exits(13)
+            .says("n0 floods the router")
+            .says(problem)
+            .says("line");
     }
 }
 
@@ -71,10 +76,7 @@ fn a_flood_is_stopped() {
 fn a_node_that_exits_is_a_crash() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.python(&echo("__import__('os')._exit(7)"));
-    fixture.test("-w echo");
-    let shown = json(&fixture.run("show latest --json").stdout);
-    assert_ne!(shown["exit"], 0, "{shown}");
-    assert!(shown.to_string().contains("crash"), "{shown}");
+    fixture.test("-w echo").exits(12).says("n0 exited unexpectedly: exit code 7");
 }
 
 #[test]
@@ -113,6 +115,16 @@ fn what_maelstrom_does_not_check_is_a_warning_unless_strict() {
     let lenient = fixture.test("-w g-set --rate 50").exits(0);
     assert!((lenient.stdout + &lenient.stderr).contains("--strict"));
     fixture.test("-w g-set --rate 50 --strict").exits(10);
+}
+
+#[test]
+fn a_request_may_be_forwarded_under_the_name_of_its_client() {
+    let Some(fixture) = Fixture::new() else { return };
+    let forward = r#"/"dest":"n1".*"type":"echo"/ { s/"dest":"n1"/"dest":"n0"/; b }; s/"src""#;
+    fixture.script(&SED.replace(r#"s/"src""#, forward));
+    fixture.test("-w echo --node-count 2 --rate 50").exits(0);
+    let log = fixture.latest("messages.log");
+    assert!(log.lines().any(|line| line.split_whitespace().skip(2).take(2).eq(["n1", "n0"])), "{log}");
 }
 
 #[test]
