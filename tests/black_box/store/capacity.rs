@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use ordeal_client::ClientError;
-use ordeal_client::wire::ReadLevel;
 use ordeal_client::wire::txn::{Txn, TxnOp};
+use ordeal_client::wire::{Interest, Mark, ReadLevel, RefusalReason};
+use ordeal_client::{ClientError, Watch, WatchPosition};
 use serde_json::{Value, json as literal};
 
-use super::{client, kv, serve, single};
+use super::{PATIENCE, client, config, kv, serve, single};
 use crate::shards::json;
 use crate::{Guarded, soon};
 
@@ -65,13 +65,21 @@ fn the_default_quota_keeps_a_node_within_its_memory_limit() {
     limited.arg("--data=300000000").arg(node.get_program()).args(node.get_args());
     let (node, endpoint) = serve(&mut limited);
     let mut keys = fill_until_alarm(&endpoint);
-    // The watch history would retain 128 MB of these deleted values.
+    // Without trims, the watch history would retain up to 128 MiB of deleted values.
     let mut writer = client(&endpoint);
-    for round in 0..150 {
+    for round in 0..30 {
         writer.delete(&keys.remove(0)).unwrap();
         keys.push(format!("n{round}").into_bytes());
         writer.put(&keys[keys.len() - 1], &vec![7; VALUE_BYTES]).unwrap();
     }
+    soon("the history is trimmed", || {
+        let from = WatchPosition::Mark(Mark::BEGINNING);
+        let mut watch = Watch::open(config(&endpoint), Interest::Key(b"k0".to_vec()), Some(&from)).unwrap();
+        matches!(
+            watch.next(PATIENCE),
+            Err(ClientError::Refused { reason: RefusalReason::Compacted { .. }, .. })
+        )
+    });
     drop(node);
     let (_node, endpoint) = serve(&mut limited);
     serves_and_recovers(&endpoint, "quota", &keys);
