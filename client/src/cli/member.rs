@@ -328,16 +328,3 @@ fn rows(group: &GroupStatus) -> impl Iterator<Item = String> {
         format!("{}  {node}  {address}  {what}{leads}\n", group.group)
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_nodes_with_addresses() {
-        assert_eq!(parse_member("n4=127.0.0.1:7104").unwrap().0, NodeId(4));
-        for wrong in ["n4", "4=127.0.0.1:1", "n4=localhost:1", "n4=127.0.0.1", "n4=:1"] {
-            assert!(parse_member(wrong).is_err_and(|error| error.contains("n4=127.0.0.1:7104")), "{wrong}");
-        }
-    }
-}

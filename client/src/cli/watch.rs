@@ -16,7 +16,7 @@ use super::{Exit, with_codes};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::watch::{Watch, WatchEvent, WatchPosition};
-use crate::wire::{ClusterId, Interest, RefusalReason};
+use crate::wire::{ClusterId, Interest, Mark, RefusalReason};
 
 /// Polling interval for interrupts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -107,20 +107,20 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
                 {
                     // Resuming from here misses nothing in the other shards.
                     behind = watch.behind_but(*shard, *oldest).to_string();
-                    frame(
-                        "ended",
-                        &format!("resume with --from {behind}@{cluster}"),
-                        &behind,
-                        cluster,
-                        printer,
-                    );
+                    frame("ended", &how_to_resume(&behind, cluster), &behind, cluster, printer);
                 }
                 return failed(&of, &error, printer);
             }
         }
     }
-    frame("ended", &format!("resume with --from {behind}@{cluster}"), &behind, cluster, printer);
+    frame("ended", &how_to_resume(&behind, cluster), &behind, cluster, printer);
     Exit::Done
+}
+
+/// Qualifies a position with its cluster, except for the beginning, which is the same in all clusters.
+fn how_to_resume(position: &str, cluster: ClusterId) -> String {
+    let of = if position == Mark::BEGINNING.to_string() { String::new() } else { format!("@{cluster}") };
+    format!("resume with --from {position}{of}")
 }
 
 /// Describes the starting position. The marks of many shards are printed only at the end.

@@ -27,3 +27,18 @@ pub fn resolve_member(text: &str) -> Result<(NodeId, SocketAddr), String> {
     })?;
     Ok((node.parse().map_err(|error| format!("{error}"))?, resolve(address)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_nodes_with_addresses_or_names() {
+        for text in ["n4=127.0.0.1:7104", "n4=localhost:7104"] {
+            assert_eq!(resolve_member(text), Ok((NodeId(4), ([127, 0, 0, 1], 7104).into())));
+        }
+        for wrong in ["n4", "4=127.0.0.1:1", "n4=127.0.0.1", "n4=localhost:port"] {
+            assert!(resolve_member(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -11,8 +11,9 @@ use std::time::Duration;
 use ordeal_client::wire::txn::{Txn, TxnResult};
 use ordeal_client::wire::{
     Answer, Cause, ClusterId, Configuration, Decision, DirectoryId, FrameBuilder, FrameReader, GroupId,
-    GroupInfo, GroupStatus, Hello, Kind, Layout, NodeId, NodeStatus, Owner, PeerMode, PeerStatus,
-    RefusalReason, Reply, Request, RequestBody, RoleName, SessionId, Version, Welcome, WriteOp, decode,
+    GroupInfo, GroupStatus, Hello, KeyValue, Kind, Layout, NodeId, NodeStatus, Owner, PeerMode, PeerStatus,
+    RefusalReason, Reply, Request, RequestBody, RoleName, ScanPage, SessionId, Version, Welcome, WriteOp,
+    decode,
 };
 use ordeal_client::{Client, ClientConfig, ClientError, Operation, Pipeline};
 
@@ -335,9 +336,11 @@ impl Shared {
                 Reply::Changes { changes: Vec::new(), upto: behind.unwrap_or_default() }
             }
             RequestBody::Admin { .. } => Reply::Decided(Decision::Done { number: 2 }),
-            RequestBody::Scan(_) | RequestBody::Usage => {
-                Reply::Refused(RefusalReason::Unfit("unsupported".to_owned()))
+            RequestBody::Scan(scan) => {
+                let entry = KeyValue { key: scan.prefix.clone(), value: Vec::new(), version: version(1) };
+                Reply::Page(Box::new(ScanPage { at: version(1), entries: vec![entry], next: None }))
             }
+            RequestBody::Usage => Reply::Refused(RefusalReason::Unfit("unsupported".to_owned())),
         }
     }
 

@@ -297,8 +297,8 @@ fn every_command_has_two_examples_and_they_work() {
     assert_eq!(
         names,
         [
-            "kv", "get", "put", "append", "delete", "cas", "txn", "watch", "status", "bench", "member",
-            "transfer", "shards", "groups"
+            "kv", "get", "put", "append", "delete", "cas", "txn", "watch", "list", "backup", "health",
+            "status", "bench", "member", "transfer", "shards", "groups"
         ]
     );
 }
@@ -308,7 +308,7 @@ fn helps_say_what_would_surprise() {
     let mut ordeal = Ordeal::command();
     ordeal.build();
     for (path, words) in [
-        ("kv get", "Keys cannot be listed"),
+        ("kv list", "exactly once"),
         ("kv status", "at least one node answers, not that a majority does"),
         ("kv member remove", "Keep its data if it may return"),
     ] {
@@ -331,6 +331,10 @@ fn example_works(example: &str) {
         } else {
             words.extend(part.split_whitespace().map(str::to_owned));
         }
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    if words[0] == "backup" {
+        words[1] = dir.path().join(&words[1]).display().to_string();
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if words[0] == "watch" {

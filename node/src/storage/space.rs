@@ -98,10 +98,17 @@ impl Shared {
         let held = path.metadata().map_or(0, |file| file.len());
         self.available.store(free.saturating_add(held), Relaxed);
         if held < self.reserve_bytes && free >= 2 * self.reserve_bytes && !self.is_tight.load(Relaxed) {
-            let allocate = |file| Ok(nix::fcntl::posix_fallocate(file, 0, self.reserve_bytes.cast_signed())?);
             // A failure is retried at the next measurement.
-            let _failed: io::Result<()> = private_file().open(&path).and_then(allocate);
+            let _failed = self.allocate(&path);
         }
+    }
+
+    /// Allocates the reserve durably, so that it is still there when a node restarts after a power failure.
+    fn allocate(&self, path: &Path) -> io::Result<()> {
+        let file = private_file().open(path)?;
+        nix::fcntl::posix_fallocate(&file, 0, self.reserve_bytes.cast_signed())?;
+        file.sync_all()?;
+        std::fs::File::open(&self.dir)?.sync_all()
     }
 }
 
