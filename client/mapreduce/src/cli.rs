@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand, value_parser};
+use ordeal_client::tls::ClientTlsArgs;
 use ordeal_client::wire::NodeId;
 use ordeal_client::{ClientConfig, duration};
 
@@ -162,6 +163,8 @@ struct StoreArgs {
     /// How long to wait for an unavailable store, or for the job to be submitted [default: 60s; status: 2s]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     timeout: Option<Duration>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
 }
 
 /// Executes the command.
@@ -206,7 +209,7 @@ fn count_workers(requested: Option<u16>, memory: u64, is_embedded: bool) -> Resu
 /// Coordinates a job, with `workers` worker threads.
 fn supervise(args: &JobArgs, store_args: &StoreArgs, workers: usize, memory: u64) -> Result<()> {
     let job = Job::new(args.spec()?)?;
-    let external = store_args.config();
+    let external = store_args.config()?;
     match &external {
         // Rejects malformed endpoints before anything is created.
         Some(config) => drop(ordeal_client::Client::new(config.clone())?),
@@ -251,7 +254,7 @@ fn supervise(args: &JobArgs, store_args: &StoreArgs, workers: usize, memory: u64
 
 fn work(output: &Path, memory: u64, store_args: &StoreArgs) -> Result<()> {
     let output = Output::new(output)?;
-    let config = store_args.config().ok_or_else(no_endpoints)?;
+    let config = store_args.config()?.ok_or_else(no_endpoints)?;
     let timeout = store_args.timeout.unwrap_or(TIMEOUT);
     let mut store = Store::connect(&config, timeout, &output)?;
     let Some(job) = await_job(&mut store, &output, timeout)? else { return Ok(()) };
@@ -266,7 +269,7 @@ fn status(output: &Path, json: bool, store_args: &StoreArgs) -> Result<()> {
     let output = Output::new(output)?;
     let read =
         |config| Store::connect(&config, store_args.timeout.unwrap_or(STATUS_TIMEOUT), &output)?.state();
-    let state = if let Some(config) = store_args.config() {
+    let state = if let Some(config) = store_args.config()? {
         read(config)?
     } else if let Some(config) = Embedded::find(&output) {
         read(config).map_err(|error| match error {
@@ -345,9 +348,14 @@ impl JobArgs {
 }
 
 impl StoreArgs {
-    fn config(&self) -> Option<ClientConfig> {
+    fn config(&self) -> Result<Option<ClientConfig>> {
+        // The embedded store does not use TLS.
+        if self.endpoints.is_empty() {
+            return Ok(None);
+        }
+        self.tls.install().map_err(|error| Error::Usage(format!("{error}\nhint: {}", error.hint())))?;
         let dial = self.dial.iter().cloned().collect();
-        (!self.endpoints.is_empty()).then(|| ClientConfig { dial, ..ClientConfig::new(&self.endpoints) })
+        Ok(Some(ClientConfig { dial, ..ClientConfig::new(&self.endpoints) }))
     }
 }
 

@@ -61,6 +61,11 @@ fn only_current_certificates_of_the_ca_are_accepted() {
     let bench = cluster.kv(&["bench", "--clients", "4", "--time", "1s", "--json"]).exits(0).stdout;
     assert_eq!(json(&bench)["outcome"], "done", "{bench}");
 
+    std::fs::write(&value, "b\na\n").unwrap();
+    let job = ["mr", "run", "--input", "value", "--output", "sorted", "--mapper", "cat", "--reducer", "cat"];
+    let tls = ["--cacert", &path("ca"), "--cert", &path("client"), "--key", &path("client-key")];
+    cluster.run(&[&job[..], &tls, &["--endpoints", &endpoints]].concat()).exits(0);
+
     issue(&dir, "current", "alice", 4000, false);
     issue(&dir, "expired", "alice", 2001, false);
     issue(&dir, "foreign", "alice", 4000, true);
