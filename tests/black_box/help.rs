@@ -69,7 +69,7 @@ fn works(example: &str, dir: &std::path::Path) {
     assert!(!result.stderr.contains("panicked"), "`{example}`:\n{}", result.stderr);
 }
 
-/// Splits as a shell does, as far as quotes and remarks go.
+/// Splits as a shell does, as far as quotes, comments and redirections go.
 fn shell_words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quote = None;
@@ -78,7 +78,7 @@ fn shell_words(line: &str) -> Vec<String> {
             (None, '"' | '\'') => quote = Some(letter),
             (Some(open), _) if open == letter => quote = None,
             (None, ' ') => words.push(String::new()),
-            (None, '#') if words.last().is_some_and(String::is_empty) => break,
+            (None, '#' | '>') if words.last().is_some_and(String::is_empty) => break,
             (_, letter) => words.last_mut().expect("one word at least").push(letter),
         }
     }

@@ -25,7 +25,8 @@ fn unsynced_writes_are_lost_by_a_power_loss_but_not_by_a_kill() {
         return;
     }
     let never = ["--node-arg", "--sync=never"];
-    let found = run("power", "1", &never).exits(10);
+    // An aimed outage may tear an unsynced segment header, and the node then refuses to start.
+    let found = run("power", "1", &[&never[..], &["--strategy", "uniform"]].concat()).exits(10);
     assert!(found.stdout.contains("verified: power"), "{}", found.stdout);
     run("kill", "1", &never).exits(0);
 }

@@ -120,7 +120,7 @@ fn a_run_that_stops_at_its_first_violation_saves_the_nodes_state() {
         "the node's WAL and stderr are saved"
     );
     let other = done(&mut ordeal(["run", "--stop-at-violation", "--workload", "cas"])).exits(2);
-    assert!(other.stderr.contains("cannot be judged while it goes"), "{}", other.stderr);
+    assert!(other.stderr.contains("cannot be checked online"), "{}", other.stderr);
 }
 
 #[test]
