@@ -62,11 +62,12 @@ impl From<InputError> for CheckError {
 }
 
 fn analyze(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis, InputError> {
-    let (models, is_lenient) = (&pipeline.consistency_models, pipeline.strictness == Strictness::Maelstrom);
-    let mut report = isolation::check_with(txns, models, &pipeline.budget, is_lenient)?;
+    let (models, strictness) = (&pipeline.consistency_models, pipeline.strictness);
+    let mut report = isolation::check_with(txns, models, &pipeline.budget, strictness)?;
     let mut analysis = Analysis::new(report.verdict, &report.summary());
-    if is_lenient && report.verdict == Verdict::Valid {
-        let full = isolation::check(txns, models, &maelstrom::warning_budget(&pipeline.budget))?;
+    if strictness == Strictness::Maelstrom && report.verdict == Verdict::Valid {
+        let budget = maelstrom::warning_budget(&pipeline.budget);
+        let full = isolation::check_with(txns, models, &budget, Strictness::Strict)?;
         if full.verdict != Verdict::Valid {
             let reason =
                 format!("Maelstrom's checks find no anomaly in {} transactions", full.counts.operations);

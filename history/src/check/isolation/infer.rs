@@ -56,7 +56,7 @@ impl Finding {
     }
 }
 
-pub(super) fn infer(txns: &Transactions) -> Result<Inferred, InputError> {
+pub(super) fn infer(txns: &Transactions, writes_follow_reads: bool) -> Result<Inferred, InputError> {
     let by_key = Groups::new(index(txns.keys.len()), (0..).zip(&txns.ops).map(|(at, op)| (op.key, at)));
     let keys = || (0..).zip(&txns.keys).map(|(at, key)| (key, by_key.get(at)));
     let mut committed: Vec<bool> = txns.headers.iter().map(|h| h.status == Status::Committed).collect();
@@ -75,7 +75,7 @@ pub(super) fn infer(txns: &Transactions) -> Result<Inferred, InputError> {
     for (key, ops) in keys() {
         let writes = index_writes(txns, key, ops)?;
         let mut analysis = Analysis { txns, ops, committed: &committed, writes, out: &mut out };
-        let unordered = if key.is_list { analysis.list(key) } else { analysis.register() };
+        let unordered = if key.is_list { analysis.list(key) } else { analysis.register(writes_follow_reads) };
         out.unordered.push(if unordered.len() > 1 { unordered } else { Vec::new() });
     }
     Ok(out)
@@ -287,8 +287,9 @@ impl Analysis<'_> {
         }
     }
 
-    /// Analyses a register, and returns its versions.
-    fn register(&mut self) -> Vec<Version> {
+    /// Analyses a register, and returns its versions. With `writes_follow_reads`, a transaction's write overwrites the
+    /// version that it read, even at a level that ignores wr edges.
+    fn register(&mut self, writes_follow_reads: bool) -> Vec<Version> {
         let txns = self.txns;
         // By version (`NONE` is the initial one): its reads, and the writes of the transactions that read it.
         let mut uses: FastMap<OpIndex, (Vec<OpIndex>, Vec<OpIndex>)> = FastMap::default();
@@ -322,6 +323,9 @@ impl Analysis<'_> {
         let versions = installed.into_iter().map(|write| {
             let (reads, successors) = uses.remove(&write).unwrap_or_default();
             self.out.graph.overwrite(txns, &reads, &successors);
+            if writes_follow_reads {
+                successors.iter().for_each(|&next| self.out.graph.depend(txns, Label::Ww, write, next));
+            }
             Version { write, reads }
         });
         versions.collect()

@@ -45,8 +45,8 @@ use self::infer::Inferred;
 use self::model::{Class, Kind, Order};
 use self::transactions::{SIZE_MAX, index};
 use self::version_order::Solution;
-use crate::check::Budget;
 use crate::check::report::Verdict;
+use crate::check::{Budget, Strictness};
 
 /// Checks `txns` against each of `models`, or against strict serializability if there are none.
 ///
@@ -59,29 +59,32 @@ pub fn check(
     models: &[ConsistencyModel],
     budget: &Budget,
 ) -> Result<IsolationReport, InputError> {
-    check_with(txns, models, budget, false)
+    check_with(txns, models, budget, Strictness::Standard)
 }
 
-/// Like [`check`]. If `is_lenient`, finds only what Maelstrom does: there is no search for a version order, and
-/// registers cannot violate read uncommitted by a cycle.
+/// Like [`check`]. A Maelstrom test assumes that writes follow reads. Unless it is strict, it finds only what Maelstrom
+/// does: there is no search for a version order, and registers cannot violate read uncommitted by a cycle.
 pub(super) fn check_with(
     txns: &Transactions,
     models: &[ConsistencyModel],
     budget: &Budget,
-    is_lenient: bool,
+    strictness: Strictness,
 ) -> Result<IsolationReport, InputError> {
     let started = Instant::now();
     let mut models: Vec<_> = ConsistencyModel::all().filter(|model| models.contains(model)).collect();
     if models.is_empty() {
         models.push(ConsistencyModel::default());
     }
-    let mut checker = Checker::new(txns, &models)?;
+    let mut checker = Checker::new(txns, &models, strictness)?;
     let counts = txns.counts();
     let mut note = (counts.ok == 0).then(|| "the history has no committed transactions".to_owned());
     let (mut violated, mut shown) = (Vec::new(), Vec::new());
     for &model in &models {
         let budget = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
-        let result = if is_lenient { Ok(checker.evident(model)) } else { checker.violations(model, &budget) };
+        let result = match strictness {
+            Strictness::Maelstrom => Ok(checker.evident(model)),
+            Strictness::Standard | Strictness::Strict => checker.violations(model, &budget),
+        };
         match result {
             Ok(violations) => {
                 violated.extend((!violations.is_empty()).then_some(model));
@@ -146,11 +149,17 @@ struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    fn new(txns: &'a Transactions, models: &[ConsistencyModel]) -> Result<Self, InputError> {
+    fn new(
+        txns: &'a Transactions,
+        models: &[ConsistencyModel],
+        strictness: Strictness,
+    ) -> Result<Self, InputError> {
         if txns.headers.len() + txns.ops.len() > SIZE_MAX {
             return Err(InputError::TooLarge);
         }
-        let mut inferred = infer::infer(txns)?;
+        // At every other level, a wr edge already orders the two transactions.
+        let ignores_reads = models.iter().any(|model| model.suspect_cycles() == Class::G0);
+        let mut inferred = infer::infer(txns, ignores_reads && strictness != Strictness::Standard)?;
         let order = models.iter().map(|model| model.order).max().unwrap_or(Order::Data);
         if order >= Order::Process {
             inferred.graph.add_process_order(txns);
