@@ -20,7 +20,7 @@ fn a_failure_is_checked_again_replayed_and_shrunk() {
     };
     fixture.run("check latest").exits(10);
     assert_eq!(json(&fixture.run("replay latest --times 1 --json").exits(10).stdout)["same"], 1);
-    fixture.run("shrink latest --budget 15s").exits(0);
+    fixture.run("shrink latest --budget 3s").exits(0);
     assert!(faults("ordeal-runs/latest/shrunk") <= faults("ordeal-runs/latest/schedule"));
 }
 

@@ -76,3 +76,14 @@ impl Fixture {
         json(&self.run(&line).exits(code).stdout)
     }
 }
+
+/// Runs cases at the same time, each in a fixture of its own, because they mostly wait.
+fn concurrently<T: Send>(cases: impl IntoIterator<Item = T>, check: impl Fn(&Fixture, T) + Sync) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            let Some(fixture) = Fixture::new() else { return };
+            let check = &check;
+            scope.spawn(move || check(&fixture, case));
+        }
+    });
+}

@@ -1,6 +1,6 @@
 //! Nodes that do not start, break the protocol or refuse requests.
 
-use super::Fixture;
+use super::{Fixture, concurrently};
 use crate::processes_of;
 
 /// An echo node that starts quickly.
@@ -34,16 +34,16 @@ fn a_node_that_never_answers_init_is_named_and_stopped() {
 
 #[test]
 fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
-    let Some(fixture) = Fixture::new() else { return };
-    for (body, problem, fix) in [
+    let cases = [
         ("print('got here', flush=True)", "line 2 of its stdout: `got here`", "to stderr"),
         ("return {}", "it has no `echo`", "must have only"),
         ("return {'echo': request['echo'], 'extra': 1}", "unknown key `extra`", "must have only"),
         ("node.send('n7', {'type': 'hello'})", "unknown `dest` \"n7\"", "node_ids"),
-    ] {
+    ];
+    concurrently(cases, |fixture, (body, problem, fix)| {
         fixture.python(&echo(body));
         fixture.test("-w echo").exits(13).says(problem).says("n0").says(fix);
-    }
+    });
 }
 
 #[test]
@@ -94,15 +94,14 @@ fn refusing_requests_is_not_valid() {
 
 #[test]
 fn only_an_indefinite_error_may_have_taken_effect() {
-    let Some(fixture) = Fixture::new() else { return };
-    for (code, exit) in [(13, 0), (1_000, 0), (11, 10)] {
+    concurrently([(13, 0), (1_000, 0), (11, 10)], |fixture, (code, exit)| {
         fixture.python(&format!(
             "deltas = []\n@node.handler\nasync def add(request):\n    deltas.append(request['delta'])\n    \
              if len(deltas) % 2: raise RpcError({code})\n\
              @node.handler\nasync def read(_):\n    return {{'value': sum(deltas)}}"
         ));
         fixture.test("-w g-counter --rate 100").exits(exit);
-    }
+    });
 }
 
 #[test]
