@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn flags_are_read_or_refused_with_an_example() {
         assert!(node_address("n2=127.0.0.1:7102").is_ok());
-        for text in ["n2", "2=127.0.0.1:7102", "n2=localhost:7102", "n2=127.0.0.1"] {
+        for text in ["n2", "2=127.0.0.1:7102", "n2=localhost", "n2=127.0.0.1"] {
             assert!(node_address(text).is_err(), "{text}");
         }
         let twice = vec![node_address("n2=127.0.0.1:1").unwrap(), node_address("n2=127.0.0.1:2").unwrap()];

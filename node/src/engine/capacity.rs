@@ -36,7 +36,7 @@ pub(crate) struct Budget {
     pub quota_bytes: u64,
     /// Watch histories of all groups.
     pub history_bytes: u64,
-    /// Growth of a log while a snapshot is being written, beyond which writes wait.
+    /// Growth of a log that forces a snapshot or, while one is being written, makes writes wait.
     pub backlog_bytes: u64,
     /// Disk space that must remain beside a snapshot.
     pub disk_margin_bytes: u64,
@@ -71,6 +71,11 @@ impl Engine {
     /// Whether the disk is full, or too full for anything but deletes.
     pub(crate) fn has_disk_alarm(&self) -> bool {
         self.capacity.low_since.is_some() || self.space.is_full
+    }
+
+    /// Whether a group's log has outgrown its budget, so that migration chunks must wait for a snapshot.
+    pub(super) fn is_backlogged(&self, group: GroupId) -> bool {
+        self.capacity.budget.is_some_and(|budget| self.groups[group].bytes_since > budget.backlog_bytes)
     }
 
     /// Whether the disk has been nearly full for long enough to give up leadership.
@@ -117,6 +122,10 @@ impl Engine {
             budget.history_bytes.min(if self.is_low_for(TRIM_TICKS) { available / 4 } else { u64::MAX });
         if footprint.history_bytes > history_max {
             self.trim_histories(history_max / 2 / u64::from(self.config.shards));
+        }
+        // Imports raise the snapshot threshold, which must not let a log outgrow the memory.
+        for group in self.groups.iter_mut().filter(|group| group.bytes_since > budget.backlog_bytes) {
+            (group.frees_space, group.is_quiet) = (true, false);
         }
         if self.has_disk_alarm() && self.ticks.is_multiple_of(COMPACT_TICKS) {
             self.groups.iter_mut().for_each(|group| group.compact_within(available));

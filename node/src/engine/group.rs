@@ -44,7 +44,7 @@ pub(super) struct Group {
     pub(super) recovered: Index,
     /// Whether a snapshot is being taken.
     pub(super) taking: bool,
-    /// Whether a snapshot is requested because the disk is nearly full.
+    /// Whether a snapshot is requested because the disk or the memory is nearly full.
     pub(super) frees_space: bool,
     /// Whether the next one is due already.
     pub(super) is_late: bool,

@@ -185,7 +185,7 @@ impl Engine {
     /// space that it occupies.
     #[must_use]
     pub fn hurries_snapshots(&self) -> bool {
-        self.capacity.lacks_disk || self.groups.iter().any(|group| group.is_late)
+        self.capacity.lacks_disk || self.groups.iter().any(|group| group.is_late || group.frees_space)
     }
 
     /// The handshake reply for new connections.

@@ -76,8 +76,8 @@ impl Engine {
         let raft = &self.groups[group].raft;
         let status = raft.status();
         let is_alone = status.commit == status.last.index;
-        (self.refusal_when_full(raft).is_none() && !self.is_low_on_disk())
-            || (step.len() <= STEP_BYTES_MAX && is_alone)
+        let is_short = self.is_low_on_disk() || self.is_backlogged(group);
+        (self.refusal_when_full(raft).is_none() && !is_short) || (step.len() <= STEP_BYTES_MAX && is_alone)
     }
 
     fn hand_over_when_full(&mut self) {
