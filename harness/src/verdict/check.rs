@@ -9,13 +9,13 @@ use crate::plan::{FaultKind, seconds};
 /// The number of concurrent faults that a sentence names.
 const FAULTS_NAMED: usize = 2;
 
-/// Returns the verdict of a history with `known` completed operations. Without any, nothing was checked.
+/// Returns the verdict of a history with `known` completed operations. Without any, it cannot be valid.
 #[must_use]
 pub fn word(verdict: Verdict, known: usize) -> Word {
     match verdict {
+        Verdict::Invalid => Word::NotLinearizable,
         _ if known == 0 => Word::NotJudged,
         Verdict::Valid => Word::Valid,
-        Verdict::Invalid => Word::NotLinearizable,
         Verdict::Unknown => Word::Unknown,
     }
 }
