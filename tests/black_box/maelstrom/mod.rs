@@ -8,6 +8,7 @@ mod workloads;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use serde_json::Value;
 
@@ -15,18 +16,25 @@ use super::{Done, done, json, ordeal};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/maelstrom");
 
+/// The real interpreter. The `python3` of a version manager is a script that starts much more slowly.
+static PYTHON: LazyLock<Option<String>> = LazyLock::new(|| {
+    let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+});
+
 /// A working directory in which `examples` leads to the example nodes.
 struct Fixture(tempfile::TempDir);
 
 impl Fixture {
     /// Returns `None`, and says so, without Python.
     fn new() -> Option<Fixture> {
-        if !Command::new("python3").arg("--version").output().is_ok_and(|it| it.status.success()) {
+        let Some(python) = &*PYTHON else {
             println!("skipped: no python3 here");
             return None;
-        }
+        };
         let fixture = Fixture(tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(EXAMPLES, fixture.path("examples")).unwrap();
+        std::os::unix::fs::symlink(python, fixture.path("python3")).unwrap();
         Some(fixture)
     }
 
@@ -52,6 +60,7 @@ impl Fixture {
 
     fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split_whitespace());
+        command.env("PATH", format!("{}:{}", self.0.path().display(), std::env::var("PATH").unwrap()));
         command.current_dir(self.0.path()).env("PYTHONPATH", EXAMPLES).env("PYTHONDONTWRITEBYTECODE", "1");
         command
     }

@@ -63,12 +63,7 @@ fn a_flood_is_stopped() {
         ("tr '\\0' x </dev/zero".to_owned(), "without a newline"),
     ] {
         fixture.script(&format!("#!/bin/sh\necho '{init_ok}'\nexec {flood}\n"));
-        fixture
-            .test("-w echo --time-limit 300")
-            .exits(13)
-            .says("n0 floods the router")
-            .says(problem)
-            .says("line");
+        fixture.test("--time-limit 300").exits(13).says("n0 floods the router").says(problem).says("line");
     }
 }
 
