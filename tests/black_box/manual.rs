@@ -75,7 +75,8 @@ fn the_tutorial_works_as_written() {
 
 #[test]
 fn the_cluster_pages_work_as_written() {
-    follow("docs/cluster.md", |_| false);
+    let can_delay = done(&mut ordeal(["run", "--dry-run", "--faults", "packets"])).code == Some(0);
+    follow("docs/cluster.md", |line| line.contains("cluster packets") && !can_delay);
     if has("curl") {
         follow("docs/http.md", |_| false);
         follow("docs/security.md", |_| false);
