@@ -150,6 +150,14 @@ pub(crate) fn check_executable(bin: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the time that a node has to answer. It is longer on an overloaded machine, where interpreters start slowly.
+fn handshake_timeout() -> Duration {
+    let loads = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let load = loads.split('.').next().and_then(|load| load.parse::<usize>().ok()).unwrap_or(0);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    HANDSHAKE_TIMEOUT * u32::try_from(load / cores / 4).unwrap_or(u32::MAX).clamp(1, 6)
+}
+
 /// One round of requests during start-up.
 struct Handshake {
     kind: &'static str,
@@ -160,7 +168,7 @@ struct Handshake {
 
 impl Handshake {
     fn finish(mut self, router: &Router, check: &dyn Fn(NodeId) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let (kind, mut deadline) = (self.kind, Instant::now() + HANDSHAKE_TIMEOUT);
+        let (kind, mut since) = (self.kind, Instant::now());
         while let Some((node, name, stray)) = self.waiting.values().next().cloned() {
             match self.replies.recv_timeout(POLL_INTERVAL) {
                 Ok((client, Reply::Answer(body, origin))) => {
@@ -169,7 +177,7 @@ impl Handshake {
                         bail!(origin.error(&format!("sent a malformed reply to `{kind}`"), &hint));
                     }
                     self.waiting.remove(&client);
-                    deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+                    since = Instant::now();
                     continue;
                 }
                 Ok((client, Reply::Stray(origin))) => {
@@ -179,7 +187,7 @@ impl Handshake {
             }
             router.check()?;
             self.waiting.values().try_for_each(|(node, ..)| check(*node))?;
-            if Instant::now() >= deadline {
+            if since.elapsed() >= handshake_timeout() {
                 bail!(match (stray, router.unfinished_line(node)) {
                     (Some(origin), _) => stray_reply(&origin, kind),
                     (None, Some(origin)) => origin.error(
@@ -191,7 +199,7 @@ impl Handshake {
                          hint: reply to its `src` with one line like {{\"src\": \"{name}\", \"dest\": \"c0\", \"body\": \
                          {{\"type\": \"{kind}_ok\", \"in_reply_to\": MSG_ID}}}}, and flush stdout; its stderr is in \
                          nodes/{node}/log of the run",
-                        HANDSHAKE_TIMEOUT.as_secs()
+                        since.elapsed().as_secs()
                     ),
                 });
             }
