@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_waits_for_whoever_does_not_read() {
+    fn logging_does_not_block_on_an_unread_pipe() {
         let (mut read, write) = io::pipe().unwrap();
         let mut log = Unawaited(write);
         // More than any pipe holds.
@@ -56,6 +56,6 @@ mod tests {
         read.read_exact(&mut some[..AT_ONCE]).unwrap();
         drop(log);
         read.read_to_end(&mut some).unwrap();
-        assert!(some.len() > 64 << 10, "what it had room for is there");
+        assert!(some.len() > 64 << 10, "the output that fitted was written");
     }
 }

@@ -1,7 +1,7 @@
 //! Tests `storage` against a model, with random multi-group writes and restarts. Disk usage must stay
 //! bounded.
 
-#![expect(clippy::disallowed_methods, reason = "the test lays hands on the files")]
+#![expect(clippy::disallowed_methods, reason = "the test modifies files directly")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,8 @@ const OURS: Identity = Identity { cluster: ClusterId(0xc0ffee), node: NodeId(1),
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 
-/// Small segments, so that a short test turns and frees many; no flushes, as nothing here cuts the power.
+/// Uses small segments, so that a short test rolls over and frees many, and no syncs, because no test here
+/// simulates power loss.
 fn options() -> Options {
     Options {
         sync: SyncMode::Never,
@@ -38,7 +39,7 @@ fn open(dir: &Path) -> (Storage, BTreeMap<GroupId, Recovered>) {
     Storage::open(dir, &OURS, options()).expect("the directory opens")
 }
 
-/// What one group should remember, by the words of the documentation of `Persist`.
+/// The expected durable state of one group, following the documentation of `Persist`.
 #[derive(Debug, Clone)]
 struct Model {
     recovered: Recovered,
@@ -83,7 +84,7 @@ impl Model {
         (1..=count).map(|step| entry(after + step, term, chance)).collect()
     }
 
-    /// A write such as a member may ask for: appends, conflicts, snapshots of its own and from a leader.
+    /// Generates a valid write: appends, conflicts, and local or received snapshots.
     fn draw(&mut self, chance: &mut Pcg64) -> Persist {
         self.tickets += 1;
         let term = self.recovered.hard_state.term;
@@ -167,7 +168,7 @@ fn expected(models: &BTreeMap<GroupId, Model>) -> BTreeMap<GroupId, Recovered> {
     models.iter().map(|(&group, model)| (group, model.recovered.clone())).collect()
 }
 
-/// Draws batches; every group but the first is quiet most of the time. Calls `between` after each batch.
+/// Writes random batches. Every group but the first is mostly idle.
 fn run_script(seed: u64, batches: u64, mut restart_each: impl FnMut(u64) -> bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut chance = Pcg64::seed_from_u64(seed);
@@ -182,7 +183,7 @@ fn run_script(seed: u64, batches: u64, mut restart_each: impl FnMut(u64) -> bool
             }
         }
         storage.persist(&batch(number, groups)).unwrap();
-        // As a busy node, which comes to it now and then.
+        // Reclaim space only occasionally, like a busy node.
         assert!(number % 3 > 0 || storage.make_room().unwrap());
         if restart_each(number) {
             drop(storage);
@@ -196,21 +197,21 @@ fn run_script(seed: u64, batches: u64, mut restart_each: impl FnMut(u64) -> bool
 }
 
 #[test]
-fn what_was_persisted_is_recovered_after_any_batch() {
+fn persisted_state_is_recovered_after_any_batch() {
     for seed in 0..4 {
         run_script(seed, 60, |_| true);
     }
 }
 
 #[test]
-fn what_was_persisted_is_recovered_after_many_turns_of_the_log() {
+fn persisted_state_is_recovered_after_many_rollovers() {
     for seed in 100..103 {
         run_script(seed, 600, |number| number % 97 == 0);
     }
 }
 
 #[test]
-fn the_disk_stays_bounded_while_one_group_is_quiet_and_the_other_compacts_for_ever() {
+fn disk_usage_is_bounded_while_one_group_is_idle_and_the_other_keeps_compacting() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open(dir.path());
     let mut chance = Pcg64::seed_from_u64(7);
@@ -227,8 +228,9 @@ fn the_disk_stays_bounded_while_one_group_is_quiet_and_the_other_compacts_for_ev
         assert!(storage.make_room().unwrap());
         longest = longest.max(storage.log_disk_bytes());
     }
-    // Live are at most 20 quiet entries and 15 of the other of up to 310 bytes: below 12 KiB. Twice that, the slack of four
-    // segments, and four more: the open one, the next, one that is begun by what moves, and one that is freed as a whole.
+    // At most 20 entries of the idle group and 15 of the other are live, each up to 310 bytes: under 12 KiB.
+    // The bound is twice that, plus four segments of slack and four more: the open one, the next one, one
+    // started by relocation, and one waiting to be freed whole.
     let bound = 2 * (12 << 10) + 8 * SEGMENT_BYTES;
     assert!(longest <= bound, "the log took {longest} bytes, the bound is {bound}");
     let snapshots = fs::read_dir(dir.path().join("snapshots")).unwrap().count();
@@ -238,7 +240,8 @@ fn the_disk_stays_bounded_while_one_group_is_quiet_and_the_other_compacts_for_ev
 }
 
 impl Model {
-    /// `count` entries, and with `compact` a snapshot up to the last before, with so many entries kept behind it.
+    /// Generates `count` entries. With `compact`, also snapshots up to the previous last entry and retains
+    /// that many entries before it.
     fn draw_appends(&mut self, chance: &mut Pcg64, count: u64, compact: Option<u64>) -> Persist {
         self.tickets += 1;
         let last = self.last();
@@ -257,7 +260,7 @@ impl Model {
 }
 
 #[test]
-fn leftovers_of_a_snapshot_that_was_never_finished_or_never_named_are_removed() {
+fn unfinished_and_unreferenced_snapshots_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     let snapshots = dir.path().join("snapshots");
@@ -268,7 +271,7 @@ fn leftovers_of_a_snapshot_that_was_never_finished_or_never_named_are_removed() 
 }
 
 #[test]
-fn a_snapshot_that_the_log_names_and_that_is_gone_comes_from_others_if_there_are_any() {
+fn a_missing_snapshot_is_fetched_from_peers_if_there_are_any() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open(dir.path());
     let mut chance = Pcg64::seed_from_u64(1);
@@ -285,7 +288,7 @@ fn a_snapshot_that_the_log_names_and_that_is_gone_comes_from_others_if_there_are
     assert_eq!(found.entries, model.recovered.entries);
     storage.first_members(&[(NodeId(1), "127.0.0.1:7101".to_owned())].into()).unwrap();
     drop(storage);
-    // Whoever starts it over and over gets the same answer, and no full disk.
+    // Repeated starts give the same error and do not fill the disk.
     let refused = || Storage::open(dir.path(), &OURS, options()).unwrap_err();
     (0..40).for_each(|_| assert!(matches!(refused(), StorageError::Unreadable { .. })));
     let segments = fs::read_dir(dir.path().join("wal")).unwrap().count();
@@ -294,7 +297,7 @@ fn a_snapshot_that_the_log_names_and_that_is_gone_comes_from_others_if_there_are
     assert!(error.to_string().ends_with("g1-10-1.snap: is missing, but the log refers to it"), "{error}");
 }
 
-/// Three entries, the second of them damaged on the disk since.
+/// Writes three entries and then corrupts the second on disk.
 fn with_a_damaged_entry(dir: &Path, payload: &Payload, found_by: &[u8]) -> Vec<Entry> {
     let (mut storage, _) = open(dir);
     let mut chance = Pcg64::seed_from_u64(1);
@@ -314,7 +317,7 @@ fn with_a_damaged_entry(dir: &Path, payload: &Payload, found_by: &[u8]) -> Vec<E
 }
 
 #[test]
-fn an_entry_that_was_durable_and_is_damaged_is_named_until_it_is_repaired() {
+fn a_corrupt_durable_entry_is_reported_until_it_is_repaired() {
     let dir = tempfile::tempdir().unwrap();
     let marked = b"a command that is easily found";
     let payload = Payload::Command(Arc::from(&marked[..]));
@@ -341,9 +344,9 @@ fn an_entry_that_was_durable_and_is_damaged_is_named_until_it_is_repaired() {
     assert_eq!((&recovered[&GroupId(1)].lost[..], &recovered[&GroupId(1)].entries), (&[][..], &entries));
 }
 
-/// Who votes is not known without it, and the log says so although it lost it.
+/// The voters are unknown without this entry, so the log must report its kind even though it is lost.
 #[test]
-fn a_damaged_configuration_is_known_for_one() {
+fn a_corrupt_configuration_entry_is_recognised_as_a_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let address = "a-name-that-is-easily-found:1";
     let members = Membership::of_voters([(NodeId(1), address.to_owned())].into());
@@ -352,7 +355,7 @@ fn a_damaged_configuration_is_known_for_one() {
     assert_eq!(recovered[&GroupId(1)].lost, [Lost { id: LogId::new(2, 1), may_be_membership: true }]);
 }
 
-/// What a snapshot covers is not needed.
+/// Entries that a snapshot covers are not needed.
 #[test]
 fn a_damaged_entry_before_the_end_of_the_snapshot_is_left_out() {
     let dir = tempfile::tempdir().unwrap();
@@ -378,7 +381,7 @@ fn a_damaged_entry_before_the_end_of_the_snapshot_is_left_out() {
 }
 
 #[test]
-fn the_directory_of_another_node_is_refused_and_left_as_it_was() {
+fn another_nodes_directory_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     for other in [Identity { node: NodeId(2), ..OURS }, Identity { cluster: ClusterId(0xdead_beef), ..OURS }]
@@ -392,7 +395,7 @@ fn the_directory_of_another_node_is_refused_and_left_as_it_was() {
 }
 
 #[test]
-fn a_directory_in_use_and_a_full_disk_are_told_apart() {
+fn a_directory_in_use_and_a_full_disk_are_distinguished() {
     let dir = tempfile::tempdir().unwrap();
     let _held = open(dir.path());
     let error = Storage::open(dir.path(), &OURS, options()).unwrap_err();
@@ -405,7 +408,7 @@ fn a_directory_in_use_and_a_full_disk_are_told_apart() {
     assert!(error.hint().contains("df -h"));
 }
 
-/// Its disk is not mounted: a node that began anew would vote again, and remove its snapshots.
+/// Its disk may be unmounted. A node that started afresh would vote again and remove its snapshots.
 #[test]
 fn a_node_without_its_log_does_not_start_as_a_new_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -423,9 +426,9 @@ fn a_node_without_its_log_does_not_start_as_a_new_one() {
     open(dir.path());
 }
 
-/// All that the log held of a group stood in one place, and is gone: the group may have voted.
+/// All of a group's records were in one lost region, so the group may have voted.
 #[test]
-fn a_hole_is_remembered() {
+fn a_hole_is_remembered_across_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let roomy = || Options { segment_bytes_first: 1 << 20, segment_bytes_max: 1 << 20, ..options() };
     let (mut storage, _) = Storage::open(dir.path(), &OURS, roomy()).unwrap();

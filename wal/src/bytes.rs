@@ -22,7 +22,7 @@ pub(crate) fn put_u64(bytes: &mut [u8], at: usize, value: u64) {
 
 /// Narrows a length within a segment to its on-disk type.
 pub(crate) fn word(length: usize) -> u32 {
-    u32::try_from(length).expect("lengths inside of a segment are below 1 GiB")
+    u32::try_from(length).expect("lengths within a segment are below 1 GiB")
 }
 
 /// Converts an on-disk length or offset. Saturates, so that an overflow fails every bounds check.

@@ -76,7 +76,7 @@ pub(crate) fn frame_bytes(directory_bytes: usize, payload_bytes: usize, mirror: 
 impl Head {
     /// Encodes the head and directory into `copy` and returns their checksum.
     pub(crate) fn encode(&self, salt: u64, directory: &[u8], copy: &mut Vec<u8>) -> u32 {
-        assert_eq!(directory.len(), self.directory_bytes, "a head tells the length of its directory");
+        assert_eq!(directory.len(), self.directory_bytes, "a head holds the length of its directory");
         copy.clear();
         copy.extend_from_slice(&[0; HEAD_BYTES]);
         copy[..4].copy_from_slice(&MAGIC);
@@ -97,9 +97,9 @@ impl Head {
 
     /// Lays out the frame from the output of [`Head::encode`] and the payload.
     pub(crate) fn spans<'a>(&self, copy: &'a [u8], payload: &'a [u8]) -> [Span<'a>; 5] {
-        assert_eq!(copy.len(), HEAD_BYTES + self.directory_bytes, "head and directory are there");
+        assert_eq!(copy.len(), HEAD_BYTES + self.directory_bytes, "the head and the directory are present");
         let (front, mirror) = (copy.len() + payload.len(), self.mirror_offset() - self.offset);
-        assert!(mirror >= front, "the mirror lies behind the contents");
+        assert!(mirror >= front, "the mirror follows the contents");
         assert_eq!(mirror % MIRROR_STEP, 0, "mirrors are aligned");
         let (padding, rest) = (mirror - front, self.bytes - mirror - copy.len());
         [Span::Bytes(copy), Span::Bytes(payload), Span::Blank(padding), Span::Bytes(copy), Span::Blank(rest)]
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_frame_comes_back_and_says_where_it_is() {
+    fn an_intact_frame_round_trips_with_its_position() {
         for mirror in [Mirror::Near, Mirror::Apart] {
             let mut window = window(segment(&batch(), mirror));
             let copy =
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_a_frame_is_found_but_in_its_padding() {
+    fn every_flipped_bit_outside_the_padding_is_detected() {
         let whole = segment(&batch(), Mirror::Near);
         let used = HEAD_BYTES + batch().directory.len() + batch().payload.len();
         for bit in (0..8 * BLOCK).step_by(if cfg!(miri) { 3_001 } else { 1 }) {
@@ -296,7 +296,7 @@ mod tests {
             let mut window = window(flipped);
             let read = whole_frame(&mut window, FRAMES_START, &SEGMENT, 41, 5, &mut Stride::default());
             assert_eq!(read.is_err(), bit / 8 < used, "bit {bit}");
-            // And its identity is never lost.
+            // The frame's identity always survives.
             assert_eq!(
                 look_for_frames(&mut window, FRAMES_START, &SEGMENT)[&41].directory,
                 batch().directory
@@ -305,12 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn of_two_whole_copies_that_differ_the_directory_is_that_of_the_place() {
+    fn of_two_intact_but_different_copies_the_one_at_the_position_is_used() {
         let mut other = batch();
         other.entry(9, 1, 1, &[b"of another hand"]);
         let (ours, theirs) = (segment(&batch(), Mirror::Near), segment(&other, Mirror::Near));
-        // The frame, moved one block up, with a copy of another in front of it that claims the same number
-        // and place.
+        // Move the frame up one block, and put a copy of another frame with the same number and position
+        // before it.
         let moved = |segment: &[u8], payload: usize, directory: &[u8]| {
             let head =
                 Head { offset: FRAMES_START + BLOCK, ..Head::decode(&segment[FRAMES_START..]).unwrap() };
@@ -339,8 +339,7 @@ mod tests {
             at in 0usize..300,
             seal in any::<bool>(),
         ) {
-            // Bytes over a healthy head and directory, and its checksum made right: what a damaged writer
-            // might say.
+            // Overwrite a valid head and directory and fix up the checksum, as a faulty writer might.
             let mut copy = segment(&batch(), Mirror::Near)[FRAMES_START..FRAMES_START + BLOCK].to_vec();
             let end = (at + noise.len()).min(copy.len());
             copy[at..end].copy_from_slice(&noise[..end - at]);

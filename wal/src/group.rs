@@ -166,7 +166,7 @@ impl Group {
             && front.first < first
         {
             usage.remove(front);
-            *front = front.from(first).expect("it ends behind the new first");
+            *front = front.from(first).expect("the piece ends after the new first index");
             usage.add(front);
         }
         self.first = first;
@@ -290,7 +290,7 @@ impl Group {
             && back.end() > from
         {
             usage.remove(back);
-            *back = back.up_to(from).expect("it begins before the cut");
+            *back = back.up_to(from).expect("the piece begins before the cut");
             usage.add(back);
         }
         self.next = self.next.min(from.max(self.first));

@@ -80,7 +80,7 @@ impl Groups {
                     let (lowest, next) = group.map_or((1, 1), |group| (group.first(), group.next()));
                     assert!(
                         (lowest..=next).contains(first),
-                        "entry {first} of group {} stands in no place of its log, {lowest}..{next}",
+                        "entry {first} of group {} is outside its log, {lowest}..{next}",
                         run.group
                     );
                     *before = term_before(*first);

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_laid_out_as_drawn_and_comes_back() {
+    fn a_header_has_the_documented_layout_and_round_trips() {
         let bytes = example().encode();
         assert_eq!(SegmentHeader::decode(&bytes), Ok(example()));
         assert_eq!(&bytes[..12], b"ORDWAL\r\n\x02\0\0\0");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_versions_and_unknown_flags_are_told_from_damage() {
+    fn newer_versions_and_unknown_flags_are_distinguished_from_corruption() {
         let sealed = |at: usize, value: u8| {
             let mut bytes = example().encode();
             bytes[at] = value;
@@ -195,6 +195,6 @@ mod tests {
         assert_eq!(sealed(12, 4), Err(HeaderFault::Flags(4)));
         assert_eq!(sealed(10, 1), Ok(example()), "a minor version");
         assert_eq!(sealed(16, 1), Ok(example()), "a compatible flag");
-        assert!(matches!(sealed(55, 0xff), Err(HeaderFault::Damaged(_))), "a length that cannot be");
+        assert!(matches!(sealed(55, 0xff), Err(HeaderFault::Damaged(_))), "an impossible length");
     }
 }

@@ -132,7 +132,7 @@ pub(crate) fn copies(media: &dyn Media, pieces: &[(u64, Piece)]) -> Result<Vec<B
             if batches.last().is_none_or(|batch| batch.bytes() + content.len() > MOVE_BYTES) {
                 batches.push_mut(Batch::new()).payload.reserve(bytes.min(MOVE_BYTES));
             }
-            let batch = batches.last_mut().expect("one was made");
+            let batch = batches.last_mut().expect("the buffer was just created");
             batch.moved((*group, index, piece.term), content, checksum);
             Ok::<(), WalError>(())
         })?;

@@ -292,13 +292,13 @@ mod tests {
     use crate::group::{Group, Piece};
     use crate::usage::Usage;
 
-    /// What is wrong with a directory, if anything.
+    /// Returns the directory's validation error, if any.
     fn fault(batch: &Batch) -> Option<&'static str> {
         Runs::of(&batch.directory).find_map(Result::err)
     }
 
     #[test]
-    fn what_a_run_may_say_the_next_table_can_say_too() {
+    fn every_valid_run_also_fits_the_next_table() {
         let mut batch = Batch::new();
         batch.entry(1, 1, 1, &[b"one"]);
         batch.entry(1, 2, 1, &[b"two"]);

@@ -46,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_segment_is_made_so_long_that_the_next_start_would_refuse_it() {
+    fn no_segment_exceeds_the_length_that_recovery_accepts() {
         let most = length(SEGMENT_BYTES_RANGE.1);
-        // What is needed, and the length of the segment for it.
+        // Checks the segment length chosen for `needed` bytes.
         let check = |needed: usize, expected: Option<usize>| {
             assert_eq!(room(&[], needed).ok().map(length), expected, "{needed}");
         };

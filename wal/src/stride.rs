@@ -91,7 +91,7 @@ mod tests {
     use crate::batch::Batch;
     use crate::runs::{Runs, What};
 
-    /// Entries of one length, and whether a stride finds them whole after `change`.
+    /// Builds entries of equal length and returns whether a stride finds them intact after `change`.
     fn check(stride: &mut Stride, bytes: usize, count: u8, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut batch = Batch::new();
         for index in 0..count {
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_entries_are_whole_at_once_and_any_flipped_bit_is_seen() {
+    fn intact_entries_verify_together_and_any_bit_flip_is_detected() {
         let mut stride = Stride::default();
         // Under Miri a checksum takes 40 µs a byte.
         let lengths: &[usize] = if cfg!(miri) { &[3] } else { &[1, 3, 64, 100, 1024] };

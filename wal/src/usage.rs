@@ -23,7 +23,7 @@ impl Usage {
 
     pub(crate) fn remove(&mut self, piece: &Piece) {
         let Some(spot) = piece.spot else { return };
-        let at = self.place(spot.segment).expect("what is removed was added");
+        let at = self.place(spot.segment).expect("removed bytes were added before");
         let (_, pieces) = &mut self.segments[at];
         *pieces -= 1;
         self.bytes -= u64::from(spot.bytes);

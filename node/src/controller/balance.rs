@@ -51,13 +51,13 @@ pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTree
         targets[at] = group;
         taken += 1;
     }
-    assert!(taken == free.len(), "the quotas are all shards, so that each finds a group");
+    assert!(taken == free.len(), "the quotas sum to the number of shards");
 }
 
 /// Each group's shard quota. The remainder goes to groups already above the equal share, which saves
 /// migrations.
 fn quotas(targets: &[GroupId], owners: &[Owner], staying: &BTreeSet<GroupId>) -> BTreeMap<GroupId, usize> {
-    assert!(!staying.is_empty(), "somebody owns the shards");
+    assert!(!staying.is_empty(), "at least one group owns shards");
     let wanted = count(targets.iter().copied());
     let owned = count(owners.iter().map(|owner| owner.group));
     let rank = |group: &GroupId| (Reverse(wanted.get(group)), Reverse(owned.get(group)), *group);

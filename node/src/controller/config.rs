@@ -108,7 +108,7 @@ impl State {
 
     /// Takes the step to the next number.
     pub(super) fn take(&mut self, step: &Step) {
-        assert!(self.leads_on(step), "a step leads on from where it was decided");
+        assert!(self.leads_on(step), "a step applies to the configuration that it was computed from");
         let configuration = &mut self.configuration;
         configuration.number += 1;
         configuration.cause = step.cause.clone();
@@ -186,16 +186,13 @@ impl State {
                 "a target group is missing or leaving",
             ),
             (all.iter().all(settled), "a shard is neither at its target nor migrating"),
-            (all.iter().all(follows), "an open move does not lead from the owner to another group"),
+            (all.iter().all(follows), "an open move does not go from the owner to another group"),
             (ids.len() == moves.len(), "two moves have the same id"),
-            (!staying.is_empty(), "no group stays"),
+            (!staying.is_empty(), "every group is leaving"),
             (groups.len() <= GROUPS_MAX as usize, "there are too many groups"),
             (!groups.contains_key(&GroupId(0)), "the controller is not a data group"),
             (groups.values().all(sound), "a group has no members, or too many"),
-            (
-                groups.keys().all(|&group| kept(group)),
-                "a group is leaving, and has nothing left to give away",
-            ),
+            (groups.keys().all(|&group| kept(group)), "a leaving group has no shards left"),
             (self.asked <= self.configuration.number, "an administrator's change is in the future"),
         ];
         promises.into_iter().find(|(kept, _)| !kept).map(|(_, flaw)| flaw)

@@ -85,7 +85,7 @@ impl State {
     }
 
     fn known(&self, shard: ShardId) -> Result<ShardState, RejectReason> {
-        let shards = u32::try_from(self.targets.len()).expect("SHARDS_MAX at most");
+        let shards = u32::try_from(self.targets.len()).expect("at most SHARDS_MAX");
         self.shard(shard).ok_or(RejectReason::ShardUnknown { shard, shards })
     }
 

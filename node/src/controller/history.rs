@@ -39,7 +39,7 @@ impl History {
 
     /// Adds the step that led to the state `after`; `bytes` is its length.
     pub(super) fn push(&mut self, step: Step, bytes: usize, after: &State) {
-        let era = Arc::make_mut(self.eras.last_mut().expect("there is one at least"));
+        let era = Arc::make_mut(self.eras.last_mut().expect("the history is never empty"));
         let groups: usize = step.groups.values().map(|info| info.as_ref().map_or(1, things)).sum();
         era.left = era.left.saturating_sub(1 + step.shards.len() + groups);
         era.steps.push(step);
@@ -81,7 +81,7 @@ impl History {
     /// The initial configuration.
     pub(super) fn first(&self) -> &Configuration {
         let first = &self.eras[0].first.configuration;
-        assert!(first.number == NUMBER_FIRST, "the first era begins at the beginning");
+        assert!(first.number == NUMBER_FIRST, "the first era starts at the first configuration");
         first
     }
 }

@@ -60,7 +60,7 @@ impl Machine {
     pub fn snapshot(&self) -> Vec<u8> {
         let mut bytes = SNAPSHOT_VERSION.to_le_bytes().to_vec();
         let first = self.history.first();
-        let shards = u32::try_from(first.owners.len()).expect("SHARDS_MAX at most");
+        let shards = u32::try_from(first.owners.len()).expect("at most SHARDS_MAX");
         let groups =
             first.groups.iter().map(|(&group, info)| (group, Cow::Borrowed(&info.members))).collect();
         wire::encode_record_into(&Record::Head { applied: self.applied, shards, groups }, &mut bytes);

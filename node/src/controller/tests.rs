@@ -9,7 +9,7 @@ use ordeal_client::wire::{
 
 use super::*;
 
-/// The members of a group in these tests: three nodes of its own.
+/// Returns the group's three members, which no other group shares.
 pub(super) fn members(group: u32) -> Members {
     (3 * group - 2..=3 * group).map(|node| (NodeId(node), format!("n{node}.test:4000"))).collect()
 }
@@ -54,7 +54,7 @@ pub(super) fn admin(machine: &mut Machine, id: u64, base: u64, change: AdminChan
     apply(machine, &Command::Admin { id: CommandId(id), base, change })
 }
 
-/// What an administrator asks who has seen the newest configuration; it must be done.
+/// Applies an admin change based on the newest configuration, and asserts that it succeeds.
 pub(super) fn ask(machine: &mut Machine, change: AdminChange) -> u64 {
     let number = machine.latest().number;
     let decision = admin(machine, 1_000 + number, number, change);
@@ -66,7 +66,7 @@ pub(super) fn end(machine: &mut Machine, shard: ShardId, id: MoveId, end: MoveEn
     apply(machine, &Command::MoveEnd { shard, id, end })
 }
 
-/// Ends all moves well, until none is open.
+/// Completes moves until none is open.
 pub(super) fn settle(machine: &mut Machine) {
     while let Some((&shard, &Move { id, .. })) = machine.latest().moves.first_key_value() {
         let number = machine.latest().number + 1;
@@ -74,7 +74,7 @@ pub(super) fn settle(machine: &mut Machine) {
     }
 }
 
-/// How many shards each group owns.
+/// Returns the number of shards that each group owns.
 pub(super) fn counts(configuration: &Configuration) -> Vec<(u32, usize)> {
     let owns = |group| configuration.owners.iter().filter(|owner| owner.group == group).count();
     configuration.groups.keys().map(|&group| (group.0, owns(group))).collect()
@@ -83,7 +83,7 @@ pub(super) fn counts(configuration: &Configuration) -> Vec<(u32, usize)> {
 pub(super) fn refused(machine: &mut Machine, change: AdminChange) -> RejectReason {
     let (number, before) = (machine.latest().number, machine.digest());
     let decision = admin(machine, 7, number, change);
-    assert_eq!(machine.digest(), before, "what is refused changes nothing");
+    assert_eq!(machine.digest(), before, "a rejected command has no effect");
     match decision {
         Decision::Refused(objection) => objection,
         Decision::Done { .. } | Decision::Conflict { .. } => panic!("{decision:?}"),
@@ -91,7 +91,7 @@ pub(super) fn refused(machine: &mut Machine, change: AdminChange) -> RejectReaso
 }
 
 #[test]
-fn a_cluster_begins_with_its_shards_dealt_out() {
+fn a_new_cluster_spreads_its_shards_over_its_groups() {
     let machine = controller(10, [1, 2, 4]);
     let first = machine.latest();
     assert_eq!((first.number, &first.cause), (1, &Cause::Created));
@@ -104,18 +104,18 @@ fn a_cluster_begins_with_its_shards_dealt_out() {
 
 /// After a join or leave, every shard has an existing owner and the groups differ by at most one shard.
 #[test]
-fn groups_join_and_leave_and_the_shards_are_shared_out() {
+fn joins_and_leaves_rebalance_the_shards() {
     let mut machine = controller(10, [1]);
     ask(&mut machine, join([2]));
-    assert_eq!(counts(machine.latest()), [(1, 10), (2, 0)], "nothing moves before a move ends");
-    assert_eq!(machine.latest().moves.len(), 5, "the moves are open at once");
+    assert_eq!(counts(machine.latest()), [(1, 10), (2, 0)], "ownership changes only when a move ends");
+    assert_eq!(machine.latest().moves.len(), 5, "the moves open immediately");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 5), (2, 5)]);
     ask(&mut machine, join([3]));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 4), (2, 3), (3, 3)]);
     ask(&mut machine, leave([1]));
-    assert!(machine.latest().groups[&GroupId(1)].leaving, "it stays while it owns something");
+    assert!(machine.latest().groups[&GroupId(1)].leaving, "a leaving group stays while it owns shards");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(2, 5), (3, 5)]);
     ask(&mut machine, leave([2]));
@@ -134,16 +134,16 @@ fn several_groups_join_or_leave_in_one_step_with_the_fewest_moves() {
     let after = machine.latest().owners.clone();
     assert!(counts(machine.latest()).iter().all(|&(_, count)| count == 8));
     let kept = before.iter().zip(&after).filter(|(before, after)| before == after).count();
-    assert_eq!(kept, 24, "8 of each group that there was");
+    assert_eq!(kept, 24, "8 from each existing group");
     ask(&mut machine, leave([4, 5, 6, 7, 8]));
-    assert_eq!(machine.latest().moves.len(), 40, "only the shards of those that go");
+    assert_eq!(machine.latest().moves.len(), 40, "only the leaving groups' shards move");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 22), (2, 21), (3, 21)]);
 }
 
 /// An explicit move holds until the next join or leave.
 #[test]
-fn a_shard_moves_where_an_administrator_wants_it() {
+fn an_explicit_move_reassigns_a_shard() {
     let mut machine = controller(10, [1, 2]);
     for shard in 0..10 {
         ask(&mut machine, move_to(shard, if shard < 5 { 1 } else { 2 }));
@@ -154,7 +154,7 @@ fn a_shard_moves_where_an_administrator_wants_it() {
     ask(&mut machine, move_to(0, 2));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 4), (2, 6)]);
-    // A move to where it is makes a number, and moves nothing.
+    // A move to the current owner creates a configuration but opens no move.
     ask(&mut machine, move_to(0, 2));
     assert!(machine.latest().moves.is_empty());
     ask(&mut machine, join([3]));
@@ -164,7 +164,7 @@ fn a_shard_moves_where_an_administrator_wants_it() {
 
 /// A numbered configuration never changes.
 #[test]
-fn a_number_is_the_same_for_ever() {
+fn a_numbered_configuration_is_immutable() {
     let mut machine = controller(4, [1, 2]);
     let mut seen = vec![machine.latest().clone()];
     for round in 0..60 {
@@ -178,7 +178,7 @@ fn a_number_is_the_same_for_ever() {
             }
         }
     }
-    assert!(machine.history.eras() > 20, "over many eras");
+    assert!(machine.history.eras() > 20, "the history spans many eras");
     let restored = Machine::restore(&machine.snapshot()).expect("our own");
     for machine in [&machine, &restored, &machine.clone()] {
         for (number, configuration) in (1..).zip(&seen) {
@@ -192,7 +192,7 @@ fn a_number_is_the_same_for_ever() {
 
 /// Of two commands with the same base, one gets a conflict and overwrites nothing.
 #[test]
-fn administrators_cannot_lose_each_others_changes() {
+fn concurrent_admin_changes_are_not_lost() {
     let mut machine = controller(10, [1]);
     let base = machine.latest().number;
     let mut waiting: Vec<u32> = (2..=11).collect();
@@ -209,14 +209,14 @@ fn administrators_cannot_lose_each_others_changes() {
             Decision::Refused(objection) => panic!("{objection}"),
         });
     }
-    assert_eq!(conflicts, 9 * 10 / 2, "of those who still wait, one is done a round");
+    assert_eq!(conflicts, 9 * 10 / 2, "one pending change succeeds per round");
     assert_eq!(machine.staying(), (1..=11).map(GroupId).collect());
     settle(&mut machine);
     assert!(counts(machine.latest()).iter().all(|&(_, count)| count <= 1));
 }
 
 #[test]
-fn only_administrators_conflict_and_only_with_what_they_have_not_seen() {
+fn a_change_conflicts_only_with_unseen_admin_changes() {
     let mut machine = controller(4, [1]);
     let base = ask(&mut machine, join([2]));
     settle(&mut machine);
@@ -232,7 +232,7 @@ fn only_administrators_conflict_and_only_with_what_they_have_not_seen() {
 
 /// A retry gets the original result, whatever has happened since.
 #[test]
-fn a_retry_is_answered_as_the_first_time() {
+fn a_retry_gets_the_original_result() {
     let mut machine = controller(4, [1]);
     let (change, done) = (join([2]), Decision::Done { number: 2 });
     assert_eq!(admin(&mut machine, 42, 1, change.clone()), done);
@@ -243,9 +243,13 @@ fn a_retry_is_answered_as_the_first_time() {
     for machine in [&mut machine, &mut restored] {
         let before = machine.digest();
         assert_eq!(admin(machine, 42, 1, change.clone()), done);
-        assert_eq!(admin(machine, 42, 3, change.clone()), done, "on whatever it is based now");
+        assert_eq!(admin(machine, 42, 3, change.clone()), done, "the retry's base does not matter");
         let taken = Decision::Refused(RejectReason::IdTaken { number: 2 });
-        assert_eq!(admin(machine, 42, 1, join([3])), taken, "another command is not done by the same id");
+        assert_eq!(
+            admin(machine, 42, 1, join([3])),
+            taken,
+            "a different command with the same id is not a retry"
+        );
         assert_eq!(machine.digest(), before);
     }
 }
@@ -273,7 +277,7 @@ fn a_move_ends_once() {
         let unknown = Decision::Refused(RejectReason::MoveUnknown { shard, id });
         assert_eq!(end(&mut machine, shard, id, MoveEnd::Adopted), unknown);
     }
-    // The end of an old move, told late, ends no later one of the same shard.
+    // A late end of an old move must not end a later move of the same shard.
     ask(&mut machine, move_to(0, 1));
     assert_eq!(end(&mut machine, shard, MoveId(1), MoveEnd::Adopted), done);
     assert_eq!(machine.latest().moves[&shard].id, MoveId(2));
@@ -281,7 +285,7 @@ fn a_move_ends_once() {
 
 /// A returning shard always gets a new epoch.
 #[test]
-fn epochs_tell_the_visits_of_a_shard_apart() {
+fn a_returning_shard_gets_a_new_epoch() {
     let mut machine = controller(1, [1, 2]);
     for epoch in 2..10 {
         let to = 1 + u32::from(machine.latest().owners[0].group == GroupId(1));
@@ -292,7 +296,7 @@ fn epochs_tell_the_visits_of_a_shard_apart() {
 }
 
 #[test]
-fn a_move_that_is_cancelled_is_opened_again_while_it_is_wanted() {
+fn a_cancelled_move_reopens_while_its_target_stands() {
     let mut machine = controller(2, [1, 2]);
     ask(&mut machine, move_to(0, 2));
     assert!(matches!(end(&mut machine, ShardId(0), MoveId(1), MoveEnd::Cancelled), Decision::Done { .. }));
@@ -317,23 +321,23 @@ fn a_cancelled_move_leaves_the_shard_where_it_is_or_brings_it_back() {
     let mut machine = controller(2, [1, 2]);
     ask(&mut machine, leave([1]));
     let leaving = RejectReason::GroupLeaving { group: GroupId(1) };
-    assert_eq!(refused(&mut machine, cancel(0)), leaving, "nobody stays with a group that goes");
+    assert_eq!(refused(&mut machine, cancel(0)), leaving, "no shard stays with a leaving group");
 }
 
 #[test]
-fn a_move_that_is_wanted_again_goes_on() {
+fn a_move_continues_when_its_target_is_restored() {
     let mut machine = controller(2, [1, 2, 3]);
     ask(&mut machine, move_to(0, 2));
     ask(&mut machine, move_to(0, 3));
     let open = machine.latest().moves[&ShardId(0)];
-    assert!(open.unwanted && open.to == GroupId(2), "one open move a shard");
+    assert!(open.unwanted && open.to == GroupId(2), "one open move per shard");
     ask(&mut machine, move_to(0, 2));
     assert_eq!(machine.latest().moves[&ShardId(0)], Move { unwanted: false, ..open });
 }
 
 /// A group may leave before it has received its shards, and rejoin before it is drained.
 #[test]
-fn a_group_leaves_before_its_shards_have_come_and_comes_back() {
+fn a_group_leaves_before_its_shards_arrive_and_rejoins() {
     let mut machine = controller(4, [1, 2]);
     ask(&mut machine, join([3]));
     let coming = machine.latest().moves.clone();
@@ -342,18 +346,22 @@ fn a_group_leaves_before_its_shards_have_come_and_comes_back() {
     assert_eq!((unwanted(&machine), coming.len()), (1, 1));
     assert!(machine.latest().groups.contains_key(&GroupId(3)), "while a move to it is open");
     ask(&mut machine, join([3]));
-    assert_eq!(machine.latest().moves, coming, "the same move, wanted again");
+    assert_eq!(machine.latest().moves, coming, "the same move continues");
     ask(&mut machine, leave([3]));
     let (&shard, open) = coming.first_key_value().expect("one");
     end(&mut machine, shard, open.id, MoveEnd::Cancelled);
     assert!(machine.latest().moves.is_empty());
     assert_eq!(machine.staying(), [1, 2].map(GroupId).into());
-    assert!(!machine.latest().groups.contains_key(&GroupId(3)), "with the end of its last move it goes");
+    assert!(
+        !machine.latest().groups.contains_key(&GroupId(3)),
+        "the group is removed when its last move ends"
+    );
     ask(&mut machine, join([3]));
     assert_eq!(machine.latest().moves.len(), 1);
 }
 
-/// A shard on its way to a group that leaves goes home if that makes no more moves; else it would move twice.
+/// A shard migrating to a leaving group stays with its owner if that adds no moves. Otherwise it would move
+/// twice.
 #[test]
 fn shards_that_have_not_left_yet_stay() {
     let mut machine = controller(64, [1, 2]);
@@ -369,21 +377,21 @@ fn shards_that_have_not_left_yet_stay() {
 
 /// The configuration holds the addresses and tracks their changes.
 #[test]
-fn a_group_says_who_its_members_are() {
+fn a_group_reports_its_members() {
     let mut machine = controller(4, [1, 2]);
     let group = GroupId(1);
     let mut say = |at, of| apply(&mut machine, &Command::GroupMembers { group, at, members: members(of) });
     let outdated = |at| Decision::Refused(RejectReason::MembersOutdated { group, at });
-    assert_eq!(say(0, 5), outdated(0), "as it joined is known");
+    assert_eq!(say(0, 5), outdated(0), "the initial members are known");
     assert_eq!(say(7, 5), Decision::Done { number: 2 });
     assert_eq!(say(9, 6), Decision::Done { number: 3 });
     assert_eq!(say(9, 6), Decision::Done { number: 3 }, "once");
-    assert_eq!(say(7, 5), outdated(9), "what was said before counts no more");
+    assert_eq!(say(7, 5), outdated(9), "an older report is ignored");
     assert_eq!(machine.latest().groups[&group].members, members(6));
     let unknown = Command::GroupMembers { group: GroupId(9), at: 1, members: members(9) };
     let decision = apply(&mut machine, &unknown);
     assert_eq!(decision, Decision::Refused(RejectReason::GroupUnknown { group: GroupId(9) }));
-    // It goes, and comes back elsewhere, set up anew: its log begins anew, too.
+    // The group leaves and is recreated on other nodes, so its log restarts too.
     ask(&mut machine, leave([1]));
     ask(&mut machine, AdminChange::Join([(group, members(8))].into()));
     let info = &machine.latest().groups[&group];
@@ -403,12 +411,12 @@ fn there_may_be_more_groups_than_shards() {
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(2, 1), (3, 1), (4, 0)]);
     ask(&mut machine, leave([4]));
-    assert!(!machine.latest().groups.contains_key(&GroupId(4)), "what owns nothing goes at once");
+    assert!(!machine.latest().groups.contains_key(&GroupId(4)), "a group without shards leaves immediately");
 }
 
 #[test]
 #[should_panic(expected = "entry 3 follows 1")]
-fn an_entry_is_never_left_out() {
+fn skipping_an_entry_panics() {
     let mut machine = controller(1, [1]);
     machine.skip(1);
     machine.skip(3);
@@ -416,13 +424,13 @@ fn an_entry_is_never_left_out() {
 
 #[test]
 #[should_panic(expected = "entry 1 was validated before it was proposed")]
-fn bytes_that_are_no_command_stop_the_replica() {
+fn an_invalid_command_stops_the_replica() {
     controller(1, [1]).apply(1, b"\x01\xff");
 }
 
 #[test]
 #[should_panic(expected = "the first configuration is invalid: the controller is not a data group")]
-fn a_cluster_begins_with_sound_groups() {
+fn the_initial_groups_must_be_valid() {
     let groups = [(GroupId(0), members(1))].into();
     drop(Machine::new(4, &groups));
 }

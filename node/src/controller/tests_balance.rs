@@ -17,23 +17,23 @@ fn shared(targets: &[u32], owned: &[u32], staying: &[u32]) -> Vec<u32> {
     next.into_iter().map(|group| group.0).collect()
 }
 
-/// Targets, owners, groups that stay, and what comes of it.
+/// Each case lists the targets, the owners, the remaining groups and the expected targets.
 #[test]
-fn shares_by_hand() {
+fn rebalancing_examples() {
     type Case<'a> = (&'a [u32], &'a [u32], &'a [u32], &'a [u32]);
     let cases: [Case<'_>; 8] = [
         (&[1, 1, 1, 1], &[1, 1, 1, 1], &[1], &[1, 1, 1, 1]),
         (&[1, 1, 1, 1], &[1, 1, 1, 1], &[1, 2], &[2, 2, 1, 1]),
-        // Who has more already keeps the one more.
+        // The group with more shards keeps the extra one.
         (&[1, 2, 2], &[1, 2, 2], &[1, 2], &[1, 2, 2]),
         (&[1, 2, 2, 2, 1], &[1, 2, 2, 2, 1], &[1, 2, 3], &[1, 3, 2, 2, 1]),
-        // Those of a group that goes are dealt out, the others stay.
+        // Only the leaving group's shards are redistributed.
         (&[1, 2, 3, 1, 2, 3], &[1, 2, 3, 1, 2, 3], &[1, 2], &[1, 2, 1, 1, 2, 2]),
         // A shard that has not moved yet stays with its owner.
         (&[3, 1, 3, 2], &[2, 1, 1, 2], &[1, 2], &[2, 1, 1, 2]),
-        // One that is on its way is given away before one that is there.
+        // A migrating shard is reassigned before one that has arrived.
         (&[1, 1, 1, 1], &[1, 1, 9, 9], &[1, 2], &[1, 1, 2, 2]),
-        // Also to its owner, if that one needs a shard.
+        // It may be reassigned to its owner, if the owner needs a shard.
         (&[1, 1, 1, 1, 2], &[1, 1, 1, 3, 2], &[1, 2, 3], &[2, 1, 1, 3, 2]),
     ];
     for (targets, owned, staying, expected) in cases {
@@ -42,7 +42,7 @@ fn shares_by_hand() {
     }
 }
 
-/// The fewest targets that must change: over all choices of the groups that have one shard more.
+/// Returns the minimum number of target changes, over all choices of the groups that get an extra shard.
 pub(super) fn fewest(targets: &[u32], staying: &BTreeSet<u32>) -> usize {
     let groups: Vec<u32> = staying.iter().copied().collect();
     let (share, more) = (targets.len() / groups.len(), targets.len() % groups.len());
@@ -52,13 +52,13 @@ pub(super) fn fewest(targets: &[u32], staying: &BTreeSet<u32>) -> usize {
         let quota = |at: usize| share + usize::from(choice >> at & 1 == 1);
         groups.iter().enumerate().map(|(at, &group)| has(group).min(quota(at))).sum()
     };
-    choices.map(|choice| targets.len() - kept(choice)).min().expect("one choice at least")
+    choices.map(|choice| targets.len() - kept(choice)).min().expect("there is at least one choice")
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
     #[test]
-    fn shares_are_even_and_the_fewest_targets_change(
+    fn rebalancing_is_even_and_minimal(
         shards in prop::collection::vec((1..8_u32, 1..8_u32), 1..30),
         staying in prop::collection::btree_set(1..8_u32, 1..7),
     ) {
@@ -67,12 +67,12 @@ proptest! {
         let next = shared(&targets, &owned, &groups);
         let mut counts: BTreeMap<u32, usize> = groups.iter().map(|&group| (group, 0)).collect();
         for group in &next {
-            *counts.get_mut(group).expect("a group that stays") += 1;
+            *counts.get_mut(group).expect("the target is a remaining group") += 1;
         }
         let (least, most) = (counts.values().min(), counts.values().max());
         prop_assert!(most.expect("one") - least.expect("one") <= 1, "{counts:?}");
         let changed = targets.iter().zip(&next).filter(|(before, after)| before != after).count();
         prop_assert_eq!(changed, fewest(&targets, &staying));
-        prop_assert_eq!(&shared(&next, &owned, &groups), &next, "what is shared out stays so");
+        prop_assert_eq!(&shared(&next, &owned, &groups), &next, "rebalancing is idempotent");
     }
 }

@@ -16,7 +16,7 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Act {
-    /// By one who saw the number that many numbers ago.
+    /// An admin change, possibly based on an older configuration.
     Ask {
         late: u64,
         change: AdminChange,
@@ -26,18 +26,18 @@ enum Act {
         at: u64,
         members: Members,
     },
-    /// Of the open move at this place.
+    /// Ends the open move at this position.
     End {
         place: usize,
         end: MoveEnd,
     },
-    /// Of any move at all.
+    /// Ends an arbitrary move, open or not.
     EndAny {
         shard: u32,
         id: u64,
         end: MoveEnd,
     },
-    /// The command at this place, once more.
+    /// Retries the command at this position.
     Again {
         place: usize,
     },
@@ -77,7 +77,7 @@ fn creation_of(of: BTreeSet<u32>) -> AdminChange {
 }
 
 fn groups_of(of: BTreeSet<u32>) -> BTreeMap<GroupId, Members> {
-    // Group 0 is never allowed, so that its members do not matter.
+    // Group 0 is always rejected, so its members do not matter.
     let zero = of.contains(&0).then(|| (GroupId(0), members(1)));
     groups(of.into_iter().filter(|&group| group > 0)).into_iter().chain(zero).collect()
 }
@@ -86,15 +86,15 @@ fn one_of(of: u32) -> Members {
     if of == 0 { Members::new() } else { [(NodeId(of), "elsewhere:1".to_owned())].into() }
 }
 
-/// Two replicas, and what was seen of the first.
+/// Two replicas and the observed history of the first.
 struct World {
     machine: Machine,
     other: Machine,
-    /// Each number as it was when it was new.
+    /// Each configuration as first observed.
     seen: Vec<Configuration>,
-    /// Commands that were done, with the decision.
+    /// Successful commands and their decisions.
     done: Vec<(Arc<[u8]>, Decision)>,
-    /// All ids of moves that there ever were.
+    /// Every move id issued so far.
     moves: BTreeSet<MoveId>,
 }
 
@@ -116,7 +116,11 @@ impl World {
                 let newest = asked.map(|(number, _)| number).last().unwrap_or(1);
                 let decision = self.apply(&Command::Admin { id, base, change }.encode());
                 let conflict = matches!(decision, Decision::Conflict { .. });
-                assert_eq!(conflict, base < newest, "an administrator's change is newer, or is not");
+                assert_eq!(
+                    conflict,
+                    base < newest,
+                    "a conflict occurs exactly when there is a newer admin change"
+                );
             }
             Act::Members { group, at, members } => {
                 let group = GroupId(group);
@@ -147,10 +151,10 @@ impl World {
         }
     }
 
-    /// An administrator's command and the end of a move are answered as the first time.
+    /// Checks that a retried admin command or move end gets its original result.
     fn again(&mut self, place: usize) {
         let Some((bytes, first)) = self.done.get(place % self.done.len().max(1)).cloned() else { return };
-        match Command::decode(&bytes).expect("it was one before") {
+        match Command::decode(&bytes).expect("the command decoded before") {
             Command::GroupMembers { .. } => {}
             Command::Admin { .. } | Command::MoveEnd { .. } => assert_eq!(self.apply(&bytes), first),
         }
@@ -160,8 +164,8 @@ impl World {
         let before = self.machine.clone();
         let index = before.applied() + 1;
         let decision = self.machine.apply(index, bytes);
-        assert_eq!(self.other.apply(index, bytes), decision, "on every replica");
-        assert_eq!(self.other.digest(), self.machine.digest(), "on every replica");
+        assert_eq!(self.other.apply(index, bytes), decision, "the replicas agree");
+        assert_eq!(self.other.digest(), self.machine.digest(), "the replicas agree");
         assert_eq!(self.machine.state.flaw(), None);
         assert_eq!(self.machine.applied(), index);
         let next = before.latest().number + 1;
@@ -181,7 +185,7 @@ impl World {
         let (old, new) = (before.latest(), self.machine.latest());
         assert_eq!(new.number, old.number + 1);
         for (shard, owner) in new.shards() {
-            let was = old.owner(shard).expect("shards neither come nor go");
+            let was = old.owner(shard).expect("the number of shards is constant");
             let adopted = match new.cause {
                 Cause::MoveEnded { shard: of, id, end: MoveEnd::Adopted } => {
                     of == shard && old.moves[&shard].id == id && old.moves[&shard].to == owner.group
@@ -190,25 +194,28 @@ impl World {
                     false
                 }
             };
-            assert_eq!(owner.epoch, was.epoch + u64::from(adopted), "epochs rise by one, with an adoption");
+            assert_eq!(owner.epoch, was.epoch + u64::from(adopted), "an adoption increments the epoch");
             assert_eq!(owner.group != was.group, adopted, "owners change by adoption");
             match (old.moves.get(&shard), new.moves.get(&shard)) {
                 (Some(was), Some(is)) if was.id == is.id => {
                     assert_eq!(
                         (was.from, was.to, was.epoch),
                         (is.from, is.to, is.epoch),
-                        "a move is what it is"
+                        "an open move is immutable"
                     );
                 }
                 (was, Some(is)) => {
                     assert!(self.moves.insert(is.id), "{} is used twice", is.id);
                     assert!(
                         was.is_none() || matches!(new.cause, Cause::MoveEnded { .. }),
-                        "one open move a shard"
+                        "one open move per shard"
                     );
                 }
                 (Some(_), None) => {
-                    assert!(matches!(new.cause, Cause::MoveEnded { .. }), "moves end by their end");
+                    assert!(
+                        matches!(new.cause, Cause::MoveEnded { .. }),
+                        "only an end command closes a move"
+                    );
                 }
                 (None, None) => {}
             }
@@ -225,7 +232,7 @@ impl World {
                 assert_eq!(changed, fewest(&targets, &staying.collect()), "the fewest targets change");
                 self.check_shares();
             }
-            Cause::Asked { .. } => assert!(changed <= 1, "only the shard that was asked for"),
+            Cause::Asked { .. } => assert!(changed <= 1, "only the requested shard changes its target"),
             Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => assert_eq!(changed, 0),
         }
     }
@@ -238,7 +245,8 @@ impl World {
         assert!(most.expect("one stays") - least.expect("one stays") <= 1, "{counts:?}");
     }
 
-    /// When all moves end well, every shard is where it is to be, and who is leaving is gone; all numbers are what they were.
+    /// Completes all moves, then checks that every shard is at its target, that leaving groups are gone and
+    /// that no past configuration has changed.
     fn check_end(mut self) {
         for (number, seen) in (1..).zip(&self.seen) {
             assert_eq!(self.machine.query(number).as_ref(), Some(seen), "number {number}");
@@ -253,7 +261,7 @@ impl World {
 
 proptest! {
     #[test]
-    fn no_command_breaks_a_promise(
+    fn random_commands_preserve_the_invariants(
         shards in 1..9_u32,
         groups in 1..4_u32,
         acts in prop::collection::vec(act(), 1..100),

@@ -10,9 +10,8 @@ use super::tests::{
 };
 use super::*;
 
-/// "Bad input … clear errors, nothing changed."
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_changes_are_rejected() {
     let mut machine = controller(4, [1, 2]);
     ask(&mut machine, join([3]));
     ask(&mut machine, leave([2]));
@@ -63,14 +62,14 @@ fn what_makes_no_sense_is_refused() {
     }
     let refused = refused(&mut machine, AdminChange::Join(both));
     assert!(matches!(refused, RejectReason::TwoAddresses { node: NodeId(40), .. }), "{refused}");
-    // A node may belong to several groups, if it is in one place; and a group that comes back may be elsewhere.
+    // A node may belong to several groups under one address, and a rejoining group may have new addresses.
     ask(&mut machine, one(9, members(3)));
     ask(&mut machine, one(2, member(4, "elsewhere:1")));
 }
 
-/// Of each number there is one group, ever: also of one that has left, and of one that began with the cluster.
+/// A group id is never reused, including the ids of initial groups and of groups that have left.
 #[test]
-fn a_group_is_made_once() {
+fn a_group_is_created_only_once() {
     let mut machine = controller(8, [1, 2]);
     let there = |group| RejectReason::GroupThere { group: GroupId(group) };
     let was_there = |group| RejectReason::GroupWasThere { group: GroupId(group) };
@@ -104,9 +103,9 @@ fn a_group_is_made_once() {
     }
 }
 
-/// Who made it has a number for ever, and its members keep its log.
+/// A created group keeps its id forever, and its members keep its log.
 #[test]
-fn groups_that_left_count_when_one_is_made() {
+fn groups_that_left_count_towards_the_creation_limit() {
     let mut machine = controller(4, [1]);
     ask(&mut machine, create(2..=GROUPS_MAX));
     settle(&mut machine);
@@ -117,7 +116,7 @@ fn groups_that_left_count_when_one_is_made() {
 }
 
 #[test]
-fn there_are_so_many_groups_at_most() {
+fn the_number_of_groups_is_limited() {
     let mut machine = controller(4, [1]);
     let limit = RejectReason::TooManyGroups { limit: GROUPS_MAX };
     assert_eq!(refused(&mut machine, join(2..=GROUPS_MAX + 1)), limit);
@@ -126,7 +125,7 @@ fn there_are_so_many_groups_at_most() {
 }
 
 #[test]
-fn a_full_history_takes_no_more_changes_of_administrators_and_ends_moves() {
+fn a_full_history_rejects_admin_changes_but_still_ends_moves() {
     let mut machine = controller(4, [1]);
     ask(&mut machine, join([2]));
     machine.history.fill(HISTORY_BYTES_MAX);
@@ -135,7 +134,7 @@ fn a_full_history_takes_no_more_changes_of_administrators_and_ends_moves() {
     assert_eq!(
         admin(&mut machine, 1_001, 1, join([2])),
         Decision::Done { number: 2 },
-        "what is done stays so"
+        "a retry still gets its original result"
     );
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 2), (2, 2)]);

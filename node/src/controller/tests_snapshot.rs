@@ -8,7 +8,8 @@ use ordeal_client::wire::{
 use super::tests::{admin, apply, ask, controller, create, end, join, leave, members, move_to, settle};
 use super::*;
 
-/// Groups that came, are leaving and went; moves that ended either way, are open, and are unwanted; members that changed.
+/// Returns a machine with joined, leaving and departed groups, changed members, and completed, cancelled,
+/// open and obsolete moves.
 fn example() -> Machine {
     let mut machine = controller(5, [1, 2]);
     ask(&mut machine, join([3]));
@@ -39,7 +40,7 @@ fn commands() -> [Command; 7] {
 }
 
 #[test]
-fn a_command_comes_back_equal_and_nothing_else_decodes() {
+fn commands_round_trip_and_other_bytes_are_rejected() {
     for command in commands() {
         let bytes = command.encode();
         assert_eq!(Command::decode(&bytes).as_ref(), Ok(&command));
@@ -53,9 +54,9 @@ fn a_command_comes_back_equal_and_nothing_else_decodes() {
     assert_eq!(Command::decode(&[]), Err(CommandError::Empty));
 }
 
-/// What stands in logs on disks stays readable: a change of these bytes is a new version.
+/// Existing logs must stay readable. Changing these bytes requires a new version.
 #[test]
-fn the_encoding_of_version_1_is_this() {
+fn the_version_1_encoding_is_stable() {
     let asked = |change| Command::Admin { id: CommandId(7), base: 5, change }.encode();
     let member: Members = [(NodeId(4), "a:1".to_owned())].into();
     assert_eq!(
@@ -79,7 +80,7 @@ fn the_encoding_of_version_1_is_this() {
 
 /// Decoding has a limit of its own, and a command that does not decode stops every replica.
 #[test]
-fn the_largest_command_there_is_decodes_and_a_longer_one_does_not() {
+fn the_largest_command_decodes_and_a_longer_one_does_not() {
     let largest = |address: usize| {
         let member = |node| (NodeId(u32::MAX - node), "x".repeat(address));
         let all = |_| (0..).map(member).take(MEMBERS_MAX).collect::<Members>();
@@ -98,7 +99,7 @@ fn the_largest_command_there_is_decodes_and_a_longer_one_does_not() {
 
 /// A snapshot holds the whole state, including the results of past commands.
 #[test]
-fn a_snapshot_is_all_of_the_state() {
+fn a_snapshot_holds_the_whole_state() {
     for machine in [example(), controller(1, [1])] {
         let restored = Machine::restore(&machine.snapshot()).expect("our own");
         assert_eq!(restored, machine);
@@ -108,7 +109,7 @@ fn a_snapshot_is_all_of_the_state() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
+fn corruption_anywhere_in_a_snapshot_is_an_error() {
     let bytes = example().snapshot();
     for cut in 0..bytes.len() {
         assert!(Machine::restore(&bytes[..cut]).is_err(), "cut at {cut}");
@@ -127,7 +128,7 @@ fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
 /// The same log must give the same bytes on every machine and build. A change here needs a new command
 /// version.
 #[test]
-fn what_commands_do_in_version_1_is_this() {
+fn the_effects_of_version_1_commands_are_stable() {
     let mut machine = controller(64, [1, 2, 3]);
     for round in 0..20_u32 {
         let number = machine.latest().number;
@@ -147,9 +148,9 @@ fn what_commands_do_in_version_1_is_this() {
     assert_eq!((machine.latest().number, machine.digest()), (157, 10_543_800_358_894_645_366));
 }
 
-/// A cluster of the largest size keeps what it does small: a step is what it changes.
+/// The history stores deltas, so it stays small even for the largest cluster.
 #[test]
-fn a_number_costs_what_it_changes() {
+fn a_configuration_costs_only_its_delta() {
     let mut machine = controller(SHARDS_MAX, 1..=8);
     let before = machine.snapshot().len();
     for round in 0..100 {
@@ -159,5 +160,5 @@ fn a_number_costs_what_it_changes() {
         end(&mut machine, shard, id, MoveEnd::Adopted);
     }
     let step = (machine.snapshot().len() - before) / 200;
-    assert!(step < 64, "{step} bytes a number");
+    assert!(step < 64, "{step} bytes per configuration");
 }

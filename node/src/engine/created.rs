@@ -47,7 +47,7 @@ impl Engine {
         for (group, first) in to_begin {
             if self.groups.get(group).is_none() {
                 let member = Group::new(&self.config, group, Recovered::default(), self.ticks);
-                self.groups.insert(member.expect("an empty log is one of this build"));
+                self.groups.insert(member.expect("an empty log is always valid"));
             }
             let member = &mut self.groups[group];
             if let Some(first) = first.filter(|_| !member.raft.has_begun()) {

@@ -17,7 +17,7 @@ pub(super) struct Groups {
 impl Groups {
     /// Adds a new group.
     pub(super) fn insert(&mut self, group: Group) {
-        let place = self.ids.binary_search(&group.id).expect_err("a group is made once");
+        let place = self.ids.binary_search(&group.id).expect_err("a group is created only once");
         self.ids.insert(place, group.id);
         self.members.insert(place, group);
     }

@@ -257,7 +257,7 @@ impl RestoreJob {
         let state = State::restore(group, data).unwrap_or_else(|error| {
             panic!("cannot restore snapshot {last} from the leader of {group}: {error}")
         });
-        assert!(state.applied() == last.index, "a snapshot is of the entry that it names");
+        assert!(state.applied() == last.index, "a snapshot's state matches its last entry");
         Restored { group, last, bytes: data.len() as u64, state: Box::new(state) }
     }
 }

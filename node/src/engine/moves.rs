@@ -130,7 +130,7 @@ impl Engine {
 
     /// The owner of a shard, as far as this node knows.
     pub(super) fn owner(&self, shard: ShardId) -> Owner {
-        let told = self.moves.configuration.owner(shard).expect("shards are checked before");
+        let told = self.moves.configuration.owner(shard).expect("the shard was validated");
         self.newest_owner(shard, told)
     }
 
@@ -159,7 +159,7 @@ impl Engine {
         self.groups.iter_mut().for_each(Group::tick);
         let now = self.moves.ticks;
         while self.moves.watchers.front().is_some_and(|&(until, _)| until <= now) {
-            let (_, token) = self.moves.watchers.pop_front().expect("there is a front");
+            let (_, token) = self.moves.watchers.pop_front().expect("the queue is not empty");
             self.tell_watcher(token);
         }
     }
@@ -213,13 +213,13 @@ impl Engine {
         member.mover();
         let told = self.tell_of_members(group);
         let member = &mut self.groups[group];
-        let machine = member.state.data().expect("of a data group");
+        let machine = member.state.data().expect("the group is a data group");
         let configuration = &self.moves.configuration;
         let concerned = configuration.moves.values().any(|open| open.from == group || open.to == group);
         if !concerned && machine.on_their_way().next().is_none() {
             return told;
         }
-        let (_, mover) = member.mover.as_mut().expect("made just now");
+        let (_, mover) = member.mover.as_mut().expect("the mover was just created");
         mover.look(machine, configuration);
         self.do_wishes(group) || told
     }
@@ -252,8 +252,8 @@ impl Engine {
             return;
         }
         member.mover();
-        let (_, mover) = member.mover.as_mut().expect("made just now");
-        let machine = member.state.data().expect("of a data group");
+        let (_, mover) = member.mover.as_mut().expect("the mover was just created");
+        let machine = member.state.data().expect("the group is a data group");
         mover.hear(machine, letter.from, letter.message);
         // The message may have enabled the next step.
         mover.look(machine, &self.moves.configuration);

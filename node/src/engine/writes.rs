@@ -49,7 +49,7 @@ impl Writes {
 
     /// A snapshot's file is durable.
     pub(super) fn stored(&mut self, last: LogId) {
-        assert!(self.storing.take() == Some(last), "{last} is stored without being asked for");
+        assert!(self.storing.take() == Some(last), "unrequested store of {last}");
         self.stored = Some(last);
     }
 }

@@ -41,12 +41,12 @@ mod tests {
     fn order_and_number_of_words_matter() {
         let digests = [mix(&[]), mix(&[0]), mix(&[0, 0]), mix(&[1, 2]), mix(&[2, 1])];
         for (place, digest) in digests.iter().enumerate() {
-            assert!(!digests[..place].contains(digest), "digest {place} is there twice");
+            assert!(!digests[..place].contains(digest), "digest {place} is a duplicate");
         }
     }
 
     #[test]
-    fn every_byte_counts_in_a_hash() {
+    fn every_byte_affects_the_hash() {
         let mut hashes = Vec::new();
         for length in 0..40 {
             let mut bytes = vec![0; length];
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_continues() {
+    fn a_checksum_is_incremental() {
         assert_eq!(checksum(checksum(0, b"one"), b"two"), checksum(0, b"onetwo"));
     }
 }

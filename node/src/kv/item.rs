@@ -171,15 +171,15 @@ fn written(mut rest: &[u8]) -> Option<(Written<'_>, &[u8])> {
 /// Concatenates with one allocation.
 fn joined(pieces: [&[u8]; 3]) -> Arc<[u8]> {
     let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, pieces.iter().map(|piece| piece.len()).sum()).collect();
-    let mut rest = Arc::get_mut(&mut bytes).expect("nobody else has it yet");
+    let mut rest = Arc::get_mut(&mut bytes).expect("the buffer is not shared yet");
     for piece in pieces {
-        rest.split_off_mut(..piece.len()).expect("it is as long as all").copy_from_slice(piece);
+        rest.split_off_mut(..piece.len()).expect("the buffer has the total length").copy_from_slice(piece);
     }
     bytes
 }
 
 fn length(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("keys and values have limits far below")
+    u32::try_from(bytes).expect("the key and value limits are far lower")
 }
 
 impl PartialEq for Item {
@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn items_come_back_from_a_run_and_a_cut_one_does_not() {
+    fn items_round_trip_through_a_run_and_a_truncated_one_is_rejected() {
         let items = [item("a", "", 1), item("", "value", 2), item("key", "x", 3)];
         let mut bytes = Vec::new();
         items.iter().for_each(|item| item.write_to(&mut bytes));
         let run: Arc<[u8]> = bytes.clone().into();
         let mut at = 0;
         for item in &items {
-            let read = Item::read_from(&run, at).expect("one stands here");
+            let read = Item::read_from(&run, at).expect("an item starts here");
             assert_eq!((&read, read.digest()), (item, item.digest()));
             assert_eq!((&read.alone(), read.alone().bytes.len()), (item, item.run_bytes() - HEAD_BYTES));
             let short: Arc<[u8]> = bytes[..at + item.run_bytes() - 1].into();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_goes_behind_the_value() {
+    fn appended_bytes_follow_the_value() {
         let whole = item("k", "onetwo", 2);
         let grown = item("k", "one", 1).with_tail(b"two", whole.version());
         assert_eq!((&grown, grown.digest()), (&whole, whole.digest()));

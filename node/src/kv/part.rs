@@ -84,7 +84,7 @@ impl Part {
 
     /// Inserts an item at the position returned by [`Part::find`].
     pub(super) fn insert(&mut self, at: usize, tag: u32, item: Item) {
-        let place = u32::try_from(self.items.len()).expect("no memory holds more");
+        let place = u32::try_from(self.items.len()).expect("the count is bounded by memory");
         self.slots.insert(at, Slot { tag, place });
         self.items.push(item);
     }
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_one_tag_stand_side_by_side_in_the_order_of_their_hashes() {
+    fn keys_with_the_same_tag_are_adjacent_in_hash_order() {
         let mut keys: Vec<[u8; 1]> = (0..100).map(|key| [key]).collect();
         let mut part = Part::new();
         for key in &keys {
@@ -170,6 +170,6 @@ mod tests {
         keys.sort_by_key(|key| digest::hash(key));
         assert!(keys.iter().map(|key| part.find(7, key)).eq((0..100).map(Ok)));
         assert_eq!([6, 8].map(|tag| part.find(tag, &keys[1])), [Err(0), Err(100)]);
-        assert!(part.split().is_none(), "they stay together, however many they are");
+        assert!(part.split().is_none(), "keys with the same tag are never split");
     }
 }

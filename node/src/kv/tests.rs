@@ -5,7 +5,7 @@ use ordeal_client::wire::{RefusalReason, Reply, SessionId, VALUE_BYTES_MAX, Vers
 use super::session::Turn;
 use super::*;
 
-/// A write of a table: session, sequence, key, operation.
+/// One write in a test table: session, sequence, key, operation.
 type Step = (u64, u64, &'static str, WriteOp);
 
 fn put(value: &str) -> WriteOp {
@@ -32,7 +32,7 @@ fn failed(found: Option<(&str, u64)>) -> Reply {
     Reply::CasFailed { found: found.map(|(value, index)| (value.into(), version(index))) }
 }
 
-/// As a machine does it, whose commands end with the key and the value of a put.
+/// Writes as the state machine does, from a command that ends with the put's key and value.
 pub(super) fn write_op(kv: &mut Kv, index: u64, claim: Claim, key: &[u8], op: &WriteOp) -> Reply {
     let value: &[u8] = if let WriteOp::Put(value) = op { value } else { b"" };
     kv.write(version(index), claim, key, op.into(), &[key, value].concat().into())
@@ -43,13 +43,13 @@ fn write(kv: &mut Kv, index: u64, (session, sequence, key, op): Step) -> Reply {
     write_op(kv, index, claim, key.as_bytes(), &op)
 }
 
-/// Takes over what another one keeps of its changes.
+/// Copies the change history of `of` into `kv`.
 pub(super) fn rebuild_history(kv: &mut Kv, of: &Kv) {
     let (floor, history) = (of.history().floor(), of.history());
     assert!(kv.stage_history(floor, history.behind(floor).cloned().collect()), "they ascend");
 }
 
-/// Opens sessions 1 and 2, then applies the steps at indexes from 3 on; every reply must be as written beside it.
+/// Opens sessions 1 and 2, applies the steps from index 3 on, and checks each reply.
 fn check(steps: impl IntoIterator<Item = (Step, Reply)>) -> Kv {
     let mut kv = Kv::new(Kept::of(1));
     assert_eq!([kv.open_session(1), kv.open_session(2)], [SessionId(1), SessionId(2)]);
@@ -61,7 +61,7 @@ fn check(steps: impl IntoIterator<Item = (Step, Reply)>) -> Kv {
 }
 
 #[test]
-fn writes_answer_with_the_version_they_made_and_the_one_they_replaced() {
+fn writes_return_the_new_and_the_previous_version() {
     let kv = check([
         ((1, 1, "a", put("x")), done(3, None)),
         ((1, 2, "a", append("y")), done(4, Some(3))),
@@ -82,7 +82,7 @@ fn writes_answer_with_the_version_they_made_and_the_one_they_replaced() {
 }
 
 #[test]
-fn a_write_happens_once_however_often_it_is_tried() {
+fn a_retried_write_applies_once() {
     let kv = check([
         ((1, 1, "a", append("x")), done(3, None)),
         ((1, 1, "a", append("x")), done(3, None)),
@@ -97,7 +97,7 @@ fn a_write_happens_once_however_often_it_is_tried() {
 }
 
 #[test]
-fn a_retried_cas_gets_its_first_answer_whatever_the_value_is_by_now() {
+fn a_retried_cas_gets_its_original_reply_after_the_value_changes() {
     check([
         ((1, 1, "a", cas(None, "x")), done(3, None)),
         ((1, 1, "a", cas(None, "x")), done(3, None)),
@@ -109,7 +109,7 @@ fn a_retried_cas_gets_its_first_answer_whatever_the_value_is_by_now() {
 }
 
 #[test]
-fn an_append_beyond_the_longest_value_is_refused_and_remembered() {
+fn an_oversized_append_is_rejected_and_the_reply_is_cached() {
     let almost = WriteOp::Put(vec![b'x'; VALUE_BYTES_MAX - 1]);
     let too_long = Reply::Refused(RefusalReason::TooLong {
         what: "value".to_owned(),
@@ -145,7 +145,7 @@ fn one_session_too_many_expires_the_one_least_recently_used() {
 }
 
 #[test]
-fn remembered_replies_are_bounded_by_expiring_the_oldest() {
+fn cached_replies_are_bounded_by_expiring_the_oldest_session() {
     let mut kv = Kv::new(Kept::of(1));
     kv.open_session(1);
     write(&mut kv, 2, (1, 1, "a", WriteOp::Put(vec![b'x'; VALUE_BYTES_MAX])));
@@ -156,7 +156,7 @@ fn remembered_replies_are_bounded_by_expiring_the_oldest() {
         index += 2;
         write(&mut kv, index, (session.0, 1, "a", cas(None, "y")));
     }
-    // The replies hold a few bytes beside the value, so one less than the quotient fits.
+    // Each reply has a few bytes of overhead, so one fewer than the quotient fits.
     assert_eq!(kv.sessions().len() as u64, most - 1);
     assert_eq!(
         write(&mut kv, index + 1, (1, 2, "a", put("z"))),
@@ -165,7 +165,7 @@ fn remembered_replies_are_bounded_by_expiring_the_oldest() {
 }
 
 #[test]
-fn a_turn_counts_as_use() {
+fn a_write_attempt_refreshes_its_session() {
     let mut sessions = session::Sessions::default();
     let claim = Claim { session: sessions.open(1), sequence: 1, settled: 0 };
     assert_eq!(sessions.turn(claim), Turn::Fresh);
@@ -176,9 +176,9 @@ fn a_turn_counts_as_use() {
 }
 
 #[test]
-fn equal_states_have_equal_digests_and_every_difference_shows() {
+fn digests_are_equal_exactly_when_states_are_equal() {
     let base = || check([((1, 1, "a", put("x")), done(3, None)), ((2, 1, "b", put("y")), done(4, None))]);
-    // Another way to the same data and sessions: "xy" in two steps and in one.
+    // Reach the same data and sessions in two ways: write "xy" in two steps and in one.
     let one =
         check([((1, 1, "a", append("x")), done(3, None)), ((1, 2, "a", append("y")), done(4, Some(3)))]);
     let mut other = Kv::new(Kept::of(1));
@@ -191,7 +191,7 @@ fn equal_states_have_equal_digests_and_every_difference_shows() {
     assert!(rebuilt.push(Item::new(b"a", b"xy", version(4))));
     rebuilt.insert_session(SessionId(1), used.clone());
     rebuilt.insert_session(SessionId(2), Session::new(0, 2));
-    assert_ne!(rebuilt.digest(), one.digest(), "the last changes count");
+    assert_ne!(rebuilt.digest(), one.digest(), "the digest covers the change history");
     rebuild_history(&mut rebuilt, &one);
     assert_eq!(rebuilt, one);
     assert_eq!(rebuilt.digest(), one.digest());
@@ -210,7 +210,7 @@ fn equal_states_have_equal_digests_and_every_difference_shows() {
         write(&mut kv, 5, step);
         digests.push(kv.digest());
     }
-    // The last two differ in nothing: both remember the same failure.
+    // The last two states are equal: both cache the same failure.
     assert_eq!(digests.pop(), digests.last().copied());
     let count = digests.len();
     digests.sort_unstable();

@@ -19,7 +19,7 @@ fn event(index: u64, part: u32, bytes: usize) -> Event {
     Event::new(Item::new(&index.to_be_bytes(), &vec![b'x'; bytes], version(index)), false, part)
 }
 
-/// Changes of these versions.
+/// Returns a history with changes at these versions.
 fn history(limits: Kept, indices: impl IntoIterator<Item = u64>) -> History {
     let mut history = History::new(limits);
     for index in indices {
@@ -34,7 +34,7 @@ fn marks(history: &History, behind: Mark) -> Vec<Mark> {
 }
 
 #[test]
-fn behind_each_mark_are_exactly_the_later_changes() {
+fn reading_after_a_mark_returns_exactly_the_later_changes() {
     let indices: Vec<u64> = (1..=300).map(|number| number * 2).collect();
     let history = history(Kept { changes: 1_000, ..SMALL }, indices.iter().copied());
     for index in 0..=601 {
@@ -45,16 +45,16 @@ fn behind_each_mark_are_exactly_the_later_changes() {
     assert_eq!((history.floor(), history.end()), (Mark::BEGINNING, Mark::behind(version(600))));
 }
 
-/// A resume within a transaction, at each of its changes, loses none of the others and repeats none.
+/// Resuming at any change within a transaction neither skips nor repeats a change.
 #[test]
-fn the_changes_of_one_version_are_told_apart() {
+fn changes_of_one_version_have_distinct_marks() {
     let mut history = history(SMALL, [1, 2, 2, 2, 3]);
     let all = [mark(1, 1), mark(2, 1), mark(2, 2), mark(2, 3), mark(3, 1)];
     assert_eq!(marks(&history, Mark::BEGINNING), all);
     for (at, &one) in all.iter().enumerate() {
         assert_eq!(marks(&history, one), all[at + 1..]);
     }
-    assert_eq!(marks(&history, Mark::behind(version(2))), all[4..], "the whole of it");
+    assert_eq!(marks(&history, Mark::behind(version(2))), all[4..], "the whole version");
     let events: Vec<&Event> = history.behind(Mark::BEGINNING).collect();
     let shown: Vec<Mark> = (0..5).map(|at| events[at].behind(events.get(at + 1).copied())).collect();
     let whole = |index| Mark::behind(version(index));
@@ -67,12 +67,12 @@ fn the_changes_of_one_version_are_told_apart() {
 }
 
 #[test]
-fn the_oldest_are_forgotten_and_the_floor_says_up_to_where() {
+fn the_oldest_changes_are_evicted_and_the_floor_advances() {
     let many = history(Kept { changes: 100, ..SMALL }, 1..=250);
     assert_eq!((many.floor(), marks(&many, many.floor()).len()), (Mark::behind(version(150)), 100));
     let long = history(Kept { changes: 1_000, bytes: 10_000 }, 1..=250);
     assert_eq!((long.floor(), marks(&long, long.floor()).len()), (Mark::behind(version(148)), 102));
-    // Within a transaction that is longer than all that is kept.
+    // The floor can fall within a transaction that exceeds the retention limit.
     let mut one = History::new(Kept { changes: 3, ..SMALL });
     for _ in 0..5 {
         let item = event(7, 1, 10).item().clone();
@@ -85,18 +85,18 @@ fn the_oldest_are_forgotten_and_the_floor_says_up_to_where() {
 }
 
 #[test]
-fn the_newest_is_kept_however_long_it_is() {
+fn the_newest_change_is_kept_regardless_of_size() {
     let mut history = history(Kept { bytes: 1_000, ..SMALL }, 1..=5);
-    assert!(history.push(event(6, 1, 100_000)), "it comes next");
+    assert!(history.push(event(6, 1, 100_000)), "the change is in order");
     assert_eq!(
         (history.floor(), marks(&history, history.floor())),
         (Mark::behind(version(5)), vec![mark(6, 1)])
     );
 }
 
-/// However it came to be: replicas compare digests, and one was restored from a snapshot, another was moved to.
+/// Replicas compare digests, whether they applied the log, restored a snapshot or received a migration.
 #[test]
-fn what_is_kept_is_the_same_however_it_came_here() {
+fn the_retained_history_does_not_depend_on_how_it_was_built() {
     let limits = Kept { changes: 70, ..SMALL };
     let noted = history(limits, 1..=200);
     let mut restored = History::new(limits);
@@ -105,23 +105,23 @@ fn what_is_kept_is_the_same_however_it_came_here() {
     assert_eq!((&restored, restored.digest()), (&noted, noted.digest()));
     let (mut one, mut other) = (noted.clone(), restored);
     for history in [&mut one, &mut other] {
-        (201..=260).for_each(|index| assert!(history.push(event(index, 1, 10)), "it comes next"));
+        (201..=260).for_each(|index| assert!(history.push(event(index, 1, 10)), "the change is in order"));
     }
     assert_eq!((&one, one.digest()), (&other, other.digest()));
-    assert_eq!(noted.end(), Mark::behind(version(200)), "a copy is what it was");
-    // All of it counts: the floor, a removal, what was written.
+    assert_eq!(noted.end(), Mark::behind(version(200)), "the copy is unchanged");
+    // The digest covers the floor, deletions and values.
     let mut cut = noted.clone();
     cut.cut(Mark::behind(version(131)));
     let other_value = history(limits, (1..=199).chain([201]));
     let mut removal = history(limits, 1..=199);
-    assert!(removal.push(Event::new(event(200, 1, 10).item().clone(), true, 1)), "it comes next");
+    assert!(removal.push(Event::new(event(200, 1, 10).item().clone(), true, 1)), "the change is in order");
     for other in [cut, other_value, removal] {
         assert!(noted != other && noted.digest() != other.digest());
     }
 }
 
 #[test]
-fn what_is_out_of_order_or_below_the_floor_is_not_taken() {
+fn changes_out_of_order_or_below_the_floor_are_rejected() {
     let mut history = history(SMALL, [5, 6]);
     for wrong in [event(5, 1, 1), event(6, 1, 1), event(4, 9, 1)] {
         assert!(!history.push(wrong));
@@ -129,12 +129,12 @@ fn what_is_out_of_order_or_below_the_floor_is_not_taken() {
     history.cut(Mark::behind(version(9)));
     assert!(marks(&history, Mark::BEGINNING).is_empty() && !history.push(event(9, 7, 1)));
     history.cut(mark(3, 1));
-    assert_eq!(history.floor(), Mark::behind(version(9)), "a floor never falls");
+    assert_eq!(history.floor(), Mark::behind(version(9)), "the floor never decreases");
     assert!(history.push(event(10, 1, 1)));
 }
 
 #[test]
-fn shards_share_what_may_be_kept() {
+fn shards_share_the_retention_budget() {
     for (shards, changes, bytes) in [(1, 8_192, 4 << 20), (64, 4_096, 2 << 20), (4_096, 64, 32 << 10)] {
         assert_eq!(Kept::of(shards), Kept { changes, bytes }, "{shards} shards");
     }

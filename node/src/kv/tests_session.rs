@@ -22,7 +22,7 @@ fn done(made: u64, replaced: Option<u64>) -> Reply {
     Reply::Written { made: version(made), replaced: replaced.map(version) }
 }
 
-/// Appends to the one key `k`: sequence, settled, what is appended.
+/// An append to the key `k`: sequence, settled, suffix.
 type Step = (u64, u64, &'static str);
 
 fn append(kv: &mut Kv, index: u64, session: u64, (sequence, settled, tail): Step) -> Reply {
@@ -30,7 +30,7 @@ fn append(kv: &mut Kv, index: u64, session: u64, (sequence, settled, tail): Step
     write_op(kv, index, claim, b"k", &WriteOp::Append(tail.into()))
 }
 
-/// Opens session 1, then appends at indexes from 2 on; every reply must be as written beside it, and `k` hold `value`.
+/// Opens session 1, appends from index 2 on, and checks each reply and that `k` ends up as `value`.
 fn check(steps: &[(Step, Reply)], value: &str) -> Kv {
     let mut kv = Kv::new(Kept::of(1));
     kv.open_session(1);
@@ -43,7 +43,7 @@ fn check(steps: &[(Step, Reply)], value: &str) -> Kv {
 
 /// With several writes in flight, a lower sequence number may be new, and a duplicate need not be the latest.
 #[test]
-fn a_window_of_writes_may_arrive_in_any_order_and_each_happens_once() {
+fn writes_in_a_window_apply_once_in_any_order() {
     let kv = check(
         &[
             ((3, 0, "c"), done(2, None)),
@@ -63,21 +63,22 @@ fn a_window_of_writes_may_arrive_in_any_order_and_each_happens_once() {
         .flat_map(|(_, session)| session.replies())
         .map(|(sequence, _)| sequence)
         .collect();
-    assert_eq!(remembered, [3, 4], "what is settled is forgotten, and nothing else");
+    assert_eq!(remembered, [3, 4], "only settled replies are discarded");
 }
 
-/// Also a write of which nobody knows whether it arrived: once its client has given it up and gone on, it never happens.
+/// This includes a write with an unknown outcome: once its client has abandoned it and moved on, it never
+/// applies.
 #[test]
-fn what_is_settled_is_past_for_good() {
+fn a_settled_write_never_applies_later() {
     check(
         &[
             ((1, 0, "a"), done(2, None)),
-            ((4, 2, "d"), done(3, Some(2))), // 2 was given up
-            ((2, 0, "b"), PAST),             // and comes after all
+            ((4, 2, "d"), done(3, Some(2))), // 2 was abandoned
+            ((2, 0, "b"), PAST),             // but arrives late
             ((1, 0, "a"), PAST),
-            ((3, 0, "c"), done(6, Some(3))), // a smaller `settled` takes nothing back
+            ((3, 0, "c"), done(6, Some(3))), // a smaller `settled` has no effect
             ((2, 1, "b"), PAST),
-            ((5, 5, "e"), PAST), // a client that gives up what it asks for
+            ((5, 5, "e"), PAST), // the client settles the write that it sends
             ((4, 0, "d"), PAST),
         ],
         "adc",
@@ -86,7 +87,7 @@ fn what_is_settled_is_past_for_good() {
 
 /// Sequence number 0 is not a write, and must not match an empty session's state.
 #[test]
-fn sequence_zero_is_no_write() {
+fn sequence_zero_is_not_a_write() {
     let kv = check(&[((0, 0, "x"), PAST), ((1, 0, "a"), done(3, None)), ((0, 0, "x"), PAST)], "a");
     assert_eq!(kv.sessions().iter().map(|(_, session)| session.replies().count()).sum::<usize>(), 1);
 }
@@ -119,19 +120,23 @@ fn an_operation_never_creates_a_session() {
     assert_eq!((kv.sessions().len(), kv.keys(), kv.digest()), (1, 0, digest));
 }
 
-/// An expired session stays expired: what was remembered is lost, so nothing of it may be tried again.
+/// An expired session has lost its cached replies, so none of its writes may be retried.
 #[test]
-fn an_expired_session_answers_nothing_more_and_no_other_takes_its_name() {
+fn an_expired_session_rejects_writes_and_its_id_is_not_reused() {
     let mut kv = Kv::with_limits(Limits { sessions: 2, remembered_bytes: REMEMBERED_BYTES_MAX });
     kv.open_session(1);
     assert_eq!(append(&mut kv, 2, 1, (1, 0, "a")), done(2, None));
     assert_eq!([kv.open_session(3), kv.open_session(4)], [SessionId(3), SessionId(4)]);
-    assert_eq!(append(&mut kv, 5, 1, (1, 0, "a")), UNKNOWN, "applied, and forgotten: no second time");
+    assert_eq!(
+        append(&mut kv, 5, 1, (1, 0, "a")),
+        UNKNOWN,
+        "a write whose reply was discarded must not apply again"
+    );
     assert_eq!(append(&mut kv, 6, 1, (2, 1, "b")), UNKNOWN);
     assert_eq!(kv.read(b"k"), Some((b"a".to_vec(), version(2))));
 }
 
-/// One session alone can remember too much: then it expires itself, and its client is told at its next write.
+/// A single session can exceed the cache limit. It then expires, and its client finds out at its next write.
 #[test]
 fn a_window_of_the_largest_replies_expires_its_own_session() {
     let mut kv = Kv::new(Kept::of(1));
@@ -147,13 +152,13 @@ fn a_window_of_the_largest_replies_expires_its_own_session() {
         assert!(matches!(write(&mut kv, sequence, fails.clone()), Reply::CasFailed { .. }));
         assert_eq!(kv.sessions().len(), 1, "{sequence}");
     }
-    // The replies hold a few bytes beside the value, so one less than the quotient fits.
+    // Each reply has a few bytes of overhead, so one fewer than the quotient fits.
     assert!(matches!(write(&mut kv, most + 1, fails.clone()), Reply::CasFailed { .. }));
     assert_eq!(write(&mut kv, most + 2, fails), UNKNOWN);
     assert_eq!(kv.sessions().len(), 0);
 }
 
-/// Sessions as one would write them down at first: lists, searched from the front, weighed anew each time.
+/// A naive reference model of sessions, with linear searches and sizes recomputed each time.
 #[derive(Debug, Default)]
 struct Model {
     sessions: Vec<ModelSession>,
@@ -203,7 +208,7 @@ impl Model {
                 self.value = None;
                 Reply::Written { made: version(index), replaced }
             }
-            // Of these only those that fail are made.
+            // The test generates these only in forms that fail.
             WriteOp::Put(_) | WriteOp::Cas { .. } | WriteOp::Txn(_) => {
                 let found = self.value.as_ref().map(|(value, index)| (value.clone().into(), version(*index)));
                 Reply::CasFailed { found }
@@ -231,7 +236,7 @@ impl Model {
     }
 }
 
-/// The same state, built from what a snapshot holds.
+/// Rebuilds the state from the contents of a snapshot.
 fn rebuilt(kv: &Kv) -> Kv {
     let mut copy = Kv::with_limits(LIMITS);
     kv.iter().for_each(|item| assert!(copy.push(item.clone()), "in order"));
@@ -248,7 +253,7 @@ fn rebuilt(kv: &Kv) -> Kv {
 #[derive(Debug, Clone)]
 enum Act {
     Open,
-    /// By one of the sessions opened last.
+    /// A write by one of the most recently opened sessions.
     Write {
         session: usize,
         sequence: u64,
@@ -274,7 +279,7 @@ fn act() -> impl Strategy<Value = Act> {
 
 proptest! {
     #[test]
-    fn whatever_arrives_is_answered_as_the_simplest_model_would(acts in prop::collection::vec(act(), 1..120)) {
+    fn random_requests_match_the_reference_model(acts in prop::collection::vec(act(), 1..120)) {
         let (mut kv, mut model) = (Kv::with_limits(LIMITS), Model::default());
         let mut opened = Vec::new();
         for (index, act) in (1..).zip(acts) {
@@ -285,7 +290,7 @@ proptest! {
                     opened.push(index);
                 }
                 Act::Write { session, sequence, lag, op } => {
-                    // The last ones, and one that never was.
+                    // Choose a recent session, or one that never existed.
                     let session = opened.iter().rev().nth(session).copied().unwrap_or(1_000);
                     let settled = sequence.saturating_sub(lag);
                     let expected = model.write(index, session, sequence, settled, &op);

@@ -49,8 +49,8 @@ fn example() -> Kv {
 
 fn transact(kv: &mut Kv, index: u64, sequence: u64, txn: &Txn) -> Reply {
     let claim = Claim { session: SessionId(1), sequence, settled: sequence - 1 };
-    let key = txn.keys().next().expect("it names one").to_vec();
-    write_op(kv, index, claim, &key, &WriteOp::Txn(txn.to_bytes().expect("a good one")))
+    let key = txn.keys().next().expect("the transaction has a key").to_vec();
+    write_op(kv, index, claim, &key, &WriteOp::Txn(txn.to_bytes().expect("a valid transaction")))
 }
 
 fn found(value: &str, index: u64) -> TxnResult {
@@ -62,7 +62,7 @@ fn written(replaced: Option<u64>) -> TxnResult {
 }
 
 #[test]
-fn a_list_is_done_in_order_and_each_operation_answers() {
+fn operations_run_in_order_and_each_has_a_result() {
     let mut kv = example();
     let list = vec![get("a"), append("a", "y"), get("a"), put("b", "z"), delete("c"), get("c"), get("b")];
     let reply = transact(&mut kv, 3, 2, &does(list));
@@ -80,7 +80,7 @@ fn a_list_is_done_in_order_and_each_operation_answers() {
 }
 
 #[test]
-fn comparisons_choose_the_list() {
+fn comparisons_choose_the_branch() {
     let absent = || Operand::Value(None);
     let at = |index| Operand::Version(Some(version(index)));
     let rows = [
@@ -117,7 +117,7 @@ fn comparisons_choose_the_list() {
 }
 
 #[test]
-fn a_transaction_happens_once() {
+fn a_transaction_applies_once() {
     let mut kv = example();
     let txn = does(vec![append("a", "y"), get("a")]);
     let first = transact(&mut kv, 3, 2, &txn);
@@ -128,7 +128,7 @@ fn a_transaction_happens_once() {
 }
 
 #[test]
-fn what_would_be_too_long_is_refused_whole() {
+fn an_oversized_transaction_is_rejected_atomically() {
     let mut kv = example();
     let long = "v".repeat(VALUE_BYTES_MAX);
     let refused = |reply: Reply, of: &str, limit: usize| {
@@ -139,10 +139,13 @@ fn what_would_be_too_long_is_refused_whole() {
     };
     let reply = transact(&mut kv, 3, 2, &does(vec![put("b", "z"), append("a", &long)]));
     refused(reply, "value", VALUE_BYTES_MAX);
-    assert_eq!((kv.read(b"b"), kv.keys()), (None, 1), "not even what came before");
+    assert_eq!((kv.read(b"b"), kv.keys()), (None, 1), "earlier operations have no effect either");
     transact(&mut kv, 4, 3, &does(vec![put("b", &long)]));
     let answer = does(vec![get("b"), get("b"), get("b")]);
     refused(transact(&mut kv, 5, 4, &answer), "answer", TXN_ANSWER_BYTES_MAX);
     let emptied = does(vec![delete("b"), get("b"), get("b"), get("b")]);
-    assert!(matches!(transact(&mut kv, 6, 5, &emptied), Reply::Txn { .. }), "what is gone is short");
+    assert!(
+        matches!(transact(&mut kv, 6, 5, &emptied), Reply::Txn { .. }),
+        "a deleted value counts as empty"
+    );
 }

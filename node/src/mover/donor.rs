@@ -338,7 +338,7 @@ impl Mover {
     /// Sends the next chunk. Returns false if there is none or the limits forbid it.
     fn send_part(&mut self, machine: &Machine, leaving: Leaving, at: &Cursor) -> bool {
         let Leaving { shard, id, to, epoch: _, frozen } = leaving;
-        let sending = self.sending.get_mut(&shard).expect("made before anything is sent");
+        let sending = self.sending.get_mut(&shard).expect("initialised before anything is sent");
         let from = sending.under_way.back().unwrap_or(at);
         let allowed = match from {
             Cursor::Items { .. } | Cursor::Sessions { .. } => self.budget.min(self.copies),
@@ -348,7 +348,8 @@ impl Mover {
         if sending.sealed || sending.under_way.len() >= PARCELS_MAX || allowed == 0 {
             return false;
         }
-        let parcel = machine.parcel(shard, from, allowed.min(PARCEL_BYTES)).expect("it is leaving");
+        let parcel =
+            machine.parcel(shard, from, allowed.min(PARCEL_BYTES)).expect("the shard is being exported");
         let is_last = machine.left_to_send(shard, &parcel.to, 1) == Some(0);
         let seal = machine.seal(shard).filter(|_| is_last);
         if seal.is_none() && parcel.to == parcel.from {
@@ -386,18 +387,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_gets_closer_is_given_time() {
+    fn a_converging_copy_gets_more_time() {
         let doubled_after = |left: fn(u64) -> u64| {
             let mut chase = CatchingUp { looked: 0, behind: left(0), doubled: 0, counted: 0 };
             (1..=10).for_each(|period| chase.look(period * CATCH_UP_TICKS, left(period)));
             chase.doubled
         };
         assert_eq!(doubled_after(|period| 4_000_000 >> period), 0);
-        assert_eq!(
-            doubled_after(|period| 2_000_000 - 100_000 * period),
-            0,
-            "half a minute, as the link is slow"
-        );
-        assert_eq!(doubled_after(|_| 5_000), 10, "as much is written as is sent");
+        assert_eq!(doubled_after(|period| 2_000_000 - 100_000 * period), 0, "half a minute on a slow link");
+        assert_eq!(doubled_after(|_| 5_000), 10, "writes arrive as fast as they are sent");
     }
 }

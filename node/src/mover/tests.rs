@@ -16,33 +16,33 @@ use crate::shard::Applied;
 use crate::shard::moving::Stage;
 use crate::shard::tests_clients::Clients;
 
-/// What a world is made of.
+/// The parameters of a simulated cluster.
 #[derive(Clone, Copy)]
 struct Layout {
     shards: u32,
     groups: u32,
-    /// One of so many messages is lost or doubled; none, if there is no such number.
+    /// One in this many messages is lost or duplicated. `None` disables message faults.
     trouble: Option<u32>,
-    /// Bytes of each shard that nobody writes to: they take their time.
+    /// Bytes per shard that are never rewritten and only lengthen a migration.
     ballast: usize,
-    /// In one of so many ticks the administrator joins, leaves, or calls a move off; in four of them he moves a shard.
+    /// Out of this many ticks, one has a join, a leave or a cancelled move, and four have a shard move.
     calm: u32,
 }
 
-/// Small enough for every shard to meet every trouble.
+/// Small enough that every shard meets every fault.
 const SMALL: Layout = Layout { shards: 4, groups: 3, trouble: None, ballast: 0, calm: 400 };
 
-/// Ticks in which all that is open comes to its end, once nothing is lost any more: several silences one after the other.
+/// Ticks allowed for all open moves to end once faults stop. Covers several consecutive silence timeouts.
 const CALM_TICKS: u64 = 2_000;
 
-/// Keys of a shard that clients write to.
+/// The number of keys per shard that clients write to.
 const KEYS: usize = 6;
 
-/// A group: what its log has made, and who drives its moves.
+/// A group's state machine and mover.
 pub(super) struct Group {
     pub(super) machine: Machine,
     mover: Mover,
-    /// Proposed and not applied: when it is.
+    /// Proposed commands, each with the tick at which it applies.
     proposed: Vec<(u64, Arc<[u8]>)>,
     /// The number of the configuration that its leader knows.
     knows: u64,
@@ -54,14 +54,14 @@ struct World {
     layout: Layout,
     groups: BTreeMap<GroupId, Group>,
     controller: controller::Machine,
-    /// On their way: when, to whom, from whom.
+    /// Messages in flight: delivery tick, destination, source, message.
     messages: Vec<(u64, GroupId, GroupId, Message)>,
     clients: Clients,
     seen: Seen,
     commands: u64,
 }
 
-/// So many keys of a shard.
+/// Returns `count` keys of a shard.
 fn keys(shards: u32, shard: ShardId, count: usize) -> impl Iterator<Item = Vec<u8>> {
     let all = (0..).map(|number| format!("key-{number}").into_bytes());
     all.filter(move |key| shard_of(key, shards) == shard).take(count)
@@ -120,12 +120,12 @@ impl World {
     }
 
     fn later(&mut self) -> u64 {
-        // Without trouble in order, as on a connection.
+        // Without faults, messages arrive in order, as on a connection.
         let most = if self.is_trouble() { 40 } else { 1 + u64::from(self.layout.trouble.is_some()) };
         self.now + self.chance.random_range(1..=most)
     }
 
-    /// A tick: what is due happens, and everybody looks.
+    /// Advances one tick: runs the due events and polls every mover.
     fn tick(&mut self) {
         self.now += 1;
         let now = self.now;
@@ -149,7 +149,7 @@ impl World {
             let hears = self.layout.trouble.is_none() || self.one_in(5);
             let group = self.groups.get_mut(&id).expect("a group");
             group.knows = if hears { latest } else { group.knows };
-            let known = self.controller.query(group.knows).expect("it was the newest once");
+            let known = self.controller.query(group.knows).expect("the configuration exists");
             group.mover.look(&group.machine, &known);
             let wishes: Vec<Action> = group.mover.wishes().collect();
             self.is_bounded(id, &wishes);
@@ -158,8 +158,8 @@ impl World {
         self.seen.tick(now, &self.groups, self.controller.latest());
     }
 
-    /// What was proposed is lost, or comes to its end later all the same. The new leader has started from a snapshot, and knows
-    /// less of the controller than the one before.
+    /// Changes the leader. Pending proposals are lost or commit later. The new leader starts from a snapshot
+    /// and knows an older configuration than its predecessor.
     fn new_leader(&mut self, id: GroupId) {
         let keep = self.one_in(2);
         let behind = self.chance.random_range(0..3);
@@ -193,8 +193,8 @@ impl World {
         }
     }
 
-    /// In a tick a group sends so many bytes of shards that it still serves, and so many parts of each shard; without new leaders
-    /// few shards leave it at a time.
+    /// Checks the per-tick limits on the bytes sent of served shards and on the chunks per shard. Without
+    /// leader changes, also checks the limit on concurrent exports.
     fn is_bounded(&self, id: GroupId, wishes: &[Action]) {
         let machine = &self.groups[&id].machine;
         let (mut sent, mut last, mut parts) = (0, 0, BTreeMap::new());
@@ -252,7 +252,7 @@ impl World {
         let Layout { shards, groups, calm, .. } = self.layout;
         for which in 0..self.clients.count() {
             if self.one_in(3) {
-                // At random, as one whose map is old.
+                // Pick a random group, like a client with a stale shard map.
                 let to = GroupId(self.chance.random_range(1..=groups));
                 let machine = &mut self.groups.get_mut(&to).expect("a group").machine;
                 self.clients.ask(which, machine, &mut self.chance);
@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// Nothing is lost any more: then every move ends, and the shards are where the controller says.
+    /// Stops the faults, then checks that every move ends and that ownership matches the controller's.
     fn settle(&mut self) {
         self.layout.trouble = None;
         for _ in 0..CALM_TICKS {
@@ -302,14 +302,15 @@ fn play(seed: u64, layout: Layout, ticks: u64) -> World {
 }
 
 #[test]
-fn every_move_ends_and_every_write_happens_once_whatever_is_lost() {
+fn every_move_ends_and_every_write_applies_once_despite_message_loss() {
     let troubles = [Some(4), Some(20), None].into_iter().cycle();
     let worlds = (0..40).zip(troubles).map(|(seed, trouble)| play(seed, Layout { trouble, ..SMALL }, 3_000));
     let adopted: u64 = worlds.map(|world| world.adopted()).sum();
     assert!(adopted > 500, "{adopted} moves");
 }
 
-/// Whole groups come and go, more shards are to leave than may at a time, and each of them takes more than one part.
+/// Groups join and leave, more shards must move than the concurrency limit allows, and each needs several
+/// chunks.
 #[test]
 fn many_shards_move_between_groups_that_join_and_leave() {
     let ballast = PARCEL_BYTES + PARCEL_BYTES / 2;
@@ -320,9 +321,10 @@ fn many_shards_move_between_groups_that_join_and_leave() {
     assert!(adopted > 300, "{adopted} moves");
 }
 
-/// The pause that clients see: frozen here, not yet served there. A commit on each side, and a message each way.
+/// Clients wait from the donor's freeze until the recipient serves: one commit on each side and one message
+/// each way.
 #[test]
-fn when_nothing_is_lost_a_shard_is_frozen_for_a_few_ticks_only() {
+fn without_faults_a_shard_is_frozen_for_only_a_few_ticks() {
     let mut world = World::new(1, SMALL);
     for round in 0..600 {
         world.work();

@@ -10,20 +10,20 @@ use crate::shard::Command;
 use crate::shard::moving::{Fate, Stage, Step};
 use crate::shard::tests_clients::Clients;
 
-/// What was seen so far.
+/// The observations that the invariants are checked against.
 #[derive(Default)]
 pub(super) struct Seen {
     /// The latest epoch known to each group and to the controller.
     epochs: BTreeMap<(Option<GroupId>, ShardId), u64>,
     /// The recipient's decision on an open migration.
     decided: BTreeMap<(ShardId, MoveId), Fate>,
-    /// Since when a shard has been frozen, and for how long any one was.
+    /// The tick at which each frozen shard was frozen.
     frozen: BTreeMap<ShardId, u64>,
     pub(super) longest_frozen: u64,
 }
 
 impl Seen {
-    /// A command was applied by a group, in which its shard stood so before.
+    /// Checks a command that a group has applied, given the shard's previous stage.
     pub(super) fn step(
         &mut self,
         groups: &BTreeMap<GroupId, Group>,
@@ -59,7 +59,7 @@ impl Seen {
                 let adopts = matches!(command, Command::Move { step: Step::Adopt { .. }, .. });
                 assert!(
                     !adopts,
-                    "what came is not what was frozen: the seal is for what nobody has thought of"
+                    "the received shard differs from the frozen one: only a bug can cause a seal mismatch"
                 );
             }
             (Stage::Frozen { .. } | Stage::Arriving { .. }, _) => {}
@@ -87,7 +87,7 @@ impl Seen {
         *newest = epoch;
     }
 
-    /// Time has passed.
+    /// Checks the invariants after a tick.
     pub(super) fn tick(&mut self, now: u64, groups: &BTreeMap<GroupId, Group>, latest: &Configuration) {
         for (shard, owner) in latest.shards() {
             self.never_falls(None, shard, owner.epoch);
@@ -131,7 +131,7 @@ pub(super) fn is_settled(groups: &BTreeMap<GroupId, Group>, latest: &Configurati
     }
 }
 
-/// In which epoch it is served.
+/// Returns the epoch in which the shard is served, if it is.
 fn serves(stage: &Stage) -> Option<u64> {
     match *stage {
         Stage::Owned { epoch } | Stage::Leaving { epoch, .. } => Some(epoch),
@@ -139,7 +139,7 @@ fn serves(stage: &Stage) -> Option<u64> {
     }
 }
 
-/// The newest epoch in which somebody owned it.
+/// Returns the latest ownership epoch that the stage records.
 fn known(stage: &Stage) -> Option<u64> {
     match *stage {
         Stage::Owned { epoch }

@@ -9,12 +9,12 @@ use crate::kv::Op;
 use crate::shard::moving::{Cursor, Fate, Stage};
 
 const SHARDS: u32 = 4;
-/// It moves, by the first of all moves.
+/// The shard that the first move migrates.
 const SHARD: ShardId = ShardId(0);
 const MOVE: MoveId = MoveId(1);
 pub(super) const DONOR: GroupId = GroupId(1);
 pub(super) const RECIPIENT: GroupId = GroupId(2);
-/// It has no part in the move.
+/// A group that is not involved in the move.
 pub(super) const OTHER: GroupId = GroupId(3);
 
 /// One group.
@@ -22,7 +22,7 @@ pub(super) struct Side {
     pub(super) machine: Machine,
     pub(super) mover: Mover,
     pub(super) controller: controller::Machine,
-    /// Entries that wait at each tick.
+    /// The number of pending entries reported at each tick.
     pub(super) waiting: u64,
 }
 
@@ -42,7 +42,7 @@ impl Side {
         side
     }
 
-    /// The donor, with so many keys of a part each.
+    /// Returns a donor with `keys` keys, each of which fills a chunk.
     fn donor(keys: u64) -> Side {
         let mut side = Side::new(DONOR, &[SHARD]);
         side.apply(&Command::OpenSession { shard: SHARD }.encode());
@@ -56,7 +56,8 @@ impl Side {
 
     pub(super) fn put(&mut self, number: u64, bytes: usize) {
         let mut keys = (0..).map(|salt| format!("{number}-{salt}"));
-        let key = keys.find(|key| shard_of(key.as_bytes(), SHARDS) == SHARD).expect("one hashes there");
+        let key =
+            keys.find(|key| shard_of(key.as_bytes(), SHARDS) == SHARD).expect("some key hashes to the shard");
         let value = vec![0; bytes];
         let (session, op) = (SessionId(1), Op::Put(&value));
         let (sequence, settled, key) = (number, number - 1, key.as_bytes());
@@ -69,7 +70,7 @@ impl Side {
         self.controller.apply(self.controller.applied() + 1, &command.encode());
     }
 
-    /// Another member leads: it knows nothing but the log.
+    /// Simulates a leader change. The new leader knows only the log.
     fn depose(&mut self) {
         self.mover = Mover::new(self.mover.group);
     }
@@ -87,7 +88,7 @@ impl Side {
         self.apply(&Command::Move { shard: SHARD, id: MOVE, step }.encode());
     }
 
-    /// Looks, and applies what it proposes, until it proposes nothing more; gives the other wishes.
+    /// Polls the mover and applies its proposals until there are none. Returns the other actions.
     pub(super) fn look(&mut self) -> Vec<Action> {
         let mut others = Vec::new();
         loop {
@@ -111,7 +112,7 @@ impl Side {
         self.look()
     }
 
-    /// What it wishes while so much time passes.
+    /// Advances `ticks` ticks and returns the mover's actions.
     pub(super) fn pass(&mut self, ticks: u64) -> Vec<Action> {
         let tick = |_| {
             let applied = self.machine.applied();
@@ -138,22 +139,22 @@ pub(super) fn progress(fate: Fate, cursor: Option<Cursor>) -> Message {
     Message::Progress { shard: SHARD, id: MOVE, fate, cursor }
 }
 
-/// The donor tells this to the recipient.
+/// The action that sends `message` to the recipient.
 fn tells(message: Message) -> Action {
     Action::Tell(RECIPIENT, message)
 }
 
-/// The recipient answers this.
+/// The action that sends the recipient's reply.
 fn answers(fate: Fate, cursor: Option<Cursor>) -> Action {
     Action::Tell(DONOR, progress(fate, cursor))
 }
 
-/// The controller is told so.
+/// The action that reports the end of the move to the controller.
 fn ended(end: MoveEnd) -> Action {
     Action::Ended { shard: SHARD, id: MOVE, end }
 }
 
-/// The ways of the parts among what is wished.
+/// Returns the ranges of the chunks that the actions send.
 fn ways(wishes: &[Action]) -> Vec<Way> {
     let way = |wish: &Action| match wish {
         Action::Tell(_, Message::Part { way, .. } | Message::Last { way, .. }) => Some(way.clone()),
@@ -164,7 +165,7 @@ fn ways(wishes: &[Action]) -> Vec<Way> {
     wishes.iter().filter_map(way).collect()
 }
 
-/// Leaving, and the recipient is where it begins.
+/// Returns a donor that is exporting to a recipient whose cursor is at the start.
 pub(super) fn sending(keys: u64) -> (Side, Vec<Way>) {
     let mut donor = Side::donor(keys);
     assert_eq!(donor.look(), [tells(offer())]);
@@ -173,7 +174,7 @@ pub(super) fn sending(keys: u64) -> (Side, Vec<Way>) {
 }
 
 #[test]
-fn only_the_recipient_is_believed() {
+fn the_donor_accepts_replies_only_from_the_recipient() {
     for frozen in [false, true] {
         let mut donor = Side::donor(2);
         donor.look();
@@ -190,7 +191,7 @@ fn only_the_recipient_is_believed() {
         let of_another = Message::Progress { shard: SHARD, id: MoveId(2), fate: Fate::Refused, cursor: None };
         let before = donor.machine.applied();
         donor.hear(RECIPIENT, of_another);
-        assert_eq!(donor.machine.applied(), before, "nothing is proposed on the word of another move");
+        assert_eq!(donor.machine.applied(), before, "a message about another move causes no proposal");
         assert_ne!(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))), []);
         donor.hear(RECIPIENT, progress(Fate::Refused, None));
         assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
@@ -198,7 +199,7 @@ fn only_the_recipient_is_believed() {
 }
 
 #[test]
-fn only_the_donor_is_believed() {
+fn the_recipient_accepts_messages_only_from_the_donor() {
     let mut recipient = Side::recipient();
     assert_eq!(recipient.hear(DONOR, offer()), [answers(Fate::Open, Some(Cursor::START))]);
     let stage = recipient.stage();
@@ -213,40 +214,40 @@ fn only_the_donor_is_believed() {
     assert_eq!(recipient.machine.fate(SHARD, MOVE, 2), Fate::Refused);
 }
 
-/// Lost on the way, or heard and never committed: both look the same from here.
+/// The donor cannot distinguish a lost chunk from one that arrived but never committed.
 #[test]
-fn parts_that_are_lost_are_sent_again_from_where_the_recipient_is() {
+fn lost_chunks_are_resent_from_the_recipients_cursor() {
     let (mut donor, sent) = sending(PARCELS_MAX as u64);
     assert_eq!(sent.len(), TICK_BYTES / PARCEL_BYTES);
     assert_eq!(ways(&again(&mut donor)), sent);
 }
 
-/// Its parts were lost: it asks how far the recipient is, and goes on from there.
+/// After chunks are lost, the donor asks for the recipient's cursor and resumes from it.
 pub(super) fn again(donor: &mut Side) -> Vec<Action> {
-    assert!(donor.pass(AGAIN_TICKS).contains(&tells(offer())), "how far is it?");
+    assert!(donor.pass(AGAIN_TICKS).contains(&tells(offer())), "the donor asks for the cursor");
     donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)))
 }
 
 #[test]
-fn a_part_that_came_to_nothing_or_too_early_is_asked_for_again() {
+fn an_uncommitted_or_early_chunk_is_requested_again() {
     let (mut donor, mut recipient) = (Side::donor(2), Side::recipient());
     donor.look();
     recipient.hear(DONOR, offer());
     let here = || Some(Cursor::START);
     let sent = donor.hear(RECIPIENT, progress(Fate::Open, here()));
-    let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("parts are sent") };
+    let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("chunks are sent") };
     recipient.mover.hear(&recipient.machine, DONOR, part.clone());
-    assert!(matches!(recipient.mover.wishes().next(), Some(Action::Propose(_))), "a leader that is deposed");
+    assert!(matches!(recipient.mover.wishes().next(), Some(Action::Propose(_))), "a deposed leader");
     assert_eq!(recipient.pass(AGAIN_TICKS), [answers(Fate::Open, here())]);
     let second = ways(std::slice::from_ref(next)).remove(0);
     let early = Message::Part { shard: SHARD, id: MOVE, way: second, bytes: Vec::new() };
-    assert_eq!(recipient.hear(DONOR, early), [answers(Fate::Open, here())], "it is not the next one");
+    assert_eq!(recipient.hear(DONOR, early), [answers(Fate::Open, here())], "the chunk is out of order");
     recipient.hear(DONOR, part.clone());
     assert!(matches!(recipient.stage(), Stage::Arriving { cursor, .. } if cursor != Cursor::START));
 }
 
 #[test]
-fn few_parts_are_under_way_at_a_time_and_few_bytes_a_tick() {
+fn chunks_in_flight_and_bytes_per_tick_are_limited() {
     let values = 2 * PARCELS_MAX as u64;
     let (mut donor, mut sent) = sending(values);
     assert_eq!(sent.len(), TICK_BYTES / PARCEL_BYTES);
@@ -255,8 +256,8 @@ fn few_parts_are_under_way_at_a_time_and_few_bytes_a_tick() {
     let first = progress(Fate::Open, Some(sent[0].to.clone()));
     sent.extend(ways(&donor.hear(RECIPIENT, first)));
     assert_eq!(sent.len(), PARCELS_MAX + 1, "one has arrived");
-    assert!(sent.windows(2).all(|two| two[0].to == two[1].from), "one behind the other");
-    // Frozen, it is not to wait for its turn.
+    assert!(sent.windows(2).all(|two| two[0].to == two[1].from), "the chunks are consecutive");
+    // A frozen shard does not wait for its turn.
     let mut frozen = Side::donor(values);
     frozen.step(Step::ExportBegin { epoch: 1, to: RECIPIENT });
     frozen.step(Step::Freeze);
@@ -267,7 +268,7 @@ fn few_parts_are_under_way_at_a_time_and_few_bytes_a_tick() {
 }
 
 #[test]
-fn who_has_many_that_wait_copies_slower() {
+fn a_donor_with_many_pending_entries_copies_more_slowly() {
     let bytes_beside = |waiting| {
         let mut donor = Side { waiting, ..Side::donor(0) };
         (1..=400).for_each(|number| donor.put(number, 1 << 10));
@@ -289,19 +290,19 @@ fn who_has_many_that_wait_copies_slower() {
     }
 }
 
-/// All changes up to this entry are there.
+/// Acknowledges all changes up to `index`.
 pub(super) fn upto(index: u64) -> Message {
     let told = Mark::behind(Version { epoch: 1, index });
     progress(Fate::Open, Some(Cursor::Changes { upto: index, part: None, told }))
 }
 
 #[test]
-fn a_shard_is_frozen_when_little_is_left_to_be_sent() {
+fn a_shard_freezes_when_little_remains_to_send() {
     let (mut donor, sent) = sending(1);
     let frozen = |donor: &Side| matches!(donor.stage(), Stage::Frozen { .. });
     donor.hear(RECIPIENT, progress(Fate::Open, Some(sent[0].to.clone())));
-    assert!(!frozen(&donor), "keys and sessions are not there yet");
-    // Each counts twice: as the key that it changed, and as a change of the history.
+    assert!(!frozen(&donor), "keys and sessions have not arrived yet");
+    // Each write counts twice: as a dirty key and as a change in the history.
     let writes = LEFT_MAX as u64 / 2;
     (2..2 + writes).for_each(|number| donor.put(number, 1));
     let begun = donor.machine.applied() - writes;
@@ -319,12 +320,12 @@ fn a_shard_is_frozen_when_little_is_left_to_be_sent() {
         donor.pass(1);
     }
     donor.hear(RECIPIENT, upto(begun));
-    assert!(frozen(&donor), "it is to end, however much is written");
+    assert!(frozen(&donor), "the move must end even under constant writes");
 }
 
-/// What is left when the shard is frozen is all that its clients wait for.
+/// Clients wait for everything that remains to be sent when the shard freezes.
 #[test]
-fn one_long_value_is_much_to_be_sent() {
+fn one_large_value_delays_the_freeze() {
     let (mut donor, _) = sending(1);
     let before = donor.machine.applied();
     donor.put(2, TICK_BYTES);
@@ -342,8 +343,8 @@ fn a_silent_recipient_of_a_frozen_shard_is_asked_and_decides() {
     donor.look();
     assert!(!donor.pass(ASK_TICKS - 1).contains(&tells(ask())));
     assert!(donor.pass(1).contains(&tells(ask())));
-    assert!(donor.pass(AGAIN_TICKS).contains(&tells(ask())), "the word may be lost");
-    assert!(matches!(donor.stage(), Stage::Frozen { .. }), "no time decides");
+    assert!(donor.pass(AGAIN_TICKS).contains(&tells(ask())), "the message may be lost");
+    assert!(matches!(donor.stage(), Stage::Frozen { .. }), "a timeout never decides the outcome");
     let mut adopted = donor.machine.clone();
     assert_eq!(donor.hear(RECIPIENT, progress(Fate::Refused, None)), [ended(MoveEnd::Cancelled)]);
     assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
@@ -354,7 +355,7 @@ fn a_silent_recipient_of_a_frozen_shard_is_asked_and_decides() {
 }
 
 #[test]
-fn what_the_controller_knows_of_a_frozen_shard_is_enough() {
+fn the_controller_can_resolve_a_frozen_shard() {
     let mut donor = Side::donor(1);
     donor.look();
     donor.step(Step::Freeze);
@@ -364,7 +365,7 @@ fn what_the_controller_knows_of_a_frozen_shard_is_enough() {
 }
 
 #[test]
-fn who_is_asked_decides_against_what_has_not_come() {
+fn a_recipient_asked_to_decide_refuses_an_incomplete_shard() {
     for arriving in [false, true] {
         let mut recipient = Side::recipient();
         if arriving {
@@ -376,7 +377,7 @@ fn who_is_asked_decides_against_what_has_not_come() {
 }
 
 #[test]
-fn a_move_that_nobody_wants_any_more_is_called_off() {
+fn an_obsolete_move_is_cancelled() {
     for begun in [false, true] {
         let mut donor = Side::donor(1);
         if begun {
@@ -386,13 +387,13 @@ fn a_move_that_nobody_wants_any_more_is_called_off() {
         assert!(donor.controller.latest().moves[&SHARD].unwanted);
         assert_eq!(donor.look(), [ended(MoveEnd::Cancelled)]);
         assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
-        assert!(donor.pass(AGAIN_TICKS).contains(&ended(MoveEnd::Cancelled)), "the word may be lost");
+        assert!(donor.pass(AGAIN_TICKS).contains(&ended(MoveEnd::Cancelled)), "the message may be lost");
     }
 }
 
-/// What a mover knows may be lost between any two steps: the next one finds all of it in the log.
+/// A mover's volatile state may be lost between any two steps. Its successor recovers from the log.
 #[test]
-fn a_new_leader_goes_on() {
+fn a_new_leader_resumes_the_move() {
     let (mut donor, mut recipient) = (Side::donor(1), Side::recipient());
     donor.look();
     donor.depose();
@@ -413,7 +414,7 @@ fn a_new_leader_goes_on() {
             recipient.hear(DONOR, message);
         }
         if let Stage::Arriving { cursor: now, .. } = recipient.stage() {
-            assert_ne!(now, cursor, "it comes further");
+            assert_ne!(now, cursor, "the move makes progress");
             cursor = now;
         }
     }
@@ -430,7 +431,7 @@ fn a_new_leader_goes_on() {
 }
 
 #[test]
-fn what_never_comes_whole_is_given_up_when_the_controller_has_ended_the_move() {
+fn an_incomplete_import_is_abandoned_when_the_controller_ends_the_move() {
     let mut recipient = Side::recipient();
     recipient.hear(DONOR, offer());
     recipient.pass(FORSAKEN_TICKS);
@@ -440,23 +441,23 @@ fn what_never_comes_whole_is_given_up_when_the_controller_has_ended_the_move() {
     assert_eq!(recipient.stage(), Stage::Absent);
 }
 
-/// The next leader may know an older configuration than the donor, and the donor may be gone for good.
+/// The next leader may know an older configuration than the donor, and the donor may never return.
 #[test]
-fn who_never_saw_a_move_listed_gives_it_up_when_its_donor_is_silent() {
+fn a_recipient_abandons_an_unlisted_move_when_the_donor_is_silent() {
     let mut recipient = Side::recipient();
     recipient.hear(DONOR, offer());
     recipient.controller_ends(MoveEnd::Cancelled);
     recipient.depose();
     recipient.hear(DONOR, offer());
     recipient.pass(FORSAKEN_TICKS - 1);
-    assert!(matches!(recipient.stage(), Stage::Arriving { .. }), "its donor was heard");
+    assert!(matches!(recipient.stage(), Stage::Arriving { .. }), "the donor was heard from");
     recipient.pass(1);
     assert_eq!(recipient.stage(), Stage::Absent);
 }
 
-/// As many as may be are under way at a time; the others wait for their turn.
+/// Moves beyond the concurrency limit wait for their turn.
 #[test]
-fn a_group_gives_few_shards_away_at_a_time() {
+fn concurrent_exports_are_limited() {
     let members = Members::from([(NodeId(1), "127.0.0.1:1".to_owned())]);
     let two = [GroupId(1), GroupId(2)].map(|group| (group, members.clone()));
     let shards = 64;
@@ -480,9 +481,9 @@ fn a_group_gives_few_shards_away_at_a_time() {
     assert_eq!(machine.on_their_way().count(), EXPORTS_MAX);
 }
 
-/// What a stranger makes up is never proposed: it would stop every replica.
+/// Proposing invalid bytes from a peer would stop every replica.
 #[test]
-fn bytes_that_are_no_part_or_another_are_not_proposed() {
+fn invalid_or_mismatched_chunks_are_not_proposed() {
     let (mut donor, sent) = sending(2);
     let Action::Tell(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
     let other = Way { to: Cursor::Sessions { after: None }, ..sent[0].clone() };

@@ -20,9 +20,9 @@ fn donor_of(own: &[ShardId]) -> Side {
     }
 }
 
-/// Nor does one that always says the same: its disk may be full.
+/// This includes a recipient that keeps reporting the same cursor, as it does when its disk is full.
 #[test]
-fn a_recipient_that_takes_nothing_takes_nobodys_place() {
+fn a_stalled_recipient_does_not_block_other_exports() {
     for is_silent in [true, false] {
         leaves_beside_others_that_wait(is_silent);
     }
@@ -35,7 +35,7 @@ fn leaves_beside_others_that_wait(is_silent: bool) {
     others.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
     donor.admin(AdminChange::Move { shard: last, to: RECIPIENT });
     let leaves = |donor: &Side| matches!(donor.machine.stage(last), Stage::Leaving { .. });
-    let Message::Progress { cursor, .. } = upto(0) else { panic!("that is one") };
+    let Message::Progress { cursor, .. } = upto(0) else { panic!("exactly one export starts") };
     let pass = |donor: &mut Side, ticks| {
         for _tick in 0..ticks {
             donor.pass(1);
@@ -50,14 +50,14 @@ fn leaves_beside_others_that_wait(is_silent: bool) {
         }
     };
     pass(&mut donor, FORSAKEN_TICKS - 1);
-    assert!(!leaves(&donor), "so many at a time, and no more");
+    assert!(!leaves(&donor), "the concurrency limit holds");
     pass(&mut donor, AGAIN_TICKS);
-    assert!(leaves(&donor), "the others get nowhere");
+    assert!(leaves(&donor), "the other exports make no progress");
 }
 
-/// Each that leaves takes memory, and time at each look.
+/// Each export costs memory, and time at every poll.
 #[test]
-fn few_shards_leave_for_a_recipient_that_is_away() {
+fn few_exports_start_for_an_unreachable_recipient() {
     let own: Vec<ShardId> = (0..).step_by(3).map(ShardId).take(3 * EXPORTS_MAX).collect();
     let mut donor = donor_of(&own);
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
@@ -65,9 +65,9 @@ fn few_shards_leave_for_a_recipient_that_is_away() {
     assert_eq!(donor.machine.on_their_way().count(), EXPORTS_MAX);
 }
 
-/// All that is sent at a time may be parts of one shard.
+/// One shard's chunks could otherwise use the whole send budget.
 #[test]
-fn shards_that_leave_take_turns() {
+fn exports_take_turns() {
     let own: Vec<ShardId> = (0..).step_by(3).map(ShardId).take(EXPORTS_MAX).collect();
     let mut donor = donor_of(&own);
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
@@ -81,9 +81,9 @@ fn shards_that_leave_take_turns() {
     assert!(firsts.len() > 1, "always {firsts:?} before the others");
 }
 
-/// A frozen shard is closed to its clients until all of it has been sent.
+/// A frozen shard is unavailable until all of it has been sent.
 #[test]
-fn what_was_written_while_the_recipient_was_away_is_sent_before_the_shard_is_frozen() {
+fn writes_during_a_recipient_outage_are_sent_before_the_freeze() {
     let (mut donor, _) = sending(1);
     let begun = donor.machine.applied();
     (2..100).for_each(|number| donor.put(number, 1));
@@ -94,20 +94,21 @@ fn what_was_written_while_the_recipient_was_away_is_sent_before_the_shard_is_fro
     assert!(matches!(donor.stage(), Stage::Leaving { .. }));
 }
 
-/// It would grow without end, in memory and in snapshots. The controller opens the move again, and that begins with nothing noted.
+/// The dirty set would grow without bound in memory and in snapshots. The controller reopens the move, which
+/// starts with an empty set.
 #[test]
-fn what_changes_is_not_noted_for_ever_for_a_recipient_that_is_away() {
+fn dirty_keys_are_bounded_while_the_recipient_is_unreachable() {
     let (mut donor, _) = sending(1);
-    // And their session.
+    // Their session is dirty too.
     (2..2 + NOTED_MAX as u64).for_each(|number| donor.put(number, 1));
     donor.pass(FORSAKEN_TICKS - 1);
-    assert!(matches!(donor.stage(), Stage::Leaving { .. }), "it may come back");
+    assert!(matches!(donor.stage(), Stage::Leaving { .. }), "the recipient may still return");
     let wishes = donor.pass(1);
     assert!(wishes.iter().any(|wish| matches!(wish, Action::Ended { end: MoveEnd::Cancelled, .. })));
     assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
 }
 
-/// A shard that is written to a lot has that much noted long before all of it is copied.
+/// A busy shard reaches the limit on dirty keys long before its copy completes.
 #[test]
 fn a_long_copy_outlasts_a_silence() {
     let (mut donor, _) = sending(1);
@@ -118,9 +119,9 @@ fn a_long_copy_outlasts_a_silence() {
     assert!(matches!(donor.stage(), Stage::Leaving { .. }));
 }
 
-/// It drops all that it is sent, and says each time that it is where it was.
+/// The recipient drops every chunk and keeps reporting the same cursor.
 #[test]
-fn a_recipient_whose_disk_is_full_is_sent_less_and_less() {
+fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
     let (mut donor, _) = sending(2 * PARCELS_MAX as u64);
     let mut sent = 0;
     for _tick in 0..1_000 {
@@ -137,9 +138,9 @@ fn a_recipient_whose_disk_is_full_is_sent_less_and_less() {
     assert!(sent < 16 * PARCELS_MAX * PARCEL_BYTES, "{sent} bytes, which is more than 16 tries");
 }
 
-/// Where commits are slow, copies of what waits for them would make them slower still.
+/// When commits are slow, duplicate proposals would slow them further.
 #[test]
-fn a_part_that_waits_for_its_commit_is_not_proposed_again() {
+fn a_chunk_awaiting_commit_is_not_proposed_again() {
     let Action::Tell(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
     let mut recipient = Side::recipient();
     recipient.hear(DONOR, offer());
@@ -150,5 +151,5 @@ fn a_part_that_waits_for_its_commit_is_not_proposed_again() {
     assert!(proposes(&mut recipient));
     recipient.waiting = 1;
     recipient.pass(3 * AGAIN_TICKS);
-    assert!(!proposes(&mut recipient), "it stands in the log");
+    assert!(!proposes(&mut recipient), "the chunk is already in the log");
 }

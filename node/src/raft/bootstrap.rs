@@ -31,9 +31,17 @@ impl Raft {
     /// # Panics
     /// If the group is already bootstrapped, or `first` is invalid, joint or lacks this replica as a voter.
     pub fn begin(&mut self, first: Membership) {
-        assert!(!self.has_begun(), "a group begins once: its log ends at {}", self.log.last());
+        assert!(
+            !self.has_begun(),
+            "a group is bootstrapped only once, but its log ends at {}",
+            self.log.last()
+        );
         assert!(first.is_sound() && !first.is_joint(), "unsound: {first}");
-        assert!(first.is_voter(self.config.id), "{} is not among the first members {first}", self.config.id);
+        assert!(
+            first.is_voter(self.config.id),
+            "{} is not among the initial members {first}",
+            self.config.id
+        );
         if self.hard_state.term < FIRST.term {
             self.become_follower(FIRST.term, None);
         }

@@ -35,7 +35,7 @@ impl Memberships {
         let Payload::Membership(membership) = &entry.payload else { return };
         let index = entry.id.index;
         if index > self.base.0 {
-            assert!(index > self.latest_index(), "configuration {index} comes behind the last");
+            assert!(index > self.latest_index(), "configuration {index} must follow the previous one");
             self.later.push_back((index, Arc::clone(membership)));
         }
     }
@@ -68,7 +68,7 @@ impl Memberships {
 
     /// Rolls back the configurations at or after `index`.
     pub(super) fn truncate_from(&mut self, index: Index) {
-        assert!(index > self.base.0, "what a snapshot covers is never truncated");
+        assert!(index > self.base.0, "entries covered by a snapshot are never truncated");
         while !mutant("membership-not-rolled-back")
             && self.later.pop_back_if(|(at, _)| *at >= index).is_some()
         {}
@@ -210,7 +210,7 @@ impl Raft {
     }
 
     fn append_membership(&mut self, next: Membership) {
-        assert!(next.is_sound(), "an unsound configuration: {next}");
+        assert!(next.is_sound(), "invalid configuration: {next}");
         self.append_as_leader(Payload::Membership(Arc::new(next)));
         self.follow_membership();
         // The quorum may have shrunk.

@@ -39,7 +39,7 @@ impl Raft {
 
     /// Raises the commit index to `index`. Never lowers it.
     pub(super) fn commit_upto(&mut self, index: Index) {
-        assert!(index <= self.log.last().index, "commit {index} is behind the log's end {}", self.log.last());
+        assert!(index <= self.log.last().index, "commit {index} is beyond the log's end {}", self.log.last());
         self.commit = self.commit.max(index);
     }
 
@@ -49,7 +49,7 @@ impl Raft {
         if self.installing.is_none()
             && let Some(snapshot) = self.install.take()
         {
-            assert!(snapshot.last.index > self.applied, "{snapshot:?} goes back behind {}", self.applied);
+            assert!(snapshot.last.index > self.applied, "{snapshot:?} is older than {}", self.applied);
             self.installing = Some(snapshot.last);
             events.push(Event::Install(snapshot));
         }
@@ -90,7 +90,7 @@ impl Raft {
         }
         let mut bytes = 0;
         while self.applied < upto {
-            let entry = self.log.entry(self.applied + 1).expect("the log holds what is not applied yet");
+            let entry = self.log.entry(self.applied + 1).expect("unapplied entries are in the log");
             bytes += weight(&entry);
             if bytes > self.config.apply_bytes_max && bytes > weight(&entry) {
                 return;

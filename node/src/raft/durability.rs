@@ -189,7 +189,7 @@ impl Durability {
         self.ticket.0 += 1;
         let snapshot = self.snapshot.take();
         let repairs = std::mem::take(&mut self.repairs);
-        let again = |&index: &Index| log.entry(index).expect("what is written again is in memory");
+        let again = |&index: &Index| log.entry(index).expect("entries to rewrite are in memory");
         let kept_from = snapshot
             .as_ref()
             .map_or(0, |(snapshot, _)| log.trailing_from(snapshot.last.index, config).min(needed_from));
@@ -204,7 +204,7 @@ impl Durability {
             repairs: repairs.iter().map(again).collect(),
             first: self.first,
         };
-        assert!(self.handed + persist.entries.len() as u64 == last, "a write without a gap");
+        assert!(self.handed + persist.entries.len() as u64 == last, "a write has no gaps");
         let state = persist.snapshot.as_ref().and_then(|snapshot| snapshot.data.as_ref());
         let (bytes, aside) = (log.bytes_behind(self.handed), state.map_or(0, |state| state.len() as u64));
         self.hard_state_handed = hard_state;
@@ -262,8 +262,13 @@ impl Durability {
 
     /// Asserts that the indexes are consistent with each other and with the log.
     pub(super) fn check(&self, last: Index) {
-        assert!(self.durable <= self.handed, "durable {} is beyond handed {}", self.durable, self.handed);
-        assert!(self.handed <= last, "handed {} is beyond the log's end {last}", self.handed);
+        assert!(
+            self.durable <= self.handed,
+            "durable index {} is beyond the issued index {}",
+            self.durable,
+            self.handed
+        );
+        assert!(self.handed <= last, "issued index {} is beyond the log's end {last}", self.handed);
     }
 }
 

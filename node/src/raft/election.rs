@@ -248,7 +248,7 @@ impl Raft {
     }
 
     fn become_leader(&mut self) {
-        assert!(self.durability.holds(self.hard_state), "led before its own vote was durable");
+        assert!(self.durability.holds(self.hard_state), "became leader before its own vote was durable");
         let repairing = self.lacks_entries().then(Repairing::default);
         // A repairing leader appends no no-op, so it probes with its last entry.
         let next_index = self.log.last().index + u64::from(repairing.is_none());
@@ -297,7 +297,7 @@ impl Raft {
 
     /// The only place where the term increases. Replaces the vote with it.
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
-        assert!(term > self.hard_state.term, "term {} never falls to {term}", self.hard_state.term);
+        assert!(term > self.hard_state.term, "term {} must not decrease to {term}", self.hard_state.term);
         self.hard_state = HardState { term, vote };
         self.partial = None;
         self.timer.since_leader = u32::MAX;
@@ -306,7 +306,7 @@ impl Raft {
     /// Accepts `from` as the leader of `term`, which is at least ours. Returns false if that term has another
     /// leader.
     pub(super) fn hear_leader(&mut self, from: NodeId, term: Term) -> bool {
-        assert!(term >= self.hard_state.term, "an old leader is refused before");
+        assert!(term >= self.hard_state.term, "stale leaders are rejected earlier");
         if term == self.hard_state.term {
             let known = self.leader.is_some_and(|leader| leader != from);
             if known || matches!(self.state, State::Leader(_)) {

@@ -7,7 +7,7 @@ use super::{Config, Raft, Role, State};
 pub(super) fn check_config(config: &Config) {
     let (id, first) = (config.id, &config.bootstrap);
     let known = first.addresses().contains_key(&id);
-    assert!(first.is_empty() || known, "{id} is not among the first members {first}");
+    assert!(first.is_empty() || known, "{id} is not among the initial members {first}");
     assert!(first.is_empty() || (first.is_sound() && !first.is_joint()), "unsound: {first}");
     assert!(config.heartbeat_ticks >= 1, "a heartbeat takes at least a tick");
     assert!(
@@ -29,14 +29,18 @@ impl Raft {
         let (term, last, base) = (self.hard_state.term, self.log.last(), self.log.base());
         assert!(self.applied <= self.commit, "applied {} but committed {}", self.applied, self.commit);
         assert!(self.commit <= last.index, "committed {} but the log ends at {last}", self.commit);
-        assert!(base.index <= self.commit, "the log begins behind {base}, but committed is {}", self.commit);
+        assert!(
+            base.index <= self.commit,
+            "the log begins after {base}, but the commit index is {}",
+            self.commit
+        );
         assert!(last.term <= term, "{last} is in the log in term {term}");
         let lost = self.log.first_lost();
         assert!(lost.is_none_or(|lost| lost > self.applied), "{lost:?} is lost, applied {}", self.applied);
         self.durability.check(last.index);
         if let State::Leader(leader) = &self.state {
             let id = self.config.id;
-            assert!(self.leader == Some(id), "{id} leads, but takes {:?} for the leader", self.leader);
+            assert!(self.leader == Some(id), "{id} leads, but believes that {:?} is the leader", self.leader);
             assert!(self.hard_state.vote == Some(id), "{id} leads, but voted for {:?}", self.hard_state.vote);
             let began = last.term == term;
             assert!(
@@ -45,7 +49,7 @@ impl Raft {
             );
             assert!(
                 self.is_repairing() == self.lacks_entries(),
-                "a leader repairs what it lacks, and only that"
+                "a leader repairs exactly the entries that it has lost"
             );
             let members = self.membership().addresses();
             let others = members.len() - usize::from(members.contains_key(&id));

@@ -92,8 +92,8 @@ impl Log {
 
     fn push(&mut self, id: LogId, payload: Option<Payload>) {
         let last = self.last();
-        assert!(id.index == last.index + 1, "append of {id} behind {last}: a gap");
-        assert!(id.term >= last.term, "append of {id} behind {last}: the term falls");
+        assert!(id.index == last.index + 1, "append of {id} after {last} leaves a gap");
+        assert!(id.term >= last.term, "append of {id} after {last} decreases the term");
         let bytes_end = self.bytes_upto(last.index) + weight_of(payload.as_ref());
         self.slots.push_back(Slot { id, payload, bytes_end });
     }
@@ -151,7 +151,7 @@ impl Log {
     pub(super) fn cut_upto(&mut self, index: Index) {
         let id = self.slot(index).map(|slot| slot.id);
         let Some(base) = id else {
-            panic!("cut up to {index} outside {}..={}", self.first(), self.last().index)
+            panic!("compaction up to {index} is outside {}..={}", self.first(), self.last().index)
         };
         self.base_bytes = self.bytes_upto(index);
         self.slots.drain(..=to_usize(index - self.first()));
@@ -236,7 +236,7 @@ fn weight_of(payload: Option<&Payload>) -> u64 {
 }
 
 fn to_usize(number: u64) -> usize {
-    usize::try_from(number).expect("what is in memory is counted by usize")
+    usize::try_from(number).expect("an in-memory length fits in usize")
 }
 
 #[cfg(test)]
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_are_absolute_after_a_cut() {
+    fn indexes_are_absolute_after_compaction() {
         let mut log = log(LogId::ZERO, &[1, 1, 2, 3]);
         log.cut_upto(2);
         assert_eq!((log.first(), log.base(), log.last()), (3, LogId::new(2, 1), LogId::new(4, 3)));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_trails_is_bounded_in_bytes() {
+    fn trailing_entries_are_bounded_in_bytes() {
         let mut log = log(LogId::new(10, 1), &[1, 1, 1, 1]); // 11..=14, 36 bytes each
         let from = |log: &Log, last, trailing_entries, trailing_bytes| {
             let config = Config::new(NodeId(1), [NodeId(1)].into_iter().collect(), 0);
@@ -298,13 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_keeps_its_place_and_comes_back() {
+    fn lost_entries_keep_their_position_and_can_be_repaired() {
         let mut log = log(LogId::new(10, 1), &[1, 2]); // 11, 12
         log.append_lost(LogId::new(13, 2));
         log.append(Entry { id: LogId::new(14, 2), payload: Payload::Noop });
         log.append_lost(LogId::new(15, 3));
         assert_eq!((log.last(), log.entry(13), log.term_at(13)), (LogId::new(15, 3), None, Some(2)));
-        assert_eq!(log.slice(12, 15, 1000).len(), 1, "a slice ends before what is lost");
+        assert_eq!(log.slice(12, 15, 1000).len(), 1, "a slice ends before a lost entry");
         assert_eq!(log.slice(13, 15, 1000).len(), 0);
         assert!(log.is_lost(LogId::new(13, 2)) && !log.is_lost(LogId::new(13, 1)));
         let payload = Payload::Command(Arc::from(&b"four"[..]));

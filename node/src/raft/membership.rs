@@ -225,7 +225,7 @@ impl Membership {
         let mut next = Membership { outgoing: self.voters.clone(), ..self.clone() };
         for node in learners {
             let waited = next.learners.remove(node);
-            assert!(waited == Some(true), "{node} is no learner that is to become a voter");
+            assert!(waited == Some(true), "{node} is not a learner awaiting promotion");
             next.voters.insert(*node);
         }
         next
@@ -233,7 +233,7 @@ impl Membership {
 
     /// The new half alone: the end of a joint configuration.
     pub(super) fn leaving_joint(&self) -> Membership {
-        assert!(self.is_joint(), "only a joint configuration is left");
+        assert!(self.is_joint(), "only a joint configuration can be left");
         let mut next = Membership { outgoing: BTreeSet::new(), ..self.clone() };
         let stay: BTreeSet<NodeId> = next.all_ids().collect();
         next.addresses.retain(|node, _| stay.contains(node));
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_comes_by_way_of_a_learner_and_two_halves() {
+    fn a_voter_is_added_through_a_learner_and_a_joint_configuration() {
         let learning = of(&[1, 2]).begin(&add(3)).unwrap();
         assert_eq!(learning.to_string(), "n1 n2, learners n3");
         assert!(learning.prepares(&add(3)) && !learning.fulfils(&add(3)) && learning.is_sound());
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_goes_by_way_of_two_halves() {
+    fn a_voter_is_removed_through_a_joint_configuration() {
         let joint = of(&[1, 2, 3]).begin(&remove(1)).unwrap();
         assert_eq!(joint.to_string(), "n2 n3 (from n1 n2 n3)");
         assert!(joint.is_voter(NodeId(1)) && joint.addresses().len() == 3 && joint.is_sound());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_comes_and_goes_at_once() {
+    fn a_learner_is_added_and_removed_in_one_step() {
         let learner = Change::AddLearner { node: NodeId(9), address: "x:1".to_owned() };
         let with = of(&[1]).begin(&learner).unwrap();
         assert!(with.fulfils(&learner) && with.to_promote().next().is_none());
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_makes_no_sense_is_refused() {
+    fn an_invalid_change_is_rejected() {
         let learner = Change::AddLearner { node: NodeId(1), address: String::new() };
         assert_eq!(of(&[1]).begin(&learner), Err(Unfit::IsVoter(NodeId(1))));
         assert_eq!(of(&[1]).begin(&remove(1)), Err(Unfit::LastVoter(NodeId(1))));
@@ -334,11 +334,11 @@ mod tests {
         assert_eq!(of(&[1]).begin(&far), Err(Unfit::Address));
         let many: Vec<u32> = (1..=15).collect();
         assert_eq!(of(&many).begin(&add(16)), Err(Unfit::TooMany));
-        assert!(of(&many).begin(&add(15)).is_ok(), "who is there already is not one more");
+        assert!(of(&many).begin(&add(15)).is_ok(), "an existing member does not count against the limit");
     }
 
     #[test]
-    fn what_is_unsound_is_noticed() {
+    fn an_invalid_configuration_is_detected() {
         let sound = of(&[1, 2]);
         let mut both = sound.clone();
         both.learners.insert(NodeId(1), false);

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_has_reached() {
+    fn the_index_that_a_majority_has_reached() {
         for (numbers, reached) in [
             (&[7][..], 7),
             (&[7, 3], 3),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_majority_is_one_of_either_half() {
+    fn a_joint_quorum_needs_a_majority_of_both_halves() {
         let stable: Membership = [1, 2, 3].map(NodeId).into_iter().collect();
         let joint = [1, 2, 3].into_iter().fold(stable, |membership, id| {
             let change = crate::raft::Change::Add { node: NodeId(id + 3), address: String::new() };
@@ -104,12 +104,12 @@ mod tests {
             assert_eq!(joint.has_majority(|node| who.contains(&node.0)), enough, "{who:?}");
             assert_eq!(joint.reached(|node| 3 * u64::from(who.contains(&node.0))), 3 * u64::from(enough));
         }
-        assert!(!Membership::default().has_majority(|_| true), "nobody decides nothing");
+        assert!(!Membership::default().has_majority(|_| true), "an empty set of voters decides nothing");
         assert_eq!(Membership::default().reached(|_| 7), 0);
     }
 
     #[test]
-    fn a_voter_counts_once_by_its_last_word() {
+    fn only_the_latest_vote_of_a_voter_counts() {
         let mut votes = Votes::of(NodeId(2));
         votes.record(NodeId(1), false);
         votes.record(NodeId(1), true);

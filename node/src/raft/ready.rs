@@ -98,7 +98,7 @@ pub enum Event {
 
 /// A replica's role (Figure 4; the pre-candidate is from thesis §9.6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the paper's own names")]
+#[expect(missing_docs, reason = "these are the Raft paper's names")]
 pub enum Role {
     Follower,
     PreCandidate,

@@ -64,7 +64,7 @@ impl Raft {
                 let Some(term) = self.log.term_at(previous).filter(|_| lost == 0) else {
                     assert!(
                         lost > 0 || self.snapshot.is_some(),
-                        "what the log lacks is in a durable snapshot"
+                        "compacted entries are covered by a durable snapshot"
                     );
                     let reaches =
                         |snapshot: &&Snapshot| snapshot.data.is_some() && snapshot.last.index >= lost;

@@ -49,7 +49,7 @@ pub(super) fn recovered_log(covered: LogId, entries: Vec<Entry>, lost: &[Lost]) 
     let held = entries.iter().any(|entry| entry.id == covered);
     assert!(
         lost.first().is_none_or(|lost| lost.id.index > covered.index),
-        "a snapshot makes up for what it covers"
+        "a snapshot replaces the entries that it covers"
     );
     let mut entries: Vec<(LogId, Option<Entry>)> =
         entries.into_iter().map(|entry| (entry.id, Some(entry))).collect();
@@ -59,7 +59,7 @@ pub(super) fn recovered_log(covered: LogId, entries: Vec<Entry>, lost: &[Lost]) 
     if !held && !follows {
         let first = entries.first().map_or(0, |(id, _)| id.index);
         assert!(first <= covered.index, "the disk lacks entries between {covered} and {first}");
-        assert!(lost.is_empty(), "entries behind {covered} are lost, but it is not there");
+        assert!(lost.is_empty(), "entries after {covered} are lost, but the snapshot is missing");
         return (Log::new(covered), true);
     }
     let mut entries = entries.into_iter().peekable();

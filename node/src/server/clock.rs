@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_of_seconds_is_no_burst_of_ticks() {
+    fn a_long_pause_causes_no_burst_of_ticks() {
         let start = Instant::now();
         let ms = |ms| start + Duration::from_millis(ms);
         let mut clock = Clock::new(Duration::from_millis(10), start);
@@ -66,7 +66,7 @@ mod tests {
             (9, 0, false),
             (10, 1, false),
             (39, 2, false),
-            (40, 1, false), // no time is lost to being a little late
+            (40, 1, false), // a slightly late tick causes no drift
             (3_040, CATCH_UP_TICKS_MAX, true),
             (3_040, 0, false),
         ] {

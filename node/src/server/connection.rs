@@ -46,10 +46,10 @@ pub(super) enum End {
         body: Kind,
     },
     /// Too many bytes before the handshake.
-    #[error("{HELLO_BYTES_MAX} bytes and no hello among them")]
+    #[error("no hello within {HELLO_BYTES_MAX} bytes")]
     NoHello,
     /// The client does not read its replies.
-    #[error("{bytes} bytes of answers unread")]
+    #[error("{bytes} bytes of unread replies")]
     Unread {
         /// Bytes queued.
         bytes: usize,

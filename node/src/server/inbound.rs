@@ -176,8 +176,8 @@ mod tests {
     use super::super::limits::READ_BYTES;
     use super::*;
 
-    /// Whether a client is overdue a long time after this has happened between us and its end, once or again
-    /// and again.
+    /// Runs `happen` on a connection `times` times, and returns whether the client is overdue long
+    /// afterwards.
     fn is_let_go(times: u32, happen: impl Fn(&mut Inbound, &mut TcpStream, &mut Poll)) -> bool {
         let (listener, mut poll) = (TcpListener::bind("127.0.0.1:0").unwrap(), Poll::new().unwrap());
         let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -218,15 +218,15 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_is_stuck_is_let_go_and_one_that_is_idle_or_slow_is_not() {
+    fn a_stuck_client_is_dropped_but_an_idle_or_slow_one_is_not() {
         assert!(is_let_go(1, a_byte_comes), "in the middle of a frame");
-        assert!(is_let_go(1, answers_pile_up), "it reads nothing");
+        assert!(is_let_go(1, answers_pile_up), "the client does not read");
         assert!(!is_let_go(0, a_byte_comes), "idle");
         assert!(!is_let_go(3, a_byte_comes), "slow");
         let is_held = is_let_go(1, |inbound, theirs, poll| {
             a_byte_comes(inbound, theirs, poll);
             inbound.ready = true;
         });
-        assert!(!is_held, "it is we who do not read");
+        assert!(!is_held, "the server is the one not reading");
     }
 }

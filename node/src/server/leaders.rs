@@ -19,7 +19,7 @@ impl Leaders {
             let told = self.0.entry(group).or_default();
             match leader {
                 Some(leader) if *told != (term, Some(leader)) => info!(%group, term, %leader, "has a leader"),
-                None if told.1.is_some() => info!(%group, term, "hears no leader"),
+                None if told.1.is_some() => info!(%group, term, "has lost contact with its leader"),
                 Some(_) | None => continue,
             }
             *told = (term, leader);

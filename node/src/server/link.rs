@@ -195,7 +195,7 @@ impl Link {
         let LocalNode { identity, directory, address, founders } = us;
         let phase = std::mem::replace(&mut self.phase, Phase::Resting { until: now });
         let Phase::Connecting { mut connection, since } = phase else {
-            unreachable!("only a connecting link greets")
+            unreachable!("only a connecting link sends a hello")
         };
         let role =
             Role::Peer { from: identity.node, to: self.to, directory: *directory, layout: identity.layout };
@@ -205,13 +205,15 @@ impl Link {
             ..Hello::new(Some(identity.cluster), role)
         };
         let queued = connection.send(Kind::Hello, GroupId(0), &hello, PEER_OUT_BYTES_MAX);
-        assert!(queued, "an empty outbox takes a hello");
+        assert!(queued, "an empty outbox has space for a hello");
         self.phase = Phase::Greeting { connection, since };
     }
 
     fn up(&mut self, now: Instant) {
         let phase = std::mem::replace(&mut self.phase, Phase::Resting { until: now });
-        let Phase::Greeting { connection, .. } = phase else { unreachable!("only a greeting link goes up") };
+        let Phase::Greeting { connection, .. } = phase else {
+            unreachable!("only a link in its handshake can come up")
+        };
         info!(peer = %self.to, address = %self.address(), dropped = self.dropped, "link up");
         self.dropped = 0;
         self.refused.clear();

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_told_once_and_not_without_end() {
+    fn each_reason_is_logged_once_and_the_set_is_bounded() {
         let mut told = LogOnce::default();
         let tries = (0..2 * REFUSALS_LOGGED_MAX).flat_map(|number| [number.to_string(), number.to_string()]);
         assert_eq!(tries.filter(|reason| told.is_news(reason.clone())).count(), REFUSALS_LOGGED_MAX);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told_every_ten_seconds_until_it_is_back_and_then_once_more() {
+    fn losses_are_logged_every_ten_seconds_and_once_more_when_repaired() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut losses = Losses { lost: lost([(1, 3), (3, 1)]), next: at(10) };
@@ -75,6 +75,9 @@ mod tests {
         assert!(!losses.is_due(at(19)));
         assert!(losses.is_due(at(25)));
         assert_eq!(losses.look(lost([]), at(25)), [(GroupId(1), 0)]);
-        assert!(!losses.is_due(at(100)), "nothing is left to tell, and a node that lost nothing never looks");
+        assert!(
+            !losses.is_due(at(100)),
+            "nothing is left to report, and a node without losses does not check"
+        );
     }
 }

@@ -114,7 +114,7 @@ impl SnapshotThread {
             waiting.fetch_add(1, Ordering::Relaxed);
         }
         let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.try_send(job).is_ok());
-        assert!(sent, "there is room for all jobs, and the thread lives as long as the server");
+        assert!(sent, "the queue holds all jobs, and the thread lives as long as the server");
     }
 
     /// Returns a finished job, if any.
@@ -147,7 +147,7 @@ fn work(
                 let group = job.group();
                 match take(files, *job, waiting) {
                     Err(error) if error.is_no_space() => {
-                        tracing::warn!(reason = %error, "snapshot given up");
+                        tracing::warn!(reason = %error, "snapshot abandoned");
                         Ok(Input::SnapshotGivenUp(group))
                     }
                     taken => taken.map(Input::SnapshotTaken),

@@ -144,7 +144,8 @@ impl Export {
             }
         };
         let mut bytes = Vec::with_capacity(packing.contents.len() + 256);
-        let length = u32::try_from(packing.contents.len()).expect("a parcel ends with what makes it long");
+        let length =
+            u32::try_from(packing.contents.len()).expect("a chunk ends with the record that fills it");
         push(&mut bytes, &Record::Way { from: Cow::Borrowed(from), to: Cow::Borrowed(&to), bytes: length });
         bytes.append(&mut packing.contents);
         Chunk { shard, from: from.clone(), to, bytes }

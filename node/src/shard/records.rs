@@ -102,7 +102,7 @@ pub(super) fn push_items<'a>(sink: &mut impl Sink, items: impl Iterator<Item = &
         bytes += item.run_bytes();
         run.push(item);
         if bytes >= RUN_BYTES || items.peek().is_none() {
-            let length = u32::try_from(bytes).expect("a run ends with the key that makes it long");
+            let length = u32::try_from(bytes).expect("a run ends with the key that fills it");
             push(sink, &Record::Run { bytes: length });
             run.drain(..).for_each(|item| item.write_to(sink.end()));
             sink.added();
@@ -118,7 +118,7 @@ pub(super) fn push_session<'a>(
     session: &Session,
     replies: impl Iterator<Item = (u64, &'a Reply)> + Clone,
 ) {
-    let count = u32::try_from(replies.clone().count()).expect("a window of them");
+    let count = u32::try_from(replies.clone().count()).expect("replies are bounded by the window");
     push(sink, &Record::Session { id, settled: session.settled(), used: session.used(), replies: count });
     for (sequence, reply) in replies {
         push(sink, &Record::Remembered { sequence, reply: Cow::Borrowed(reply) });
@@ -244,7 +244,7 @@ impl<'a> Records<'a> {
                 return Err(SnapshotError::Nonsense("a session ends before its replies"));
             };
             if !session.takes(sequence) {
-                let words = "a reply is there twice, or outside of its session's window";
+                let words = "a reply is duplicated or outside its session's window";
                 return Err(SnapshotError::Nonsense(words));
             }
             session.remember(sequence, reply.into_owned());

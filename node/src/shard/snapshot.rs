@@ -72,7 +72,7 @@ impl Machine {
 
     fn push_all(&self, sink: &mut impl Sink) {
         sink.end().extend_from_slice(&SNAPSHOT_VERSION.to_le_bytes());
-        let kept_changes = u32::try_from(self.kept.changes).expect("a number of this width");
+        let kept_changes = u32::try_from(self.kept.changes).expect("the slice has the integer's width");
         push(sink, &Record::Head { applied: self.applied, shards: self.shards, kept_changes });
         for (&shard, held) in &self.held {
             push_held(sink, shard, held);
@@ -240,7 +240,7 @@ impl Machine {
     fn restore_session(&mut self, at: At, id: SessionId, session: Session) -> Result<(), SnapshotError> {
         let many = "duplicate session, or session limits exceeded";
         if let At::Arriving(shard) = at {
-            let import = Arc::make_mut(self.arriving.get_mut(&shard).expect("it was begun"));
+            let import = Arc::make_mut(self.arriving.get_mut(&shard).expect("a shard was started"));
             let twice = import.sessions.insert(id, session).is_some();
             return if twice { Err(SnapshotError::Nonsense(many)) } else { Ok(()) };
         }
@@ -256,7 +256,7 @@ impl Machine {
         match at {
             At::Held(shard) => Ok((shard, &mut self.held_at(at)?.kv)),
             At::Arriving(shard) => {
-                let import = self.arriving.get_mut(&shard).expect("it was begun");
+                let import = self.arriving.get_mut(&shard).expect("a shard was started");
                 Ok((shard, &mut Arc::make_mut(import).kv))
             }
             At::Nothing => Err(SnapshotError::Nonsense("data outside a shard")),
@@ -267,7 +267,7 @@ impl Machine {
         let At::Held(shard) = at else {
             return Err(SnapshotError::Nonsense("data outside a shard"));
         };
-        Ok(Arc::make_mut(self.held.get_mut(&shard).expect("it was begun")))
+        Ok(Arc::make_mut(self.held.get_mut(&shard).expect("a shard was started")))
     }
 }
 

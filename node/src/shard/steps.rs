@@ -184,7 +184,7 @@ impl Machine {
 
     /// Ends the migration and keeps the shard.
     fn stay(&mut self, shard: ShardId, id: MoveId) {
-        let held: &mut Held = Arc::make_mut(self.held.get_mut(&shard).expect("it is leaving"));
+        let held: &mut Held = Arc::make_mut(self.held.get_mut(&shard).expect("the shard is being exported"));
         held.leaving = None;
         self.spend(shard, id);
     }

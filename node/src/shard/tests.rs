@@ -9,7 +9,7 @@ use crate::kv::Op;
 
 const SHARDS: u32 = 4;
 
-/// A command as it stands in the log.
+/// An encoded command, as stored in the log.
 type Encoded = Arc<[u8]>;
 
 fn open(shard: u32) -> Encoded {
@@ -25,16 +25,18 @@ fn append(session: u64, sequence: u64, key: &str, value: &str) -> Encoded {
     write(session, sequence, key, Op::Append(value.as_bytes()))
 }
 
-/// A key of each shard.
+/// Returns a key of the shard.
 fn key_of(shard: u32) -> String {
     let keys = (0..).map(|number| format!("key-{number}"));
-    keys.into_iter().find(|key| shard_of(key.as_bytes(), SHARDS) == ShardId(shard)).expect("one hashes there")
+    keys.into_iter()
+        .find(|key| shard_of(key.as_bytes(), SHARDS) == ShardId(shard))
+        .expect("some key hashes to the shard")
 }
 
 fn run(machine: &mut Machine, commands: impl IntoIterator<Item = Encoded>) -> Vec<Reply> {
     let mut apply = |command| match machine.apply(machine.applied() + 1, &command) {
         Applied::Reply(reply) => reply,
-        Applied::Step(_) => panic!("no step of a move is among them"),
+        Applied::Step(_) => panic!("no command is a migration step"),
     };
     commands.into_iter().map(&mut apply).collect()
 }
@@ -43,7 +45,8 @@ fn version(index: u64) -> Version {
     Version { epoch: EPOCH_FIRST, index }
 }
 
-/// Shards 0 and 2 with keys, sessions, one remembered failure; shard 1 is owned and empty, shard 3 is not owned.
+/// Shards 0 and 2 have keys, sessions and one cached failure. Shard 1 is owned and empty, and shard 3 is not
+/// owned.
 fn example() -> Machine {
     let mut machine = Machine::new(SHARDS, [0, 1, 2].map(ShardId));
     let (here, there) = (key_of(0), key_of(2));
@@ -84,7 +87,7 @@ fn commands_reach_their_shard_or_are_refused_when_it_is_not_owned() {
 }
 
 #[test]
-fn a_command_comes_back_equal_and_nothing_else_decodes() {
+fn commands_round_trip_and_other_bytes_are_rejected() {
     let ops = [
         Op::Put(b"v"),
         Op::Append(b"v"),
@@ -106,9 +109,9 @@ fn a_command_comes_back_equal_and_nothing_else_decodes() {
     assert_eq!(Command::decode(&[4, 0, 3]), Err(CommandError::Version { found: 4 }));
 }
 
-/// What stands in logs on disks stays readable: a change of these bytes is a new version.
+/// Existing logs must stay readable. Changing these bytes requires a new version.
 #[test]
-fn the_encoding_of_version_3_is_this() {
+fn the_version_3_encoding_is_stable() {
     assert_eq!(*open(3), [3, 0, 3]);
     let (shard, session, key) = (ShardId(2), SessionId(9), b"k".as_slice());
     let encoded = |op| Command::Write { shard, session, sequence: 5, settled: 4, key, op }.encode();
@@ -119,18 +122,18 @@ fn the_encoding_of_version_3_is_this() {
 
 #[test]
 #[should_panic(expected = "entry 9 follows 7")]
-fn an_entry_is_never_left_out() {
+fn skipping_an_entry_panics() {
     example().skip(9);
 }
 
 #[test]
 #[should_panic(expected = "entry 8 was validated before it was proposed")]
-fn bytes_that_are_no_command_stop_the_replica() {
+fn an_invalid_command_stops_the_replica() {
     example().apply(8, &b"\x03\xff".as_slice().into());
 }
 
 #[test]
-fn a_snapshot_is_all_of_the_state() {
+fn a_snapshot_holds_the_whole_state() {
     let machine = example();
     let mut restored = Machine::restore(&machine.snapshot()).expect("our own");
     assert_eq!(restored, machine);
@@ -158,16 +161,16 @@ fn a_snapshot_holds_every_reply_of_a_window() {
     let replies = run(&mut machine, writes.clone());
     let mut restored = Machine::restore(&machine.snapshot()).expect("our own");
     assert_eq!(restored, machine);
-    assert_eq!(run(&mut restored, writes), replies, "each has its own answer again");
+    assert_eq!(run(&mut restored, writes), replies, "each retry gets its own reply");
     assert!(matches!(run(&mut restored, [pipelined(4, "4")])[..], [Reply::Written { .. }]));
     assert!(
         matches!(restored.read(key.as_bytes()), Reply::Value(Some((value, _))) if value == b"xy6354"),
-        "and only the one that had not happened, happened"
+        "only the unapplied write took effect"
     );
 }
 
 #[test]
-fn a_snapshot_is_the_same_in_pieces() {
+fn a_chunked_snapshot_equals_the_whole() {
     let mut machine = example();
     let longer = "x".repeat(40 << 10);
     run(
@@ -190,7 +193,7 @@ fn an_empty_machine_has_a_snapshot_too() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
+fn corruption_anywhere_in_a_snapshot_is_an_error() {
     let bytes = example().snapshot();
     for cut in 0..bytes.len() {
         assert!(Machine::restore(&bytes[..cut]).is_err(), "cut at {cut}");
@@ -198,7 +201,8 @@ fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
     for at in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[at] ^= 1;
-        // The applied index stands outside the digest; whoever installs a snapshot compares it with the entry's.
+        // The digest does not cover the applied index. Installing a snapshot checks it against the entry's
+        // index.
         if let Ok(machine) = Machine::restore(&damaged) {
             assert_ne!(machine.applied(), example().applied(), "byte {at} went unnoticed");
         }
@@ -212,7 +216,7 @@ fn a_damaged_snapshot_is_an_error_wherever_it_is_damaged() {
 
 /// Decoding has a limit of its own, and a command that does not decode stops every replica.
 #[test]
-fn the_largest_write_there_is_decodes() {
+fn the_largest_write_decodes() {
     let (key, value) = (vec![7; wire::KEY_BYTES_MAX], vec![255; wire::VALUE_BYTES_MAX]);
     let op = WriteOp::Cas { expected: Some(value.clone()), new: value };
     let borrowed = Op::from(&op);
@@ -226,10 +230,10 @@ fn the_largest_write_there_is_decodes() {
 }
 
 #[test]
-fn a_copy_stays_what_it_was_whatever_the_machine_does_next() {
+fn a_copy_is_unaffected_by_later_commands() {
     let mut machine = example();
     let (copy, before) = (machine.clone(), machine.snapshot());
     run(&mut machine, [append(1, 3, &key_of(0), "later"), open(1), open(2)]);
-    assert!(machine.snapshot() != before, "the machine went on");
+    assert!(machine.snapshot() != before, "the machine has changed");
     assert_eq!(copy.snapshot(), before);
 }

@@ -17,16 +17,16 @@ fn whole(epoch: u64, index: u64) -> Mark {
 }
 
 fn told(machine: &Machine, behind: Mark) -> ChangeBatch {
-    machine.changes(SHARD, &ALL, Some(behind), usize::MAX).expect("it is told")
+    machine.changes(SHARD, &ALL, Some(behind), usize::MAX).expect("the changes are available")
 }
 
-/// What a watcher is told that asks for little at a time.
+/// Returns the changes that a watcher gets with a tiny limit per request.
 fn told_in_pieces(machine: &Machine, mut behind: Mark) -> Vec<Change> {
     let mut all = Vec::new();
     loop {
         let ChangeBatch { changes, upto, .. } =
-            machine.changes(SHARD, &ALL, Some(behind), 1).expect("it is told");
-        assert!(upto > behind || changes.is_empty(), "{upto} is behind {behind}");
+            machine.changes(SHARD, &ALL, Some(behind), 1).expect("the changes are available");
+        assert!(upto > behind || changes.is_empty(), "{upto} is after {behind}");
         assert!(changes.len() <= 1, "one byte is enough");
         behind = upto;
         if changes.is_empty() {
@@ -49,7 +49,7 @@ fn applied(mut machine: Machine) -> Machine {
     };
     let put = |key: &Vec<u8>| TxnOp::Put { key: key.clone(), value: b"t".to_vec() };
     let txn = Txn { then: keys[..3].iter().map(put).collect(), ..Txn::default() };
-    let txn = txn.to_bytes().expect("a good one");
+    let txn = txn.to_bytes().expect("a valid transaction");
     for command in [
         Command::OpenSession { shard: SHARD }.encode(),
         write(1, &keys[0], Op::Put(b"a")),
@@ -67,7 +67,7 @@ fn applied(mut machine: Machine) -> Machine {
 }
 
 #[test]
-fn a_cluster_may_keep_fewer_changes_and_who_starts_from_a_snapshot_keeps_as_many() {
+fn a_lower_retention_limit_survives_a_snapshot_restore() {
     let mut machine = applied(Machine::keeping(SHARDS, Kept::changes(2), [SHARD]));
     let mut restored = Machine::restore(&machine.snapshot()).expect("it was written just now");
     assert!(machine.snapshot().len() < example().snapshot().len());
@@ -111,7 +111,7 @@ fn expected() -> Vec<Change> {
 }
 
 #[test]
-fn every_change_is_told_once_and_then_how_far_nothing_happened() {
+fn every_change_is_reported_once_followed_by_progress() {
     let (machine, expected) = (example(), expected());
     let ChangeBatch { changes, upto, .. } = told(&machine, Mark::BEGINNING);
     assert_eq!((&changes, upto), (&expected, whole(1, 8)));
@@ -119,26 +119,26 @@ fn every_change_is_told_once_and_then_how_far_nothing_happened() {
     for (at, change) in expected.iter().enumerate() {
         assert_eq!(told(&machine, change.mark).changes, expected[at + 1..], "behind {}", change.mark);
     }
-    let now = machine.changes(SHARD, &ALL, None, usize::MAX).expect("it is told");
+    let now = machine.changes(SHARD, &ALL, None, usize::MAX).expect("the changes are available");
     assert_eq!((now.changes, now.upto), (vec![], whole(1, 8)));
-    // Who knows more than this replica is not told less than it knows.
+    // A watcher that is ahead of this replica keeps its position.
     let ahead = told(&machine, whole(1, 99));
     assert_eq!((ahead.changes, ahead.upto), (vec![], whole(1, 99)));
     let one = machine.changes(SHARD, &Interest::Key(keys()[1].clone()), Some(whole(1, 3)), usize::MAX);
-    assert_eq!(one.expect("it is told").changes, [expected[2].clone(), expected[4].clone()]);
+    assert_eq!(one.expect("the changes are available").changes, [expected[2].clone(), expected[4].clone()]);
     let other = machine.changes(ShardId(0), &ALL, None, usize::MAX);
     assert_eq!(other, Err(RefusalReason::WrongGroup { shard: ShardId(0) }));
 }
 
 #[test]
-fn a_restart_from_a_snapshot_forgets_nothing() {
+fn a_restart_from_a_snapshot_loses_no_change() {
     let machine = example();
-    let restored = Machine::restore(&machine.snapshot()).expect("it is one");
+    let restored = Machine::restore(&machine.snapshot()).expect("a valid snapshot");
     assert_eq!(restored, machine);
     assert_eq!(told_in_pieces(&restored, Mark::BEGINNING), expected());
 }
 
-/// Moves the shard there, in small parts.
+/// Migrates the shard in small chunks.
 fn hand_over(from: &mut Machine, to: &mut Machine, id: u64) {
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
         let parcel = from.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is leaving");
@@ -148,18 +148,22 @@ fn hand_over(from: &mut Machine, to: &mut Machine, id: u64) {
             None if parcel.to == cursor => steps(from, id, &[Step::Freeze]),
             None => steps(to, id, &[Step::Parcel { bytes }]),
         }
-        // A snapshot may be all that is left of either at any time.
-        *to = Machine::restore(&to.snapshot()).expect("it is one");
+        // Either side may restart from a snapshot at any time.
+        *to = Machine::restore(&to.snapshot()).expect("a valid snapshot");
     }
 }
 
 #[test]
-fn a_watcher_goes_on_at_the_next_owner() {
+fn a_watcher_resumes_at_the_next_owner() {
     let (mut one, mut two) = (example(), recipient());
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
     let arriving = two.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
-    assert_eq!(arriving, Err(RefusalReason::WrongGroup { shard: SHARD }), "what comes is not told yet");
+    assert_eq!(
+        arriving,
+        Err(RefusalReason::WrongGroup { shard: SHARD }),
+        "an incoming shard reports no changes yet"
+    );
     for sequence in 7..10 {
         answer(&mut one, &append(1, sequence, sequence - 1, &keys()[3], "w"));
     }
@@ -185,9 +189,9 @@ fn a_watcher_goes_on_at_the_next_owner() {
     assert_eq!(one.changes(SHARD, &ALL, None, usize::MAX), moved);
 }
 
-/// While the copy is on its way the donor forgets what was sent already, and what was not: both end with the same.
+/// During the copy the donor evicts both sent and unsent changes. Both sides must end with the same history.
 #[test]
-fn what_is_forgotten_on_the_way_is_told_so_at_the_next_owner() {
+fn changes_evicted_during_a_move_are_reported_as_such_by_the_next_owner() {
     let (mut one, mut two) = (example(), recipient());
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
@@ -211,7 +215,7 @@ fn what_is_forgotten_on_the_way_is_told_so_at_the_next_owner() {
     let compacted = two.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
     let Err(RefusalReason::Compacted { shard: SHARD, oldest }) = compacted else { panic!("{compacted:?}") };
     let left = told(&two, oldest).changes;
-    assert_eq!(left.len(), 8_192, "as many as one of two shards keeps");
+    assert_eq!(left.len(), 8_192, "the retention limit of one of two shards");
     assert!(left.iter().all(|change| change.mark > oldest));
     let marks: Vec<u64> = left.iter().map(|change| change.mark.version.index).collect();
     assert!(marks.windows(2).all(|pair| pair[0] + 1 == pair[1]), "none is missing");

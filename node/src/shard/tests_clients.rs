@@ -12,18 +12,18 @@ use super::moving::Stage;
 use super::*;
 use crate::kv::Op;
 
-/// Settled writes of which copies may still come.
+/// The number of settled writes kept for late duplicates.
 const LATE_MAX: usize = 40;
 
-/// Clients, and what their writes have made of the keys.
+/// The clients and the expected state of their keys.
 pub(crate) struct Clients {
     shards: u32,
     keys: Vec<Vec<u8>>,
     clients: Vec<BTreeMap<ShardId, Session>>,
-    /// So many writes of a session are not settled, at most.
+    /// The maximum number of unsettled writes per session.
     unsettled_max: usize,
     truth: BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
-    /// Settled writes, and what they were answered.
+    /// Settled writes and their replies.
     late: Vec<(Arc<[u8]>, Reply)>,
     /// Makes values unique.
     asked: u64,
@@ -40,7 +40,7 @@ struct Session {
 struct Write {
     key: Vec<u8>,
     op: WriteOp,
-    /// What it was answered when it took effect, if it has.
+    /// The reply from when the write took effect, if it has.
     first: Option<Reply>,
 }
 
@@ -62,7 +62,7 @@ impl Clients {
         self.clients.len()
     }
 
-    /// A client asks this group for something.
+    /// Sends one client request to the group.
     pub(crate) fn ask(&mut self, which: usize, machine: &mut Machine, chance: &mut Pcg32) {
         self.asked += 1;
         if !self.late.is_empty() && chance.random_range(0..8) == 0 {
@@ -78,7 +78,7 @@ impl Clients {
         self.write(which, shard, sequence, machine);
     }
 
-    /// Every write that may be asked for again, is, and so is every key.
+    /// Retries every retryable write and reads every key.
     pub(crate) fn ask_again(&mut self, machine: &mut Machine) {
         for which in 0..self.clients.len() {
             let all = self.clients[which].iter().flat_map(|(&shard, session)| {
@@ -92,7 +92,7 @@ impl Clients {
         self.read_all(machine);
     }
 
-    /// Every key is, at a group that answers, what the writes have made of it.
+    /// Checks every key that the group serves against its expected value.
     pub(crate) fn read_all(&self, machine: &Machine) {
         self.keys.iter().for_each(|key| self.read(key, machine));
     }
@@ -109,15 +109,15 @@ impl Clients {
             return;
         };
         let taken = self.clients.iter().filter_map(|client| client.get(&shard)).any(|other| other.id == id);
-        assert!(!taken, "a session of that name is another client's");
+        assert!(!taken, "the session id belongs to another client");
         self.clients[which].insert(shard, Session { id, settled: 0, unsettled: BTreeMap::new() });
     }
 
-    /// The sequence number of a new write, or of one that may be asked for again.
+    /// Returns the sequence number of a new or retryable write.
     fn sequence(&mut self, which: usize, key: &[u8], chance: &mut Pcg32) -> u64 {
         let shard = shard_of(key, self.shards);
         let op = self.op(key, chance);
-        let session = self.clients[which].get_mut(&shard).expect("it was opened");
+        let session = self.clients[which].get_mut(&shard).expect("the session is open");
         let is_full = session.unsettled.len() >= self.unsettled_max;
         if is_full || chance.random_range(0..16) == 0 {
             while let Some((&oldest, Write { first: Some(first), .. })) = session.unsettled.first_key_value()
@@ -131,7 +131,7 @@ impl Clients {
         let again = session.unsettled.len();
         if again >= self.unsettled_max || (again > 0 && chance.random_range(0..2) == 0) {
             let place = chance.random_range(0..again);
-            return *session.unsettled.keys().nth(place).expect("one of them");
+            return *session.unsettled.keys().nth(place).expect("an unsettled write exists");
         }
         let next = session.unsettled.last_key_value().map_or(session.settled, |(&last, _)| last) + 1;
         session.unsettled.insert(next, Write { key: key.to_vec(), op, first: None });
@@ -148,7 +148,7 @@ impl Clients {
                 let there = self.truth.get(key).map(|(value, _)| value.clone());
                 WriteOp::Cas { expected: there.filter(|_| chance.random_range(0..3) > 0), new }
             }
-            _ => WriteOp::Txn(self.txn(key, new, chance).to_bytes().expect("a good one")),
+            _ => WriteOp::Txn(self.txn(key, new, chance).to_bytes().expect("a valid transaction")),
         }
     }
 
@@ -177,7 +177,7 @@ impl Clients {
         }
     }
 
-    /// Asks for a write, for the first time or again.
+    /// Sends or retries a write.
     fn write(&mut self, which: usize, shard: ShardId, sequence: u64, machine: &mut Machine) {
         let command = self.clients[which][&shard].command(shard, sequence);
         let reply = answer(machine, &command);
@@ -185,21 +185,21 @@ impl Clients {
             return;
         }
         let (Stage::Owned { epoch } | Stage::Leaving { epoch, .. }) = machine.stage(shard) else {
-            panic!("who does not serve {shard} has answered {reply:?}")
+            panic!("a group that does not serve {shard} replied {reply:?}")
         };
-        let session = self.clients[which].get_mut(&shard).expect("it was opened");
+        let session = self.clients[which].get_mut(&shard).expect("the session is open");
         let write = session.unsettled.get_mut(&sequence).expect("it is not settled");
         if let Some(first) = &write.first {
-            assert_eq!(*first, reply, "a retry is answered as the first time");
+            assert_eq!(*first, reply, "a retry gets the original reply");
             return;
         }
         let made = Version { epoch, index: machine.applied() };
         write.first = Some(reply.clone());
         let expected = effect(&mut self.truth, &write.key, &write.op, made);
-        assert_eq!(reply, expected, "it took effect just now, on what was there");
+        assert_eq!(reply, expected, "the write just took effect on the expected state");
     }
 
-    /// A copy of a settled write does nothing any more.
+    /// Checks that a duplicate of a settled write has no effect.
     fn ask_late(&mut self, which: usize, machine: &mut Machine) {
         let (command, first) = &self.late[which];
         let reply = answer(machine, command);
@@ -211,7 +211,7 @@ impl Clients {
 fn answer(machine: &mut Machine, command: &Arc<[u8]>) -> Reply {
     match machine.apply(machine.applied() + 1, command) {
         Applied::Reply(reply) => reply,
-        Applied::Step(_) => panic!("a client is answered"),
+        Applied::Step(_) => panic!("a client command has a reply"),
     }
 }
 
@@ -220,7 +220,7 @@ fn is_elsewhere(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused(Frozen { .. } | Moved { .. } | WrongGroup { .. }))
 }
 
-/// What a write does and answers, put as simply as can be.
+/// The reference model of a write's effect and reply.
 fn effect(
     truth: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
     key: &[u8],
@@ -229,7 +229,7 @@ fn effect(
 ) -> Reply {
     let found = truth.get(key).cloned();
     let replaced = found.as_ref().map(|(_, version)| *version);
-    assert!(replaced < Some(made), "versions of a key grow");
+    assert!(replaced < Some(made), "a key's versions must increase");
     let after = match op {
         WriteOp::Put(value) => value.clone(),
         WriteOp::Append(tail) => [found.map_or(Vec::new(), |(value, _)| value), tail.clone()].concat(),
@@ -243,7 +243,9 @@ fn effect(
             }
             new.clone()
         }
-        WriteOp::Txn(bytes) => return transact(truth, &Txn::from_bytes(bytes).expect("a good one"), made),
+        WriteOp::Txn(bytes) => {
+            return transact(truth, &Txn::from_bytes(bytes).expect("a valid transaction"), made);
+        }
     };
     truth.insert(key.to_vec(), (after, made));
     Reply::Written { made, replaced }

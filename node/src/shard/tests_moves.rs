@@ -11,10 +11,10 @@ use crate::kv::{Op, SESSIONS_MAX};
 pub(super) const SHARDS: u32 = 2;
 pub(super) const SHARD: ShardId = ShardId(1);
 
-/// Parcels so small that a shard of a few keys takes many.
+/// A chunk size so small that a shard of a few keys needs many chunks.
 pub(super) const PARCEL_BYTES: usize = 100;
 
-/// A command as it stands in the log.
+/// An encoded command, as stored in the log.
 pub(super) type Encoded = Arc<[u8]>;
 
 pub(super) fn step(id: u64, step: Step<'_>) -> Encoded {
@@ -34,7 +34,7 @@ pub(super) fn steps(machine: &mut Machine, id: u64, steps: &[Step<'_>]) {
 pub(super) fn answer(machine: &mut Machine, command: &Encoded) -> Reply {
     match apply(machine, command) {
         Applied::Reply(reply) => reply,
-        Applied::Step(_) => panic!("a client is answered"),
+        Applied::Step(_) => panic!("a client command has a reply"),
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn recipient() -> Machine {
 pub(super) const TO: GroupId = GroupId(2);
 pub(super) const FROM: GroupId = GroupId(1);
 
-/// Sends what there is to send until nothing is left.
+/// Sends chunks until nothing is left.
 fn copy(from: &Machine, to: &mut Machine, id: u64) {
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
         let parcel = from.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is leaving");
@@ -87,13 +87,13 @@ fn adopt(from: &Machine, to: &mut Machine, id: u64) {
 }
 
 #[test]
-fn a_shard_moves_with_its_sessions_and_versions_go_on_growing() {
+fn a_shard_moves_with_its_sessions_and_versions_keep_increasing() {
     let (mut one, mut two) = (donor(), recipient());
     let key = &keys()[0];
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
     copy(&one, &mut two, 1);
-    // Written while it is copied: its answer comes along, however late.
+    // A write during the copy migrates with its cached reply, however late it is.
     let late = append(1, 13, 12, key, "y");
     let written = answer(&mut one, &late);
     let Reply::Written { made, replaced } = written else { panic!("it is served") };
@@ -112,7 +112,7 @@ fn a_shard_moves_with_its_sessions_and_versions_go_on_growing() {
     else {
         panic!("sessions are opened here now")
     };
-    assert_ne!(other, SessionId(1), "a log that counts otherwise names no session twice");
+    assert_ne!(other, SessionId(1), "session ids stay unique although the log indexes differ");
     steps(&mut one, 1, &[Step::ExportDone]);
     assert_eq!(one.stage(SHARD), Stage::Away { epoch: 2, to: TO });
     let moved = Reply::Refused(RefusalReason::Moved { shard: SHARD, epoch: 2, group: TO });
@@ -121,28 +121,29 @@ fn a_shard_moves_with_its_sessions_and_versions_go_on_growing() {
 }
 
 #[test]
-fn a_move_that_was_called_off_begins_never_again() {
+fn a_cancelled_move_never_restarts() {
     let (mut one, mut two) = (donor(), recipient());
     let begin = Step::ExportBegin { epoch: 1, to: TO };
     steps(&mut one, 1, &[begin, Step::ExportCancel, begin]);
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
     steps(&mut two, 1, &[Step::Refuse { epoch: 2 }, Step::ImportBegin { epoch: 2, from: FROM }]);
     assert_eq!((two.stage(SHARD), two.fate(SHARD, MoveId(1), 2)), (Stage::Absent, Fate::Refused));
-    // The next one does, and is not cancelled any more once it is frozen.
+    // The next move starts, and cannot be cancelled once the shard is frozen.
     steps(&mut one, 2, &[begin, Step::Freeze, Step::ExportCancel, Step::Unfreeze]);
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
     steps(&mut two, 2, &[Step::ImportBegin { epoch: 2, from: FROM }]);
     assert!(matches!(two.stage(SHARD), Stage::Arriving { id: MoveId(2), .. }));
     steps(&mut one, 3, &[Step::ExportBegin { epoch: 2, to: TO }]);
-    assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 }, "of another epoch");
-    // Neither end of a frozen shard is one of a shard that is still served.
+    assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 }, "the epoch differs");
+    // The two steps that end a freeze have no effect on a shard that is still served.
     steps(&mut one, 3, &[begin, Step::ExportDone, Step::Unfreeze]);
     assert_eq!(one.stage(SHARD), Stage::Leaving { epoch: 1, id: MoveId(3), to: TO });
 }
 
-/// A table of sessions is what was used since some moment: those that expired while they were copied stay behind.
+/// The session table holds the sessions used since some moment, so those that expire during the copy are
+/// dropped.
 #[test]
-fn sessions_that_expire_on_the_way_do_not_arrive() {
+fn sessions_that_expire_during_a_move_are_dropped() {
     let (mut one, mut two) = (donor(), recipient());
     let open = Command::OpenSession { shard: SHARD }.encode();
     while one.sessions() < SESSIONS_MAX {
@@ -179,7 +180,7 @@ fn the_recipient_decides_once() {
 }
 
 #[test]
-fn what_is_not_what_was_frozen_is_refused() {
+fn a_shard_that_differs_from_the_frozen_one_is_refused() {
     for wrong in 0..4 {
         let (mut one, mut two) = (donor(), recipient());
         steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }, Step::Freeze]);
@@ -200,7 +201,7 @@ fn what_is_not_what_was_frozen_is_refused() {
     }
 }
 
-/// As one that stands still, a machine amid moves comes back from its snapshot, and from nothing else.
+/// A snapshot taken during a move round-trips and detects corruption like any other.
 #[test]
 fn a_damaged_snapshot_of_a_move_is_an_error() {
     let (mut one, mut two) = (donor(), recipient());
@@ -229,7 +230,7 @@ fn a_damaged_snapshot_of_a_move_is_an_error() {
 }
 
 #[test]
-fn a_parcel_that_is_none_is_told_from_one() {
+fn an_invalid_chunk_is_rejected() {
     let mut one = donor();
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
     let parcel = one.parcel(SHARD, &Cursor::START, PARCEL_BYTES).expect("it is leaving").bytes;

@@ -12,17 +12,17 @@ use super::*;
 /// The donor freezes when no more changes than this are left to be sent.
 const LEFT_MAX: usize = 3;
 
-/// Three groups, and all that was ever said, which may be heard at any time.
+/// Three groups and every message sent so far, any of which may be delivered at any time.
 struct World {
     chance: Pcg32,
     groups: Vec<Machine>,
-    /// As some of them once were: leaders that do not know that they are deposed.
+    /// Past states of some groups, which act as leaders that do not know that they are deposed.
     former: Vec<(usize, Machine)>,
     said: Vec<(usize, Encoded)>,
     clients: Clients,
-    /// The donor's parcels: small ones cut sessions.
+    /// The donor's chunk size. Small chunks split sessions.
     parcel_bytes: usize,
-    /// The move that is not over: its number, donor, recipient, and the epoch there.
+    /// The open move: its id, donor, recipient and the recipient's epoch.
     open: Option<(u64, usize, usize, u64)>,
     moves: u64,
     adopted: u64,
@@ -31,7 +31,7 @@ struct World {
 }
 
 fn group(place: usize) -> GroupId {
-    GroupId(u32::try_from(place).expect("three of them") + 1)
+    GroupId(u32::try_from(place).expect("there are three groups") + 1)
 }
 
 impl World {
@@ -63,7 +63,7 @@ impl World {
         self.chance.random_range(0..many) == 0
     }
 
-    /// Says something to a group: it is heard at once, later, both, or never.
+    /// Sends a command to a group. It is delivered immediately, later, both or never.
     fn say(&mut self, to: usize, command: Encoded) {
         if !self.one_in(4) {
             self.hear(to, &command);
@@ -71,17 +71,20 @@ impl World {
         self.said.push((to, command));
     }
 
-    /// A step enters the log of a group.
+    /// Applies a step to a group.
     fn hear(&mut self, to: usize, command: &Encoded) {
         let before = self.groups[to].stage(SHARD);
         let applied = apply(&mut self.groups[to], command);
-        assert!(matches!(applied, Applied::Step(_)), "only steps are said");
+        assert!(matches!(applied, Applied::Step(_)), "only steps are sent");
         if let (Stage::Arriving { .. }, Ok(Command::Move { step: Step::Adopt { .. }, .. })) =
             (before, Command::decode(command))
         {
             let after = self.groups[to].stage(SHARD);
             let taken = matches!(after, Stage::Arriving { .. } | Stage::Owned { .. });
-            assert!(taken, "what came is not what was frozen: the seal is for what nobody has thought of");
+            assert!(
+                taken,
+                "the received shard differs from the frozen one: only a bug can cause a seal mismatch"
+            );
         }
         self.check();
     }
@@ -109,8 +112,8 @@ impl World {
         }
     }
 
-    /// Who is in charge of the open move does the next thing, as it sees it: the leader of now, or one of former times, who
-    /// only ever speaks to the recipient.
+    /// Takes the next step of the open move as the current leader or as a deposed one. A deposed leader only
+    /// sends to the recipient.
     fn drive(&mut self) {
         let Some((id, from, to, epoch)) = self.open else { return self.begin() };
         let arrived = self.groups[to].stage(SHARD);
@@ -154,14 +157,14 @@ impl World {
         }
     }
 
-    /// The donor has not begun, or it is over.
+    /// Continues a move that the donor has not begun or has finished.
     fn go_on_from_owned(&mut self, id: u64, from: usize, to: usize, epoch: u64) {
         self.say(from, step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
         if matches!(self.groups[from].stage(SHARD), Stage::Owned { .. }) {
-            // It is spent, or the words were lost: then the recipient makes sure that nothing comes of it.
+            // The move is spent or its messages were lost, so the recipient refuses it.
             self.say(to, step(id, Step::Refuse { epoch }));
             if self.groups[to].fate(SHARD, MoveId(id), epoch) == Fate::Refused {
-                // Another one can only begin when this one never does.
+                // Another move can begin only once this one never can.
                 self.hear(from, &step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
                 self.hear(from, &step(id, Step::ExportCancel));
                 (self.open, self.refused) = (None, self.refused + 1);
@@ -181,7 +184,7 @@ impl World {
         self.say(to, step(id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }));
     }
 
-    /// The next move, from whoever owns the shard.
+    /// Opens the next move from the shard's current owner.
     fn begin(&mut self) {
         let owner =
             self.groups.iter().position(|machine| matches!(machine.stage(SHARD), Stage::Owned { .. }));
@@ -206,7 +209,7 @@ impl World {
                 let which = self.chance.random_range(0..self.groups.len());
                 self.former.push((which, self.groups[which].clone()));
                 let restored = Machine::restore(&self.groups[which].snapshot()).expect("our own");
-                assert_eq!(restored, self.groups[which], "a snapshot is all of it");
+                assert_eq!(restored, self.groups[which], "a snapshot holds the whole state");
                 self.groups[which] = restored;
             }
             6 if !self.said.is_empty() => {
@@ -220,7 +223,7 @@ impl World {
 }
 
 #[test]
-fn whatever_is_lost_late_or_doubled_one_group_serves_and_every_write_happens_once() {
+fn one_group_serves_and_writes_apply_once_despite_loss_delay_and_duplication() {
     let (mut adopted, mut refused) = (0, 0);
     for seed in 0..200 {
         let mut world = World::new(seed);
@@ -229,5 +232,5 @@ fn whatever_is_lost_late_or_doubled_one_group_serves_and_every_write_happens_onc
         }
         (adopted, refused) = (adopted + world.adopted, refused + world.refused);
     }
-    assert!(adopted > 1_000 && refused > 100, "{adopted} moves ended well, {refused} did not");
+    assert!(adopted > 1_000 && refused > 100, "{adopted} moves were adopted, {refused} refused");
 }

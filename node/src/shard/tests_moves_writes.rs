@@ -13,7 +13,7 @@ use super::tests_moves::{
 use super::*;
 use crate::kv::Op;
 
-/// A part came, and ends within a session.
+/// Whether a received chunk ends within a session.
 fn is_cut(to: &Cursor) -> [bool; 2] {
     [
         matches!(to, Cursor::Sessions { after: Some((_, Some(_))) }),
@@ -21,9 +21,9 @@ fn is_cut(to: &Cursor) -> [bool; 2] {
     ]
 }
 
-/// Whenever the shard is frozen: amid its items, its sessions, or its changes.
+/// The freeze may come while items, sessions or changes are being sent.
 #[test]
-fn whatever_is_written_meanwhile_arrives_and_is_answered_again() {
+fn concurrent_writes_migrate_with_their_cached_replies() {
     let (mut cut, mut changed) = ([0, 0], 0);
     for seed in 0..60 {
         let mut chance = Pcg32::seed_from_u64(seed);
@@ -62,13 +62,13 @@ fn whatever_is_written_meanwhile_arrives_and_is_answered_again() {
     }
     assert!(
         cut[0] > 300 && cut[1] > 1_000 && changed > 2_000,
-        "{cut:?} sessions cut, {changed} parcels of changes"
+        "{cut:?} sessions split, {changed} chunks of changes"
     );
 }
 
-/// An entry may change more than a frame holds: appends to many long values.
+/// One entry may change more than a frame holds, for example by appending to many large values.
 #[test]
-fn what_one_entry_changed_is_cut_where_a_part_is_full() {
+fn the_changes_of_one_entry_are_split_across_chunks() {
     let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
     answer(&mut one, &Command::OpenSession { shard: SHARD }.encode());
     let write = |sequence, key: &[u8], op| {
@@ -83,7 +83,7 @@ fn what_one_entry_changed_is_cut_where_a_part_is_full() {
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
     let append = |key: &Vec<u8>| TxnOp::Append { key: key.clone(), tail: b"x".to_vec() };
     let txn = Txn { then: keys().iter().map(append).collect(), ..Txn::default() };
-    let bytes = txn.to_bytes().expect("a good one");
+    let bytes = txn.to_bytes().expect("a valid transaction");
     let all = write(99, &keys()[0], Op::Txn(&bytes));
     let first = answer(&mut one, &all);
     steps(&mut one, 1, &[Step::Freeze]);
@@ -96,12 +96,12 @@ fn what_one_entry_changed_is_cut_where_a_part_is_full() {
         let is_last = one.left_to_send(SHARD, &parcel.to, 1) == Some(0);
         steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }]);
     }
-    // Of what the history has of it, 4 MiB are kept.
+    // The history retains 4 MiB of these changes.
     assert_eq!((two.stage(SHARD), parts), (Stage::Owned { epoch: 2 }, 13 + 3));
     assert_eq!(answer(&mut two, &all), first);
 }
 
-/// Two groups, and all steps that each of them has heard.
+/// Two groups and all steps that each has applied.
 struct Two {
     groups: [Machine; 2],
     heard: [Vec<Encoded>; 2],
@@ -130,7 +130,7 @@ impl Two {
         assert_eq!(self.groups[to].stage(SHARD), Stage::Owned { epoch });
     }
 
-    /// Nothing that was ever said does anything any more: not in its order, and not step by step.
+    /// Replays all earlier steps, in order and individually, and checks that none has an effect.
     fn hear_all_again(&mut self) {
         for (machine, heard) in self.groups.iter_mut().zip(&self.heard) {
             let before = (machine.digest(), machine.stage(SHARD));
@@ -147,9 +147,9 @@ impl Two {
     }
 }
 
-/// A shard comes back, and copies of all that moved it away come late.
+/// A shard returns, and duplicates of the steps that moved it away arrive late.
 #[test]
-fn what_was_said_of_a_move_does_nothing_when_it_is_over() {
+fn steps_of_a_finished_move_have_no_effect() {
     let mut chance = Pcg32::seed_from_u64(1);
     let mut clients = Clients::new(2, 10, keys(), SHARDS);
     let mut two =
@@ -165,9 +165,9 @@ fn what_was_said_of_a_move_does_nothing_when_it_is_over() {
     }
 }
 
-/// Until all of it is there the recipient serves nothing; a part that comes out of its turn is not taken.
+/// The recipient rejects out-of-order chunks and serves nothing until it has the whole shard.
 #[test]
-fn parts_are_taken_in_their_turn_and_nothing_is_served_before_the_last() {
+fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
     let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
     let mut clients = Clients::new(1, 40, keys(), SHARDS);
     let mut chance = Pcg32::seed_from_u64(1);
@@ -191,7 +191,7 @@ fn parts_are_taken_in_their_turn_and_nothing_is_served_before_the_last() {
             steps(&mut two, 1, &[Step::Parcel { bytes }, Step::Adopt { seal, bytes }]);
         }
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
-        assert_eq!(two.digest(), before, "only part {number} has its turn");
+        assert_eq!(two.digest(), before, "only chunk {number} is accepted");
         let write = append(1, 100, 0, &keys()[0], "x");
         assert_eq!([answer(&mut two, &write), two.read(&keys()[0])], [wrong.clone(), wrong.clone()]);
         assert_eq!(two.fate(SHARD, MoveId(1), 2), Fate::Open);

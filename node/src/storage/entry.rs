@@ -46,7 +46,7 @@ pub(crate) fn decode(id: LogId, content: &[u8]) -> Result<Entry, String> {
         NOOP if rest.is_empty() => Payload::Noop,
         COMMAND => Payload::Command(Arc::from(rest)),
         MEMBERSHIP => Payload::Membership(Arc::new(wire::decode(rest).map_err(|error| error.to_string())?)),
-        other => return Err(format!("{other} where 0, 1 or 2 belongs")),
+        other => return Err(format!("invalid tag {other}, expected 0, 1 or 2")),
     };
     Ok(Entry { id, payload })
 }
@@ -66,7 +66,7 @@ mod tests {
         ]
     }
 
-    /// As a log would give it back.
+    /// Returns the payload's bytes as the log returns them.
     fn content(payload: &Payload) -> Vec<u8> {
         let disk = ordeal_wal::media::Memory::new();
         let (mut wal, _) = ordeal_wal::Wal::open_on(Arc::new(disk), ordeal_wal::Options::default()).unwrap();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_equal() {
+    fn entries_round_trip() {
         for payload in payloads() {
             let entry = Entry { id: LogId::new(1, 5), payload };
             assert_eq!(decode(entry.id, &content(&entry.payload)), Ok(entry));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_entry_are_an_error() {
+    fn invalid_entry_bytes_are_an_error() {
         let id = LogId::new(1, 5);
         let membership = content(payloads().last().unwrap());
         for cut in 0..membership.len() {

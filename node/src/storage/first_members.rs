@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_members_stay_whatever_comes_later() {
+    fn the_initial_members_are_never_overwritten() {
         for first in [[(NodeId(1), "127.0.0.1:7101".to_owned())].into(), BTreeMap::new()] {
             let dir = tempfile::tempdir().unwrap();
             assert_eq!(remember(dir.path(), &first).unwrap(), first);

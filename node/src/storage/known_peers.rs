@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_known_by_the_directory_in_which_it_was_first_met() {
+    fn a_peer_is_pinned_to_its_first_directory() {
         let dir = tempfile::tempdir().unwrap();
         for _start in 0..2 {
             let mut all = KnownPeers::of(dir.path()).unwrap();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_list_is_begun_anew() {
+    fn a_corrupt_list_is_discarded() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(PEERS.file), "n2 who knows where\n").unwrap();
         let mut all = KnownPeers::of(dir.path()).unwrap();
@@ -87,10 +87,10 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_be_remembered_is_not_let_in() {
+    fn a_peer_whose_identity_cannot_be_persisted_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let mut all = KnownPeers::of(&dir.path().join("gone")).unwrap();
         assert!(all.recognize(NodeId(2), DirectoryId(20)).is_err());
-        assert!(all.recognize(NodeId(2), DirectoryId(20)).is_err(), "nor the next time");
+        assert!(all.recognize(NodeId(2), DirectoryId(20)).is_err(), "the next attempt is rejected too");
     }
 }

@@ -56,7 +56,7 @@ impl NodeList {
     fn render<T: Display>(self, nodes: &BTreeMap<NodeId, T>) -> String {
         let mut body = format!("{}\n", self.title);
         for (node, what) in nodes {
-            writeln!(body, "{node} {what}").expect("a text takes a line");
+            writeln!(body, "{node} {what}").expect("writing to a String cannot fail");
         }
         let checksum = crc32fast::hash(body.as_bytes());
         format!("{body}checksum {checksum:08x}\n")

@@ -21,7 +21,7 @@ pub(super) fn log_report(report: &Report) {
             segment = torn.segment,
             offset = torn.offset,
             reason = torn.what,
-            "torn tail of the log cut"
+            "truncated the torn tail of the log"
         );
     }
     for damage in &report.damage {
@@ -69,7 +69,7 @@ pub(super) fn groups(
         memory.groups.insert(group, remember(dir, wal, group, state, lost, |last| {
             match snapshots.read(group, last) {
                 Err(StorageError::Unreadable { path, what }) if !alone => {
-                    tracing::error!(%group, path = %path.display(), what, "a damaged snapshot, to be fetched from another member");
+                    tracing::error!(%group, path = %path.display(), what, "a snapshot is damaged and will be fetched from another member");
                     Ok(None)
                 }
                 read => read.map(Some),
@@ -110,7 +110,7 @@ fn lost(
         };
         if !behind.is_empty() {
             let (first, last) = (behind.start(), behind.end());
-            tracing::warn!(%group, first, last, term, "entries of the log are damaged, to be fetched from other members");
+            tracing::warn!(%group, first, last, term, "log entries are damaged and will be fetched from other members");
         }
         all.extend(behind.map(|index| {
             let id = LogId::new(index, term);

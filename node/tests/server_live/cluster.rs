@@ -8,7 +8,7 @@ use ordeal_client::wire::{ReadLevel, RefusalReason, Reply, RequestBody, Version}
 use ordeal_node::config::NodeConfig;
 
 #[test]
-fn three_nodes_elect_a_leader_serve_and_remember() {
+fn three_nodes_elect_a_leader_serve_and_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let plan = cluster(dir.path(), 3);
     let configs: Vec<_> = plan.iter().map(|(config, _)| config.clone()).collect();
@@ -22,13 +22,13 @@ fn three_nodes_elect_a_leader_serve_and_remember() {
         let Reply::Written { made, replaced } =
             leader.put(session, sequence, "{a}x", &sequence.to_le_bytes())
         else {
-            panic!("write {sequence} was not taken")
+            panic!("write {sequence} was not accepted")
         };
         assert_eq!(replaced, versions.last().copied(), "write {sequence}");
         versions.push(made);
     }
     assert_eq!(leader.read("{a}x"), Some((200_u64.to_le_bytes().to_vec(), versions[199])));
-    // A snapshot is taken beside all this.
+    // The snapshot is taken in the background.
     let started = Instant::now();
     let status = loop {
         let Reply::Status(status) = leader.request(RequestBody::Status) else { panic!("no status") };
@@ -55,9 +55,9 @@ fn three_nodes_elect_a_leader_serve_and_remember() {
     drop(nodes);
 }
 
-/// With leases and without: whoever is asked answers, and has seen every write that was acknowledged before.
+/// With and without leases, every node serves reads that see all previously acknowledged writes.
 #[test]
-fn every_node_answers_reads_of_its_own() {
+fn every_node_serves_reads_locally() {
     for leases in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let plan = cluster(dir.path(), 3).into_iter();
@@ -70,7 +70,7 @@ fn every_node_answers_reads_of_its_own() {
         for sequence in 1..=50_u64 {
             let value = sequence.to_le_bytes();
             let Reply::Written { made, .. } = leader.put(session, sequence, "k", &value) else {
-                panic!("write {sequence} was not taken")
+                panic!("write {sequence} was not accepted")
             };
             assert_eq!(leader.read("k"), Some((value.to_vec(), made)));
             for reader in &mut readers {
@@ -80,7 +80,7 @@ fn every_node_answers_reads_of_its_own() {
     }
 }
 
-/// Asks this very node until it answers: it may not have heard yet who leads.
+/// Retries a read at this node, which may not know the leader yet.
 fn read_here(wire: &mut Wire, key: &str) -> Option<(Vec<u8>, Version)> {
     let started = Instant::now();
     loop {
@@ -94,7 +94,7 @@ fn read_here(wire: &mut Wire, key: &str) -> Option<(Vec<u8>, Version)> {
 }
 
 #[test]
-fn two_of_three_go_on_and_the_third_catches_up_with_a_snapshot() {
+fn two_of_three_make_progress_and_the_third_catches_up_from_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 3);
     let (late, late_listener) = plan.pop().unwrap();
@@ -102,7 +102,7 @@ fn two_of_three_go_on_and_the_third_catches_up_with_a_snapshot() {
         plan.into_iter().map(|(config, listener)| Running::start(&config, listener)).collect();
     let addresses: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
     let (mut leader, session) = leader_for(&addresses, "k");
-    // More than the 1,000 entries that are kept behind a snapshot, so that only a snapshot helps.
+    // Exceed the 1,000 entries that are retained after compaction, so that n3 needs a snapshot.
     for sequence in 1..=1_200 {
         assert!(matches!(leader.put(session, sequence, "k", &[7; 100]), Reply::Written { .. }));
     }

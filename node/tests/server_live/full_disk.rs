@@ -17,36 +17,36 @@ use crate::support::{PATIENCE, Running, Wire, cluster, leader_for};
 /// Three nodes share it, and each starts only with 32 MiB free.
 const DISK: &str = "size=64m";
 
-/// A file system in memory, gone with this.
+/// An in-memory file system that is unmounted on drop.
 struct Small(PathBuf);
 
 impl Small {
-    /// None where this is not allowed.
+    /// Returns `None` if mounting is not permitted.
     fn new(at: &Path) -> Option<Small> {
-        std::fs::create_dir(at).expect("a directory of the test");
+        std::fs::create_dir(at).expect("the mount point can be created");
         let mounted = mount(Some("ordeal"), at, Some("tmpfs"), MsFlags::empty(), Some(DISK));
         mounted.ok().map(|()| Small(at.to_owned()))
     }
 
-    /// Takes all space that is left.
+    /// Uses up all remaining space.
     fn fill(&self) {
         let mut file = File::create(self.0.join("filler")).expect("a file");
         while file.write_all(&[1; 4096]).is_ok() {}
     }
 
     fn free(&self) {
-        std::fs::remove_file(self.0.join("filler")).expect("the filler is there");
+        std::fs::remove_file(self.0.join("filler")).expect("the filler file exists");
     }
 }
 
 impl Drop for Small {
     fn drop(&mut self) {
-        // Also where a node still works there, which a panic may leave behind.
+        // Detach, because a panic may leave a node running on the file system.
         let _gone = umount2(&self.0, MntFlags::MNT_DETACH);
     }
 }
 
-/// Whoever leads, with its session.
+/// A connection to the current leader, with a session.
 struct Writer {
     wire: Wire,
     session: SessionId,
@@ -62,7 +62,7 @@ impl Writer {
     fn term(&mut self) -> u64 {
         match self.wire.request(RequestBody::Status) {
             Reply::Status(status) => status.groups.iter().map(|group| group.term).max().unwrap_or(0),
-            other => panic!("a status: {other:?}"),
+            other => panic!("expected a status: {other:?}"),
         }
     }
 }
@@ -78,7 +78,7 @@ fn start(dir: &Path) -> Vec<Running> {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_nothing_else_and_goes_on_when_there_is_space() {
+fn a_full_disk_rejects_only_writes_and_recovers_when_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = Small::new(&dir.path().join("small")) else {
         eprintln!("skipped: mounting a small file system needs root");
@@ -92,19 +92,19 @@ fn a_full_disk_refuses_writes_and_nothing_else_and_goes_on_when_there_is_space()
 
     disk.fill();
     let filled = Instant::now();
-    // What is left of the open segment may still be written to.
+    // The rest of the open segment can still be written.
     let mut refusals = 0;
     while refusals < 3 {
         match writer.put(&[7; 30_000]) {
             Reply::Written { .. } | Reply::Unknown => {}
             Reply::Refused(RefusalReason::DiskFull) => refusals += 1,
-            // It was handed over, to somebody with as little space.
+            // Leadership moved to a node that is just as full.
             Reply::Refused(RefusalReason::NotLeader { .. } | RefusalReason::Busy) => {
                 writer.wire = leader(&addresses);
             }
             other => panic!("a put on a full disk: {other:?}"),
         }
-        assert!(filled.elapsed() < PATIENCE, "nobody says that the disk is full");
+        assert!(filled.elapsed() < PATIENCE, "no node reported a full disk");
     }
     let term = writer.term();
     let refused = Instant::now();
@@ -112,29 +112,29 @@ fn a_full_disk_refuses_writes_and_nothing_else_and_goes_on_when_there_is_space()
     while refused.elapsed().as_secs() < 3 {
         match read(&mut writer.wire) {
             Reply::Value(found) => {
-                assert!(found.is_some(), "what was written is there");
+                assert!(found.is_some(), "the written value is readable");
                 reads += 1;
             }
-            // Handed over: each node does that once.
+            // Each node transfers its leadership once.
             Reply::Refused(_) | Reply::Unknown => writer.wire = leader(&addresses),
             other => panic!("a read on a full disk: {other:?}"),
         }
     }
     assert!(reads > 10, "{reads} reads in 3 s");
-    assert!(writer.term() <= term + 3, "terms run away, from {term} to {}", writer.term());
+    assert!(writer.term() <= term + 3, "terms grew too fast, from {term} to {}", writer.term());
 
     disk.free();
     let freed = Instant::now();
     while !matches!(writer.put(b"after"), Reply::Written { .. }) {
         writer.wire = leader(&addresses);
-        assert!(freed.elapsed() < PATIENCE, "there is space again, and nobody takes it");
+        assert!(freed.elapsed() < PATIENCE, "writes did not resume after space was freed");
     }
     let found = writer.wire.read("k").expect("it was written").0;
     assert_eq!(found, b"after");
     drop(nodes);
 }
 
-/// A connection to whoever leads the group of the key.
+/// Connects to the leader of the key's group.
 fn leader(addresses: &[SocketAddr]) -> Wire {
     let begun = Instant::now();
     for &address in addresses.iter().cycle() {

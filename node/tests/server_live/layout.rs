@@ -20,7 +20,7 @@ fn a_restart_with_other_groups_or_shards_is_refused_and_loses_nothing() {
     node.stop();
     let free = || TcpListener::bind("127.0.0.1:0").unwrap();
     for other in [NodeConfig { groups: 2, ..config.clone() }, NodeConfig { shards: 128, ..config.clone() }] {
-        let error = Server::open(&other, free()).expect_err("keys would be looked for elsewhere");
+        let error = Server::open(&other, free()).expect_err("keys would map to different shards");
         assert!(error.hint().contains("--groups 1 --shards 64"), "{error}");
     }
     let node = Running::start(&config, free());
@@ -31,7 +31,7 @@ fn a_restart_with_other_groups_or_shards_is_refused_and_loses_nothing() {
 }
 
 #[test]
-fn a_member_with_other_shards_is_not_let_in() {
+fn a_peer_with_a_different_shard_count_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 3);
     plan[2].0.shards = 128;
@@ -43,11 +43,11 @@ fn a_member_with_other_shards_is_not_let_in() {
         let (mut wire, session) = leader_for(&addresses[..2], key);
         assert!(matches!(wire.put(session, 1, key, b"kept"), Reply::Written { .. }));
     }
-    // What the two agree on reaches a third that is let in at once: without the check this was red.
+    // If the third node were admitted, the entries that the other two commit would reach it immediately.
     let Reply::Status(status) = Wire::client(addresses[2]).request(RequestBody::Status) else {
         panic!("no status")
     };
-    assert_eq!(status.groups[1].last, 0, "nothing of the others' log reaches it");
+    assert_eq!(status.groups[1].last, 0, "no log entry reaches the rejected node");
     for node in &mut nodes {
         node.stop();
     }

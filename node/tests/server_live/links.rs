@@ -12,7 +12,7 @@ use ordeal_client::wire::{
 use ordeal_node::config::NodeConfig;
 use ordeal_node::raft;
 
-/// The next dial of the node, and its hello.
+/// Accepts the node's next connection and reads its hello.
 fn dialled(listener: &TcpListener, us: u32) -> Wire {
     listener.set_nonblocking(true).unwrap();
     let started = Instant::now();
@@ -33,12 +33,13 @@ fn dialled(listener: &TcpListener, us: u32) -> Wire {
     wire
 }
 
-/// Reads until the node closes the connection. It may say much before: it is also looking for a majority.
+/// Reads until the node closes the connection. It may first send many messages, because it is also
+/// campaigning.
 fn until_left(wire: &mut Wire, mut note: impl FnMut(&Message)) {
     let started = Instant::now();
     while let Some(message) = wire.receive() {
         note(&message);
-        assert!(started.elapsed() < PATIENCE, "the node never leaves");
+        assert!(started.elapsed() < PATIENCE, "the node never disconnected");
     }
 }
 
@@ -60,7 +61,7 @@ fn welcome_of(node: u32, layout: Layout) -> Vec<u8> {
 }
 
 #[test]
-fn a_silent_peer_is_dialled_anew() {
+fn a_silent_peer_is_redialled() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 2);
     let (_, peer) = plan.pop().unwrap();
@@ -68,11 +69,11 @@ fn a_silent_peer_is_dialled_anew() {
     let _node = Running::start(&config, listener);
 
     let mut silent = dialled(&peer, 2);
-    assert!(silent.receive().is_none(), "who never welcomes is left");
+    assert!(silent.receive().is_none(), "a peer that sends no welcome is disconnected");
 
     let mut wrong = dialled(&peer, 2);
     wrong.send(&welcome(3));
-    assert!(wrong.receive().is_none(), "somebody else than was meant is left");
+    assert!(wrong.receive().is_none(), "a peer with the wrong identity is disconnected");
 
     // On a busy machine the welcome may come too late, and then there is no ping either.
     let pings = (0..20).map(|_| {
@@ -82,9 +83,14 @@ fn a_silent_peer_is_dialled_anew() {
         until_left(&mut deaf, |message| pings += usize::from(message.kind == Kind::Ping));
         pings
     });
-    assert_eq!(pings.into_iter().find(|&pings| pings > 0), Some(1), "who answers no ping is left");
+    assert_eq!(
+        pings.into_iter().find(|&pings| pings > 0),
+        Some(1),
+        "a peer that answers no ping is disconnected"
+    );
 
-    // Eight pings span 2 s, which is more than an unanswered one is given. Whoever stood still meanwhile is left, and tries again.
+    // Eight pings span 2 s, which exceeds the ping timeout. If the test stalls and is disconnected, it tries
+    // again.
     let eight_pongs = |mut alive: Wire| {
         alive.send(&welcome(2));
         let mut pongs = 0;
@@ -96,21 +102,22 @@ fn a_silent_peer_is_dialled_anew() {
         }
         Some(alive)
     };
-    let mut alive = (0..20).find_map(|_| eight_pongs(dialled(&peer, 2))).expect("who answers is not left");
+    let mut alive =
+        (0..20).find_map(|_| eight_pongs(dialled(&peer, 2))).expect("a responsive peer stays connected");
     let chatter = FrameBuilder::single(Kind::Welcome, GroupId(0), &());
     alive.send(&chatter);
     until_left(&mut alive, |_| {});
 }
 
 #[test]
-fn a_leader_that_closes_a_connection_is_taken_for_gone_long_before_an_election_timeout() {
+fn a_closed_leader_connection_triggers_an_election_long_before_the_timeout() {
     for closes_its_own in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let mut plan = cluster(dir.path(), 3);
         let (_, bystander) = plan.pop().unwrap();
         let (_, leader) = plan.pop().unwrap();
         let (config, listener) = plan.pop().unwrap();
-        // Nobody campaigns by itself as long as anybody waits here.
+        // The election timeout is too long to fire during the test.
         let config = NodeConfig { election_timeout: Duration::from_secs(100), ..config };
         let node = Running::start(&config, listener);
         let mut to_leader = dialled(&leader, 2);
@@ -126,12 +133,13 @@ fn a_leader_that_closes_a_connection_is_taken_for_gone_long_before_an_election_t
         from_leader.send(&FrameBuilder::single(beat.kind(), GroupId(1), &beat));
         while to_leader.receive().expect("an answer").kind != Kind::HeartbeatReply {}
         drop(if closes_its_own { from_leader } else { to_leader });
-        // Not those for term 1, from before there was a leader.
+        // Skip the pre-votes for term 1, which predate the leader.
         await_pre_vote(&mut to_bystander, 2);
     }
 }
 
-/// Waits until a pre-vote in this term is asked for, and answers pings meanwhile. Gives up before the timers of 100 s run out.
+/// Waits for a pre-vote request in this term while answering pings. Gives up before the 100 s election timers
+/// fire.
 fn await_pre_vote(wire: &mut Wire, awaited: u64) {
     let started = Instant::now();
     while started.elapsed() < PATIENCE {
@@ -148,13 +156,13 @@ fn await_pre_vote(wire: &mut Wire, awaited: u64) {
 }
 
 #[test]
-fn who_knows_no_leader_asks_for_votes_as_soon_as_it_can_say_so_to_somebody() {
+fn a_leaderless_node_campaigns_as_soon_as_a_peer_connects() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 3);
     let (_, _out_of_reach) = plan.pop().unwrap();
     let (_, peer) = plan.pop().unwrap();
     let (config, listener) = plan.pop().unwrap();
-    // Nobody campaigns by itself as long as anybody waits here.
+    // The election timeout is too long to fire during the test.
     let config = NodeConfig { election_timeout: Duration::from_secs(100), ..config };
     let _node = Running::start(&config, listener);
     let mut to_peer = dialled(&peer, 2);
@@ -184,7 +192,7 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
     from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &beats.to_vec()));
     let answer = loop {
         let message = to_leader.receive().expect("an answer");
-        assert_ne!(message.kind, Kind::HeartbeatReply, "not one by one");
+        assert_ne!(message.kind, Kind::HeartbeatReply, "heartbeats are not sent individually");
         if message.kind == Kind::HeartbeatReplies {
             break message;
         }
@@ -206,10 +214,10 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
     until_left(&mut from_leader, |_| {});
 }
 
-/// A node that was started again is spoken to as soon as it has dialled: who votes for it, answers it.
+/// A restarted node is dialled as soon as it connects, so that replies to its vote requests reach it.
 #[test]
-fn who_dials_us_is_dialled_at_once() {
-    // A link that was closed rests for so long, at least.
+fn an_inbound_peer_is_dialled_back_immediately() {
+    // The minimum backoff before a closed link is redialled.
     const REST_MIN: Duration = Duration::from_millis(50);
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 2);
@@ -217,7 +225,8 @@ fn who_dials_us_is_dialled_at_once() {
     let (config, listener) = plan.pop().unwrap();
     let node = Running::start(&config, listener);
     let mut to_peer = dialled(&peer, 2);
-    // On a busy machine most take longer; without a hint none is quicker.
+    // On a busy machine most attempts take longer, but without the hint none could be faster than the
+    // backoff.
     let soon = (0..20).any(|_| {
         let closed = Instant::now();
         to_peer.stream.shutdown(std::net::Shutdown::Both).unwrap();
@@ -229,12 +238,13 @@ fn who_dials_us_is_dialled_at_once() {
         to_peer = dialled(&peer, 2);
         closed.elapsed() < REST_MIN
     });
-    assert!(soon, "twenty times it rested first");
+    assert!(soon, "all twenty attempts waited for the backoff");
 }
 
-/// A cluster that changed its addresses for a second time had no leader any more: the log knows of the first time, at best.
+/// Regression test: a cluster whose addresses changed twice lost its leader, because the log held at most the
+/// first change.
 #[test]
-fn who_is_not_where_the_log_says_is_found_where_it_says_itself() {
+fn a_peer_is_dialled_at_its_advertised_address_when_the_log_is_stale() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 2);
     drop(plan.pop());
@@ -248,9 +258,9 @@ fn who_is_not_where_the_log_says_is_found_where_it_says_itself() {
     dialled(&elsewhere, 2);
 }
 
-/// Over a slow line its sender gave up in the middle, and began anew, for ever.
+/// Regression test: on a slow link the sender timed out mid-message and restarted forever.
 #[test]
-fn who_sends_a_long_message_slowly_hears_that_it_is_coming() {
+fn a_slow_sender_of_a_long_message_gets_keepalives() {
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 2);
     let (config, listener) = plan.remove(0);
@@ -268,11 +278,11 @@ fn who_sends_a_long_message_slowly_hears_that_it_is_coming() {
         commit: 0,
     };
     let frame = FrameBuilder::single(Kind::AppendEntries, GroupId(1), &append);
-    // A byte now and then, until there is an answer, and long before the message is whole.
+    // Trickle bytes until a reply arrives, long before the message is complete.
     wire.stream.set_read_timeout(Some(Duration::from_millis(5))).unwrap();
     let mut bytes = frame[..frame.len() - 1].chunks(1);
     while wire.stream.peek(&mut [0]).is_err() {
-        wire.send(bytes.next().expect("an answer while it comes"));
+        wire.send(bytes.next().expect("a reply arrives while the message is incomplete"));
     }
-    assert_eq!(wire.receive().expect("it stays").kind, Kind::Pong, "nobody has pinged");
+    assert_eq!(wire.receive().expect("it stays").kind, Kind::Pong, "the test has sent no ping");
 }

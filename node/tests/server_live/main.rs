@@ -3,7 +3,7 @@
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the tests dial nodes, play nodes, and wait for them"
+    reason = "the tests dial nodes, act as fake nodes, and wait for them"
 )]
 
 mod cluster;

@@ -10,7 +10,7 @@ use ordeal_client::{Client, ClientConfig, Operation, Pipeline};
 const WRITES: u64 = 600;
 
 #[test]
-fn each_pipelined_append_happens_once_though_the_leader_goes_away() {
+fn each_pipelined_append_applies_once_despite_a_leader_failure() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes: Vec<Running> = cluster(dir.path(), 3)
         .into_iter()
@@ -18,7 +18,7 @@ fn each_pipelined_append_happens_once_though_the_leader_goes_away() {
         .collect();
     let endpoints: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
     let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(endpoints) };
-    let mut pipeline = Pipeline::new(config.clone(), 2).expect("a good configuration");
+    let mut pipeline = Pipeline::new(config.clone(), 2).expect("a valid configuration");
     for token in 0..WRITES {
         let op = WriteOp::Append(format!("{token};").into_bytes());
         pipeline.submit(token, Operation::Write { key: b"log".to_vec(), op }).expect("few");
@@ -36,7 +36,7 @@ fn each_pipelined_append_happens_once_though_the_leader_goes_away() {
                     }
                 }
                 Err(error) if error.may_have_happened() => unknown.push(over.token),
-                Err(error) => panic!("write {} was given up before anybody had it: {error}", over.token),
+                Err(error) => panic!("write {} failed before any node received it: {error}", over.token),
             }
         }
         assert!(started.elapsed() < 2 * PATIENCE, "{} of {WRITES} are done", done.len());
@@ -45,7 +45,10 @@ fn each_pipelined_append_happens_once_though_the_leader_goes_away() {
         Client::new(config).expect("as before").get(b"log", ReadLevel::Linearizable).expect("two serve");
     let log = String::from_utf8(got.value.expect("written")).expect("text");
     let times = |token: &u64| log.split_terminator(';').filter(|part| *part == token.to_string()).count();
-    assert!(done.iter().all(|token| times(token) == 1), "done is once: {log}");
-    assert!(unknown.iter().all(|token| times(token) <= 1), "unknown is once at most: {log}");
+    assert!(done.iter().all(|token| times(token) == 1), "an acknowledged write applies exactly once: {log}");
+    assert!(
+        unknown.iter().all(|token| times(token) <= 1),
+        "a write with an unknown outcome applies at most once: {log}"
+    );
     assert!(done.len() >= 100, "{} are done", done.len());
 }

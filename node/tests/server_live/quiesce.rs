@@ -13,7 +13,7 @@ use ordeal_node::config::NodeConfig;
 /// Messages by kind.
 type Counts = BTreeMap<Kind, u64>;
 
-/// What passed a relay since counting began.
+/// The messages that have passed through a relay since counting began.
 struct Tally {
     counts: Mutex<(Instant, Counts)>,
     more: Condvar,
@@ -29,7 +29,7 @@ impl Tally {
         *self.counts.lock().unwrap() = (Instant::now(), Counts::new());
     }
 
-    /// Waits for so many beats; gives all that was said meanwhile, and in which time.
+    /// Waits for `beats` heartbeats. Returns the elapsed time and the messages seen during it.
     fn await_beats(&self, beats: u64) -> (Duration, Counts) {
         let counts = self.counts.lock().unwrap();
         let few = |(_, counts): &mut (Instant, Counts)| counts.get(&Kind::Beat).copied().unwrap_or(0) < beats;
@@ -39,7 +39,7 @@ impl Tally {
     }
 }
 
-/// Passes on what is said to `to`, and counts it. Ends with the connections.
+/// Forwards messages to `to` and counts them, until the connections close.
 fn counting_relay(to: SocketAddr) -> (SocketAddr, Arc<Tally>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -76,17 +76,18 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, mut note: impl FnMut(Kind)) {
 fn all_rest(nodes: &mut [Wire]) -> bool {
     nodes.iter_mut().all(|node| match node.request(RequestBody::Status) {
         Reply::Status(status) => status.groups.iter().all(|group| group.at_rest),
-        other => panic!("a status: {other:?}"),
+        other => panic!("expected a status: {other:?}"),
     })
 }
 
-/// A second and a half of beats.
+/// 1.5 s of heartbeats.
 const BEATS: u64 = 30;
-/// On a busy machine a node may stand still for longer than two beats, and then its groups wake, as they must: so often is
-/// counting begun anew.
+/// How often to restart counting. On a busy machine a node may stall for more than two heartbeats, which
+/// correctly wakes its groups.
 const TRIES: usize = 10;
 
-/// Two nodes with so many groups; what each says to the other while all of them rest, and in which time.
+/// Runs two nodes with `groups` quiesced groups. Returns the duration and the message counts for each
+/// direction.
 fn said_at_rest(groups: u32) -> [(Duration, Counts); 2] {
     let dir = tempfile::tempdir().unwrap();
     let plan = cluster(dir.path(), 2);
@@ -104,7 +105,7 @@ fn said_at_rest(groups: u32) -> [(Duration, Counts); 2] {
     for _ in 0..TRIES {
         let started = Instant::now();
         while !all_rest(&mut wires) {
-            assert!(started.elapsed() < PATIENCE, "the groups never rest");
+            assert!(started.elapsed() < PATIENCE, "the groups never quiesced");
         }
         tallies.iter().for_each(|tally| tally.begin());
         let said = [0, 1].map(|node| tallies[node].await_beats(BEATS));
@@ -112,7 +113,7 @@ fn said_at_rest(groups: u32) -> [(Duration, Counts); 2] {
             return said;
         }
     }
-    panic!("{groups} groups: something was said at rest, {TRIES} times");
+    panic!("{groups} groups: quiesced groups sent messages in all {TRIES} attempts");
 }
 
 fn is_quiet(kind: Kind) -> bool {
@@ -120,12 +121,13 @@ fn is_quiet(kind: Kind) -> bool {
 }
 
 #[test]
-fn sixteen_groups_at_rest_say_no_more_than_one() {
+fn sixteen_quiesced_groups_send_no_more_than_one() {
     for groups in [1, 16] {
         for (time, said) in said_at_rest(groups) {
-            // One each 50 ms. What a busy machine held back comes on top: far from sixteen times as many.
+            // One heartbeat per 50 ms. A busy machine may add delayed ones, but far fewer than sixteen times
+            // as many.
             let (beats, due) = (said[&Kind::Beat], 2 * time.as_millis() / 50 + 3);
-            assert!(u128::from(beats) <= due, "{groups} groups: {beats} beats in {time:?}");
+            assert!(u128::from(beats) <= due, "{groups} groups: {beats} heartbeats in {time:?}");
         }
     }
 }

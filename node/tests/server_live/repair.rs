@@ -1,7 +1,7 @@
 //! A node whose WAL is corrupted while it is down repairs it from its peers, and never drops an entry that it
 //! cannot repair.
 
-#![expect(clippy::disallowed_methods, reason = "the test lays hands on the files")]
+#![expect(clippy::disallowed_methods, reason = "the test modifies files directly")]
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ use ordeal_node::config::NodeConfig;
 
 use crate::support::{PATIENCE, Running, Wire, cluster, leader_for};
 
-/// Three nodes with so many values in their logs, each found by its words, and stopped.
+/// Three stopped nodes whose logs hold values that can be found by their text.
 struct Stopped {
     dir: tempfile::TempDir,
     configs: Vec<NodeConfig>,
@@ -37,7 +37,7 @@ fn after_writes(count: u64) -> Stopped {
     for number in 1..=count {
         assert!(matches!(leader.put(session, number, "k", value(number).as_bytes()), Reply::Written { .. }));
     }
-    // So that all of them have all of it.
+    // Wait until every node has every entry.
     all_level(&addresses);
     nodes.iter_mut().for_each(Running::stop);
     Stopped { dir, configs, addresses }
@@ -80,17 +80,20 @@ fn status(address: SocketAddr) -> GroupStatus {
     }
 }
 
-/// Waits until all have applied the same and lack nothing, and gives the digest.
+/// Waits until all nodes have applied the same entries and have none lost. Returns their digest.
 fn all_level(addresses: &[SocketAddr]) -> u64 {
     let started = Instant::now();
     loop {
         let all: Vec<GroupStatus> = addresses.iter().map(|&address| status(address)).collect();
         let level = |other: &GroupStatus| other.applied == all[0].applied && other.applied == other.last;
         if all[0].applied > 0 && all.iter().all(|other| other.lost == 0 && level(other)) {
-            assert!(all.iter().all(|other| other.digest == all[0].digest), "one state for all: {all:?}");
+            assert!(
+                all.iter().all(|other| other.digest == all[0].digest),
+                "all nodes have the same state: {all:?}"
+            );
             return all[0].digest;
         }
-        assert!(started.elapsed() < PATIENCE, "not level: {all:?}");
+        assert!(started.elapsed() < PATIENCE, "the nodes did not converge: {all:?}");
     }
 }
 
@@ -101,7 +104,7 @@ fn serves(addresses: &[SocketAddr], last: u64) {
 }
 
 #[test]
-fn a_node_gets_back_what_its_disk_lost() {
+fn a_node_repairs_corrupt_entries_from_its_peers() {
     let stopped = after_writes(40);
     for number in [7, 8, 30, 40] {
         stopped.flip(2, number);
@@ -110,7 +113,7 @@ fn a_node_gets_back_what_its_disk_lost() {
     serves(&stopped.addresses, 40);
     all_level(&stopped.addresses);
     drop(nodes);
-    // What came back is on the disk: nothing has to come again.
+    // The repaired entries are durable, so they need not be fetched again.
     let alone = &stopped.configs[1];
     let (_, recovered) = ordeal_node::storage::Storage::open(
         &alone.dir,
@@ -123,7 +126,7 @@ fn a_node_gets_back_what_its_disk_lost() {
 }
 
 #[test]
-fn each_node_lost_something_else_and_nothing_is_lost() {
+fn different_losses_on_each_node_are_all_repaired() {
     let stopped = after_writes(40);
     for (id, numbers) in [(1, [3, 20, 40]), (2, [4, 21, 39]), (3, [5, 22, 38])] {
         numbers.into_iter().for_each(|number| stopped.flip(id, number));
@@ -134,9 +137,10 @@ fn each_node_lost_something_else_and_nothing_is_lost() {
     drop(nodes);
 }
 
-/// No copy is left. Nobody can say that nobody was told of it, so that the group waits for a disk that has it, and says so.
+/// No copy of the entry is left, but it may have been acknowledged. The group must report the loss and wait
+/// for a disk that has it.
 #[test]
-fn what_nobody_has_any_more_is_not_given_up() {
+fn an_entry_lost_on_every_node_is_not_discarded() {
     let stopped = after_writes(10);
     let before: Vec<u64> = {
         let nodes = stopped.start();
@@ -149,15 +153,15 @@ fn what_nobody_has_any_more_is_not_given_up() {
     let nodes = stopped.start();
     let started = Instant::now();
     let mut led = [false; 3];
-    // Until all of them have tried to lead: each time in vain.
+    // Wait until every node has tried, and failed, to lead.
     while !led.iter().any(|&led| led) || started.elapsed().as_secs() < 4 {
         for (at, &address) in stopped.addresses.iter().enumerate() {
             let now = status(address);
             led[at] |= now.leader.is_some();
-            // Who led when the others were stopped may have written one entry more.
+            // The node that led while the others were stopped may have appended one more entry.
             assert!(now.lost == 1 && now.last >= before[at] && now.applied < now.last, "{now:?}");
         }
-        assert!(started.elapsed() < PATIENCE, "nobody tried to lead");
+        assert!(started.elapsed() < PATIENCE, "no node tried to lead");
     }
     drop(nodes);
 }

@@ -33,33 +33,33 @@ fn refusal(hello: &Hello) -> HandshakeRefusal {
         refusal = Some(decode(&message.body).expect("a refusal decodes"));
         assert!(wire.receive().is_none(), "the connection ends after a refusal");
     });
-    refusal.expect("the node was asked")
+    refusal.expect("the node received the hello")
 }
 
-/// After a hello of a client, or without one, these bytes end the connection.
+/// Checks that these bytes close the connection, after a client hello if `greeted`.
 fn ends_with(greeted: bool, bytes: &[u8]) {
     check(|node| {
         let mut wire = if greeted { Wire::client(node.address) } else { Wire::dial(node.address) };
         wire.send(bytes);
-        assert!(wire.receive().is_none(), "the connection ends without a word");
+        assert!(wire.receive().is_none(), "the connection closes without a reply");
     });
 }
 
 #[test]
-fn bytes_that_are_no_frame_end_the_connection() {
+fn bytes_that_are_not_a_frame_close_the_connection() {
     ends_with(false, b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n");
     ends_with(true, b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n");
 }
 
 #[test]
-fn a_frame_too_long_ends_the_connection() {
+fn an_oversized_frame_closes_the_connection() {
     let head = [u32::try_from(FRAME_BYTES_MAX + 1).unwrap().to_le_bytes(), [0; 4]].concat();
     ends_with(false, &head);
     ends_with(true, &head);
 }
 
 #[test]
-fn a_damaged_frame_ends_the_connection() {
+fn a_corrupt_frame_closes_the_connection() {
     let request = Request { id: 1, epoch: 0, body: RequestBody::Status };
     let mut frame = FrameBuilder::single(Kind::Request, GroupId(0), &request);
     *frame.last_mut().unwrap() ^= 1;
@@ -67,7 +67,7 @@ fn a_damaged_frame_ends_the_connection() {
 }
 
 #[test]
-fn a_body_that_does_not_decode_or_a_kind_out_of_place_ends_the_connection() {
+fn an_undecodable_body_or_an_unexpected_kind_closes_the_connection() {
     ends_with(true, &FrameBuilder::single(Kind::Request, GroupId(0), &[0xff_u8; 3]));
     ends_with(true, &FrameBuilder::single(Kind::RequestVote, GroupId(1), &()));
     ends_with(true, &FrameBuilder::single(Kind::Hello, GroupId(0), &Hello::new(None, Role::Client)));
@@ -75,14 +75,14 @@ fn a_body_that_does_not_decode_or_a_kind_out_of_place_ends_the_connection() {
 }
 
 #[test]
-fn a_long_frame_of_somebody_unknown_is_not_waited_for() {
+fn a_long_frame_before_the_hello_is_rejected_immediately() {
     let long = FrameBuilder::single(Kind::Hello, GroupId(0), &vec![1_u8; 64 << 10]);
     ends_with(false, &long[..8 << 10]);
 }
 
-/// An answer that repeated all of it would not fit a frame, and that was the end of the node.
+/// Regression test: a reply that echoed the whole input exceeded the frame limit and crashed the node.
 #[test]
-fn whoever_sends_nonsense_as_long_as_a_frame_is_answered() {
+fn an_invalid_request_of_maximum_size_gets_a_reply() {
     check(|node| {
         let mut wire = Wire::client(node.address);
         let change = MemberChange::Add { node: NodeId(2), address: "x".repeat(FRAME_BYTES_MAX - 44) };
@@ -94,7 +94,7 @@ fn whoever_sends_nonsense_as_long_as_a_frame_is_answered() {
 }
 
 #[test]
-fn a_stranger_is_told_what_is_wrong() {
+fn a_rejected_hello_gets_a_reason() {
     let other = Some(ClusterId(0xdead_beef));
     let us = HandshakeRefusal::Cluster { ours: CLUSTER };
     assert_eq!(refusal(&Hello::new(other, Role::Client)), us);
@@ -139,7 +139,7 @@ fn a_pong_answers_every_ping() {
 }
 
 #[test]
-fn clients_beyond_the_limit_are_refused_and_find_room_again() {
+fn clients_beyond_the_limit_are_refused_until_a_slot_is_free() {
     check(|node| {
         let mut clients = Vec::new();
         let refused = loop {
@@ -157,7 +157,7 @@ fn clients_beyond_the_limit_are_refused_and_find_room_again() {
 }
 
 #[test]
-fn a_client_that_asks_and_never_reads_is_not_waited_for() {
+fn a_client_that_never_reads_does_not_block_others() {
     check(|node| {
         let (mut leader, session) = leader_for(&[node.address], "k");
         assert!(matches!(leader.put(session, 1, "k", &[7; 1 << 20]), Reply::Written { .. }));
@@ -170,21 +170,21 @@ fn a_client_that_asks_and_never_reads_is_not_waited_for() {
             })
             .collect();
         deaf.send(&frames);
-        // Half a gigabyte of answers is asked for; others are served meanwhile.
+        // Other clients are served while half a gigabyte of replies is outstanding.
         assert!(matches!(leader.put(session, 2, "k", b"small"), Reply::Written { .. }));
     });
 }
 
-/// Each answer is as long as values may be, and all of them are ready in the same turn.
+/// Each reply holds a value of maximum size, and all are ready in the same turn.
 #[test]
-fn a_client_that_reads_its_answers_may_ask_for_many_at_once() {
+fn a_client_that_reads_its_replies_may_pipeline_many_requests() {
     check(|node| {
         let (mut wire, session) = leader_for(&[node.address], "k");
         assert!(matches!(wire.put(session, 1, "k", &[7; 1 << 20]), Reply::Written { .. }));
         let read =
             |_| RequestBody::Read { key: b"k".to_vec(), level: ordeal_client::wire::ReadLevel::Linearizable };
         await_all(&mut wire, 64, read, |reply| matches!(reply, Reply::Value(Some(_))));
-        // Nothing of these is written, and each answer holds the value that was there.
+        // These all fail, and each reply holds the current value.
         let cas = |sequence| RequestBody::Write {
             session,
             sequence: 1 + sequence,
@@ -196,7 +196,7 @@ fn a_client_that_reads_its_answers_may_ask_for_many_at_once() {
     });
 }
 
-/// Asks for so many things at once, numbered from 1, and again for those that were not answered, until all are.
+/// Pipelines `count` requests, numbered from 1, and retries until all are answered.
 fn await_all(wire: &mut Wire, count: u64, body: impl Fn(u64) -> RequestBody, is_answer: fn(&Reply) -> bool) {
     let mut waiting: Vec<u64> = (1..=count).collect();
     while !waiting.is_empty() {
@@ -208,7 +208,7 @@ fn await_all(wire: &mut Wire, count: u64, body: impl Fn(u64) -> RequestBody, is_
         wire.send(&frame.finish());
         let asked = waiting.len();
         for _ in 0..asked {
-            let message = wire.receive().expect("the connection stays");
+            let message = wire.receive().expect("the connection stays open");
             let answer: Answer = decode(&message.body).expect("an answer decodes");
             if is_answer(&answer.reply) {
                 waiting.retain(|&id| id != answer.id);
@@ -219,7 +219,7 @@ fn await_all(wire: &mut Wire, count: u64, body: impl Fn(u64) -> RequestBody, is_
 }
 
 #[test]
-fn a_port_in_use_and_a_foreign_directory_are_told_before_the_start() {
+fn a_port_in_use_and_a_foreign_directory_are_reported_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (config, listener) = cluster(dir.path(), 1).remove(0);
     let taken = NodeConfig { listen: listener.local_addr().unwrap(), ..config.clone() };

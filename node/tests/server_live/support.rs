@@ -17,10 +17,10 @@ use ordeal_wal::SyncMode;
 
 pub const CLUSTER: ClusterId = ClusterId(0x00c0_ffee);
 
-/// How the clusters here are created.
+/// The layout of the test clusters.
 pub const LAYOUT: Layout = Layout { groups: 1, replicas: None, shards: 64, kept_changes: None };
 
-/// Nothing here takes longer than this, however busy the machine.
+/// The timeout for every wait, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A node in a thread.
@@ -65,14 +65,15 @@ pub fn cluster(dir: &Path, count: u32) -> Vec<(NodeConfig, TcpListener)> {
     let config = |id: u32| NodeConfig {
         sync: SyncMode::Never,
         snapshot_entries: 50,
-        // Who led first leads to the end, also where a thread stands still for a while. The first leader needs no timeout.
+        // A long timeout keeps the first leader in place even if a thread stalls. The first election needs no
+        // timeout.
         election_timeout: Duration::from_millis(if count == 1 { 250 } else { 2_000 }),
         ..NodeConfig::new(NodeId(id), CLUSTER, dir.join(id.to_string()), members.clone())
     };
     (1..=count).map(config).zip(listeners).collect()
 }
 
-/// A connection, spoken by hand.
+/// A raw protocol connection.
 pub struct Wire {
     pub stream: TcpStream,
     reader: FrameReader,
@@ -90,7 +91,7 @@ impl Wire {
         Wire { stream, reader: FrameReader::new(), inbox: Vec::new(), ids: 0 }
     }
 
-    /// A client that was welcomed.
+    /// Connects as a client and completes the handshake.
     pub fn client(address: SocketAddr) -> Wire {
         let mut wire = Wire::dial(address);
         wire.hello(&Hello::new(None, Role::Client));
@@ -114,7 +115,7 @@ impl Wire {
                 Ok(0) => return None,
                 Ok(count) => self.reader.feed(&bytes[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,
-                Err(error) => panic!("nothing came in {PATIENCE:?}: {error}"),
+                Err(error) => panic!("nothing arrived in {PATIENCE:?}: {error}"),
             }
             while let Some(messages) = self.reader.next_frame().expect("the node sends frames") {
                 self.inbox.extend(messages);
@@ -148,7 +149,7 @@ impl Wire {
     }
 }
 
-/// Asks all in turn until one opens a session in the shard of `key`: that one leads.
+/// Finds the leader by asking each node in turn to open a session in the shard of `key`.
 pub fn leader_for(addresses: &[SocketAddr], key: &str) -> (Wire, SessionId) {
     let shard = shard_of(key.as_bytes(), 64);
     let started = Instant::now();

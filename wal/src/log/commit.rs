@@ -138,7 +138,7 @@ impl Wal {
 
     /// Commits a frame, even an empty one.
     pub(super) fn put(&mut self, batch: &mut Batch) -> Result<(), WalError> {
-        assert_eq!(self.under_way, 0, "this commit goes alone");
+        assert_eq!(self.under_way, 0, "this commit must not overlap another");
         let bytes = self.frame_of(batch)?;
         let begun = self.store(batch, bytes)?;
         self.end(begun.sync())

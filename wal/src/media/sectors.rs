@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_sectors_is_as_one_of_bytes() {
+    fn a_sector_file_behaves_like_a_byte_vector() {
         let mut plain = vec![0_u8; 3 * SECTOR + 100];
         let mut sectors = Sectors::zeros(plain.len());
         let mut number = 1_usize;
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_go_their_own_ways() {
+    fn copies_are_independent() {
         let mut one = Sectors::of(&[7; 2 * SECTOR]);
         let mut other = one.clone();
         other.flip(8 * SECTOR);
@@ -163,7 +163,7 @@ mod tests {
         assert!(one.same(&other, 1));
         assert_eq!((one.bytes()[SECTOR], one.bytes()[0]), (6, 7));
         one.write(0, &[0; SECTOR]);
-        assert!(one.same(&Sectors::zeros(2 * SECTOR), 0), "zeros are zeros, however they came");
+        assert!(one.same(&Sectors::zeros(2 * SECTOR), 0), "written and implicit zeros are equal");
         one.flip(8 * 2 * SECTOR);
         assert_eq!(one.bytes().len(), 2 * SECTOR);
     }

@@ -93,7 +93,7 @@ mod tests {
     const BYTES: u64 = 3 * STEP_BYTES + 5;
 
     #[test]
-    fn the_name_goes_at_once_and_the_space_soon_after() {
+    fn the_name_is_removed_immediately_and_the_space_soon_after() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("long");
         File::create(&path).unwrap().set_len(BYTES).unwrap();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_left_to_others_unless_too_much_waits() {
+    fn freeing_is_throttled_unless_the_backlog_is_large() {
         let step = Duration::from_millis(1);
         assert_eq!(rest(step, WAITING_MAX), step * REST_SHARE);
         assert_eq!(rest(step * 10, 1), REST_MAX);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_whole_under_another_name_and_for_who_reads_it() {
+    fn a_file_stays_intact_for_other_links_and_open_readers() {
         let dir = tempfile::tempdir().unwrap();
         let [path, other] = ["long", "other"].map(|name| dir.path().join(name));
         File::create(&path).unwrap().set_len(BYTES).unwrap();

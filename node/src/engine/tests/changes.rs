@@ -20,7 +20,7 @@ fn watch(key: &str, behind: Option<Mark>) -> RequestBody {
 /// A change, as its version and value.
 type Made = (Mark, Option<Vec<u8>>);
 
-/// The versions and values that were told, and the mark to go on from.
+/// Returns the reported changes and the mark to resume from.
 fn told(replies: &[Reply]) -> (Vec<Made>, Mark) {
     let [Reply::Changes { changes, upto }] = replies else { panic!("no changes: {replies:?}") };
     let told = |change: &Change| (change.mark, change.value.clone());
@@ -29,7 +29,7 @@ fn told(replies: &[Reply]) -> (Vec<Made>, Mark) {
 
 fn now(rig: &mut Rig, at: NodeId, key: &str) -> Mark {
     let (changes, upto) = told(&rig.call(at, watch(key, None)));
-    assert!(changes.is_empty(), "nothing before now is told");
+    assert!(changes.is_empty(), "no earlier change is reported");
     upto
 }
 
@@ -39,7 +39,7 @@ fn made(reply: &Reply) -> Mark {
 }
 
 #[test]
-fn who_watches_is_told_as_soon_as_a_change_is_committed_and_not_before() {
+fn a_watcher_sees_a_change_once_it_commits_and_not_before() {
     let mut rig = Rig::single(1);
     let session = rig.session(N1, "a");
     let behind = now(&mut rig, N1, "a");
@@ -58,22 +58,22 @@ fn who_watches_is_told_as_soon_as_a_change_is_committed_and_not_before() {
 }
 
 #[test]
-fn when_nothing_happens_who_watches_is_told_so_after_a_second() {
+fn an_idle_watch_gets_a_progress_reply_after_a_second() {
     let mut rig = Rig::single(1);
     let (session, behind) = (rig.session(N1, "a"), now(&mut rig, N1, "a"));
     let watching = rig.ask(N1, CLIENT, watch("a", Some(behind)));
     let mut keys = (0..).map(|number| format!("other {number}"));
-    let other = keys.find(|key| shard(key) == shard("a")).expect("one hashes there");
+    let other = keys.find(|key| shard(key) == shard("a")).expect("some key hashes to the shard");
     let mark = made(&rig.call(N1, append(session, 1, &other, "x"))[0]);
     (0..98).for_each(|_| rig.tick());
-    assert!(rig.replies_to(watching).is_empty(), "nothing that concerns it happened");
+    assert!(rig.replies_to(watching).is_empty(), "no change matches the watch");
     (0..3).for_each(|_| rig.tick());
     let (changes, upto) = told(&rig.replies_to(watching));
-    assert!(changes.is_empty() && upto >= mark && mark > behind, "{upto} is behind {mark}");
+    assert!(changes.is_empty() && upto >= mark && mark > behind, "{upto} is after {mark}");
 }
 
 #[test]
-fn a_node_that_does_not_lead_tells_nothing_and_says_who_does() {
+fn a_follower_redirects_a_watcher_to_the_leader() {
     let mut rig = Rig::new(3, 1);
     let at = rig.elect();
     rig.tick();
@@ -86,9 +86,9 @@ fn a_node_that_does_not_lead_tells_nothing_and_says_who_does() {
     );
 }
 
-/// The old leader dies with writes that nobody was told of, and one that it could not commit.
+/// The old leader dies with writes that no watcher has seen, and with one uncommitted write.
 #[test]
-fn a_watcher_goes_on_at_the_next_leader() {
+fn a_watcher_resumes_at_the_next_leader() {
     let mut rig = Rig::new(3, 1);
     let at = rig.elect();
     let (session, start) = (rig.session(at, "a"), now(&mut rig, at, "a"));
@@ -110,7 +110,7 @@ fn a_watcher_goes_on_at_the_next_leader() {
 }
 
 #[test]
-fn a_restart_from_a_snapshot_and_a_log_forgets_no_change() {
+fn a_restart_from_a_snapshot_and_a_log_loses_no_change() {
     let mut settings = config(1, 1, 1);
     (settings.snapshot_entries, settings.trailing_entries) = (10, 2);
     let mut rig = Rig::new(1, 1);
@@ -129,14 +129,14 @@ fn a_restart_from_a_snapshot_and_a_log_forgets_no_change() {
 /// A key of the first group, with a session.
 fn of_first_group(rig: &mut Rig) -> (String, SessionId, NodeId) {
     let mut keys = (0..).map(|number| format!("key-{number}"));
-    let key = keys.find(|key| owner(rig, shard(key)).0 == G1).expect("one hashes there");
+    let key = keys.find(|key| owner(rig, shard(key)).0 == G1).expect("some key hashes to the group");
     let at = leader(rig, G1).expect("a leader");
     let session = rig.session(at, &key);
     (key, session, at)
 }
 
 #[test]
-fn a_watcher_is_told_where_its_shard_went_and_goes_on_there() {
+fn a_watcher_is_redirected_to_the_new_owner_and_resumes_there() {
     let mut rig = apart();
     let (key, session, at) = of_first_group(&mut rig);
     let start = now(&mut rig, at, &key);
@@ -152,7 +152,7 @@ fn a_watcher_is_told_where_its_shard_went_and_goes_on_there() {
     assert_eq!(rig.replies_to(waiting), [moved]);
     let last = made(&write(&mut rig, session, 4, &key));
     let to = leader(&rig, G2).expect("a leader");
-    // From the very beginning, and from within what was told by the one before.
+    // Resume from the start, and from positions that the previous owner reported.
     for (behind, skipped) in [(start, 0), (first[0], 1), (upto, 3), (last, 4)] {
         let expected: Vec<Mark> = first.iter().copied().chain([last]).skip(skipped).collect();
         let id = rig.ask(to, CLIENT, watch(&key, Some(behind)));
@@ -162,9 +162,9 @@ fn a_watcher_is_told_where_its_shard_went_and_goes_on_there() {
     }
 }
 
-/// What a frozen shard may hold that nobody was told, its next owner tells.
+/// The next owner reports any changes that the frozen shard has not reported.
 #[test]
-fn a_frozen_shard_tells_nothing_until_it_has_its_next_owner() {
+fn a_frozen_shard_reports_no_changes_until_it_has_a_new_owner() {
     let mut rig = apart();
     let (key, session, at) = of_first_group(&mut rig);
     let start = now(&mut rig, at, &key);
@@ -173,7 +173,7 @@ fn a_frozen_shard_tells_nothing_until_it_has_its_next_owner() {
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: shard(&key), to: G2 });
     until(&mut rig, |rig| {
-        let machine = rig.engines[&at].groups[G1].state.data().expect("of a data group");
+        let machine = rig.engines[&at].groups[G1].state.data().expect("the group is a data group");
         matches!(machine.stage(shard(&key)), Stage::Frozen { .. })
     });
     let asked = rig.ask(at, CLIENT, watch(&key, Some(start)));
@@ -191,7 +191,7 @@ fn a_frozen_shard_tells_nothing_until_it_has_its_next_owner() {
 }
 
 #[test]
-fn who_comes_too_late_is_told_from_where_on_changes_are_kept() {
+fn a_late_watcher_learns_the_oldest_retained_position() {
     let mut rig = Rig::single(1);
     let (session, start) = (rig.session(N1, "a"), now(&mut rig, N1, "a"));
     let long = "x".repeat(200_000);
@@ -204,7 +204,7 @@ fn who_comes_too_late_is_told_from_where_on_changes_are_kept() {
     let [Reply::Refused(RefusalReason::Compacted { oldest, .. })] = replies[..] else {
         panic!("{replies:?}")
     };
-    // An answer holds about 256 KiB: the rest comes with the next one.
+    // A reply holds about 256 KiB. The rest follows in the next one.
     let (mut behind, mut count) = (oldest, 0);
     loop {
         let id = rig.ask(N1, CLIENT, watch("a", Some(behind)));
@@ -220,7 +220,7 @@ fn who_comes_too_late_is_told_from_where_on_changes_are_kept() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_watches_are_rejected() {
     let mut rig = Rig::single(1);
     let other = ShardId(1 - shard("a").0.min(1));
     let foreign = RequestBody::Changes { shard: other, of: Interest::Key(b"a".to_vec()), behind: None };
@@ -235,7 +235,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn so_many_may_watch_and_who_goes_away_makes_room() {
+fn watchers_are_limited_and_a_disconnect_frees_a_slot() {
     let mut rig = Rig::single(1);
     let behind = Some(now(&mut rig, N1, "b"));
     let clients = || (2..).map(ClientKey);
@@ -252,13 +252,13 @@ fn so_many_may_watch_and_who_goes_away_makes_room() {
     rig.tick();
     let waiting = rig.ask(N1, CLIENT, watch("b", behind));
     rig.settle();
-    assert!(rig.replies_to(waiting).is_empty(), "there is room");
+    assert!(rig.replies_to(waiting).is_empty(), "a slot is free");
 }
 
 #[test]
-fn who_waits_keeps_up_with_a_turn_that_makes_more_changes_than_are_kept() {
+fn a_waiting_watcher_keeps_up_when_one_turn_exceeds_the_retention() {
     let (mut rig, mut settings) = (Rig::new(1, 1), config(1, 1, 1));
-    // Two portions a turn, of some ten entries each.
+    // Each turn applies two batches of about ten entries.
     (settings.apply_bytes_max, settings.kept_changes) = (1_000, Some(15));
     rig.engines.insert(N1, started(settings, BTreeMap::new()));
     rig.elect();

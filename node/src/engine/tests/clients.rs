@@ -18,7 +18,7 @@ fn value(text: &str, index: u64) -> Reply {
 }
 
 #[test]
-fn a_write_is_answered_with_its_effect_and_a_retry_with_the_same() {
+fn a_write_and_its_retry_get_the_same_reply() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
@@ -32,7 +32,7 @@ fn a_write_is_answered_with_its_effect_and_a_retry_with_the_same() {
 /// A retry arrives while the first copy is in the log but unapplied. Deduplicating only on arrival would
 /// apply both.
 #[test]
-fn copies_that_are_in_the_log_together_happen_once() {
+fn duplicates_in_the_log_apply_once() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
@@ -51,7 +51,7 @@ fn copies_that_are_in_the_log_together_happen_once() {
 }
 
 #[test]
-fn whoever_does_not_lead_says_who_does_and_where() {
+fn a_follower_replies_with_the_leader_and_its_address() {
     let mut rig = Rig::new(3, 1);
     let nobody = Reply::Refused(RefusalReason::NotLeader { group: GroupId(1), leader: None });
     assert_eq!(
@@ -69,7 +69,7 @@ fn whoever_does_not_lead_says_who_does_and_where() {
 }
 
 #[test]
-fn a_leader_that_was_not_heard_for_two_beats_is_named_no_more() {
+fn a_leader_silent_for_two_heartbeats_is_no_longer_hinted() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     rig.tick();
@@ -79,14 +79,14 @@ fn a_leader_that_was_not_heard_for_two_beats_is_named_no_more() {
         [Reply::Refused(RefusalReason::NotLeader { leader, .. })] => leader.is_some(),
         replies => panic!("{replies:?}"),
     };
-    assert!(named(&mut rig), "it was heard just now");
-    // Two beats and a tick, far from an election.
+    assert!(named(&mut rig), "the leader was heard from recently");
+    // Two heartbeats and a tick, well below the election timeout.
     (0..11).for_each(|_| rig.tick());
-    assert!(!named(&mut rig), "a client would be sent to where nobody answers");
+    assert!(!named(&mut rig), "the hint would point to an unreachable node");
 }
 
 #[test]
-fn a_stale_read_is_answered_by_anybody_from_what_it_has() {
+fn any_replica_serves_a_stale_read_from_its_own_state() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
@@ -97,9 +97,9 @@ fn a_stale_read_is_answered_by_anybody_from_what_it_has() {
     assert_eq!(rig.call(behind, read("a", ReadLevel::Stale)), [Reply::Value(None)]);
 }
 
-/// A follower asks the leader how far it must have come, and answers from its own state.
+/// A follower gets the read index from the leader and answers from its own state.
 #[test]
-fn a_follower_read_is_answered_by_whoever_is_asked_and_sees_every_write() {
+fn any_replica_serves_a_follower_read_that_sees_every_write() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     rig.tick();
@@ -114,7 +114,7 @@ fn a_follower_read_is_answered_by_whoever_is_asked_and_sees_every_write() {
 }
 
 #[test]
-fn a_follower_without_a_leader_refuses_and_tells_those_who_wait() {
+fn a_follower_without_a_leader_rejects_new_and_pending_reads() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     rig.tick();
@@ -130,10 +130,10 @@ fn a_follower_without_a_leader_refuses_and_tells_those_who_wait() {
     assert_eq!(rig.call(other, read("a", ReadLevel::Follower)), [refused]);
 }
 
-/// Found by the simulator (seed 60): a heartbeat between the read and the end of its turn began the read's round, and
-/// with nobody to answer it, neither this read nor any later one was ever confirmed.
+/// Regression test: a heartbeat between a read and the end of its turn started the read's confirmation round.
+/// With no peer to reply, neither that read nor any later one was ever confirmed.
 #[test]
-fn a_read_is_answered_when_a_heartbeat_comes_between() {
+fn a_read_is_answered_when_a_heartbeat_intervenes() {
     let mut rig = Rig::single(1);
     for ticks in 0..10 {
         let id = rig.ask(NodeId(1), CLIENT, read("a", ReadLevel::Linearizable));
@@ -145,7 +145,7 @@ fn a_read_is_answered_when_a_heartbeat_comes_between() {
 
 /// An isolated leader answers its waiting clients without waiting for the partition to heal.
 #[test]
-fn a_leader_cut_off_tells_its_clients_that_it_cannot_know() {
+fn an_isolated_leader_replies_with_an_unknown_outcome() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
@@ -159,14 +159,14 @@ fn a_leader_cut_off_tells_its_clients_that_it_cannot_know() {
         rig.settle();
     }
     assert_eq!(rig.replies_to(write), [Reply::Unknown]);
-    // A read has no effect, so that nothing came of it is certain.
+    // A read has no effect, so it fails definitely.
     let refused = rig.replies_to(read);
     assert!(matches!(refused[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{refused:?}");
 }
 
 /// Another entry commits at the index of an isolated leader's proposal.
 #[test]
-fn the_result_of_another_entry_is_nobodys_answer() {
+fn a_client_never_gets_the_result_of_another_entry() {
     let mut rig = Rig::new(3, 1);
     let old = rig.elect();
     let session = rig.session(old, "a");
@@ -182,14 +182,18 @@ fn the_result_of_another_entry_is_nobodys_answer() {
     for _ in 0..100 {
         rig.tick();
     }
-    assert_eq!(rig.replies_to(lost), [Reply::Unknown], "once, and not the result of what stands there now");
+    assert_eq!(
+        rig.replies_to(lost),
+        [Reply::Unknown],
+        "one reply, and not the result of the replacing entry"
+    );
     let stale = rig.call(old, read("a", ReadLevel::Stale));
     assert!(matches!(&stale[..], [Reply::Value(Some((value, _)))] if value == b"kept"), "{stale:?}");
 }
 
 /// An entry is identified by index and term, even if the same node leads again.
 #[test]
-fn waiters_are_told_apart_by_index_and_term() {
+fn waiters_are_keyed_by_index_and_term() {
     let (g1, g2) = (GroupId(1), GroupId(2));
     let entry = |group, index, term| Awaited::Entry { group, id: LogId::new(index, term) };
     let all = [entry(g1, 5, 3), entry(g1, 5, 4), entry(g1, 6, 4), entry(g2, 5, 3)];
@@ -214,7 +218,7 @@ fn waiters_are_told_apart_by_index_and_term() {
     assert_eq!(
         requests(filled().take_outdated(g1, 3, false)),
         [0],
-        "an older event says nothing of later entries"
+        "an older event does not affect later entries"
     );
     let mut waiters = filled();
     waiters.client_gone(CLIENT);
@@ -222,7 +226,7 @@ fn waiters_are_told_apart_by_index_and_term() {
 }
 
 #[test]
-fn waiting_requests_are_bounded_by_client_and_in_all() {
+fn waiting_requests_are_bounded_per_client_and_in_total() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     rig.isolated.insert(leader);
@@ -242,11 +246,11 @@ fn waiting_requests_are_bounded_by_client_and_in_all() {
     let taken = rig.ask(leader, stranger, open());
     rig.settle();
     assert_eq!(rig.replies_to(refused), [BUSY]);
-    assert_eq!(rig.replies_to(taken), [], "who is gone waits no more, so there is room");
+    assert_eq!(rig.replies_to(taken), [], "a disconnect frees the client's slots");
 }
 
 #[test]
-fn nobody_answers_a_client_that_is_gone() {
+fn a_disconnected_client_gets_no_reply() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
@@ -255,11 +259,11 @@ fn nobody_answers_a_client_that_is_gone() {
     rig.engines.get_mut(&leader).expect("a node").handle(Input::ClientGone(CLIENT));
     rig.settle();
     assert_eq!((rig.replies_to(write), rig.replies_to(read)), (vec![], vec![]));
-    assert_eq!(rig.engines[&leader].status(0, 0).groups[1].keys, 1, "its write happened all the same");
+    assert_eq!(rig.engines[&leader].status(0, 0).groups[1].keys, 1, "its write is still applied");
 }
 
 #[test]
-fn what_is_too_long_or_nowhere_is_refused_at_the_edge() {
+fn oversized_or_misrouted_requests_are_rejected_before_the_log() {
     let mut rig = Rig::single(1);
     let node = NodeId(1);
     let last = rig.engines[&node].status(0, 0).groups[1].last;
@@ -303,8 +307,8 @@ fn what_is_too_long_or_nowhere_is_refused_at_the_edge() {
         let [Reply::Refused(RefusalReason::Unfit(why))] = &reply[..] else { panic!("{reply:?}") };
         assert!(why.contains(words), "{why}");
     }
-    assert_eq!(rig.engines[&node].status(0, 0).groups[1].last, last, "nothing of it reached the log");
-    // The longest that is allowed passes.
+    assert_eq!(rig.engines[&node].status(0, 0).groups[1].last, last, "no rejected request reached the log");
+    // The maximum size is accepted.
     let session = rig.session(node, "k");
     let longest = RequestBody::Write {
         session,
@@ -319,11 +323,11 @@ fn what_is_too_long_or_nowhere_is_refused_at_the_edge() {
 /// A transaction that writes these keys.
 fn in_shards_of(keys: &[&str]) -> Vec<u8> {
     let put = |key: &&str| TxnOp::Put { key: key.as_bytes().to_vec(), value: Vec::new() };
-    Txn { then: keys.iter().map(put).collect(), ..Txn::default() }.to_bytes().expect("a good one")
+    Txn { then: keys.iter().map(put).collect(), ..Txn::default() }.to_bytes().expect("a valid transaction")
 }
 
 #[test]
-fn a_transaction_is_answered_and_done_once() {
+fn a_transaction_is_answered_and_applied_once() {
     let mut rig = Rig::single(1);
     let node = NodeId(1);
     let session = rig.session(node, "a");
@@ -347,9 +351,9 @@ fn the_welcome_names_members_and_owners() {
     assert_eq!(welcome.groups, [0, 1, 2].map(|group| (GroupId(group), all.clone())));
 }
 
-/// The answers of a turn wait in memory until it is over, each with a copy of the value.
+/// Replies stay in memory until the turn ends, each with its own copy of the value.
 #[test]
-fn values_that_are_read_in_one_turn_are_bounded() {
+fn bytes_read_in_one_turn_are_bounded() {
     for level in [ReadLevel::Stale, ReadLevel::Linearizable] {
         let mut rig = Rig::single(1);
         let session = rig.session(NodeId(1), "a");

@@ -14,7 +14,7 @@ use crate::raft::{Entry, LogId, Message, Payload};
 const G1: GroupId = GroupId(1);
 const G3: GroupId = GroupId(3);
 const N4: NodeId = NodeId(4);
-/// Learns in the controller, and never leads it.
+/// A learner in the controller group, so it never leads that group.
 const N6: NodeId = NodeId(6);
 
 /// Settings of a node among six, with one group on the first three.
@@ -53,7 +53,7 @@ fn is_served(rig: &Rig) -> bool {
     leader(rig, G3).is_some() && newest(rig).moves.is_empty()
 }
 
-/// The entries with which a node ever began the group.
+/// Returns every entry with which the node has bootstrapped the group.
 fn beginnings(rig: &Rig, node: NodeId) -> Vec<Entry> {
     let of_node = rig.batches.iter().filter(|(id, _)| *id == node).flat_map(|(_, batch)| &batch.groups);
     let entries = of_node.filter(|(group, _)| *group == G3).flat_map(|(_, persist)| &persist.entries);
@@ -63,7 +63,7 @@ fn beginnings(rig: &Rig, node: NodeId) -> Vec<Entry> {
 #[test]
 fn heartbeats_of_all_groups_go_out_in_the_same_tick() {
     let mut rig = cluster();
-    rig.tick(); // g3 begins between two beats
+    rig.tick(); // g3 starts between two heartbeats
     create(&mut rig);
     until(&mut rig, is_served);
     let beats = |(_, output): &(NodeId, Output)| {
@@ -83,7 +83,7 @@ fn every_node_knows_a_configuration_as_soon_as_it_is_committed() {
 }
 
 #[test]
-fn a_group_is_made_on_its_nodes_and_gets_its_share() {
+fn a_group_is_created_on_its_nodes_and_receives_shards() {
     let mut rig = cluster();
     let at = leader(&rig, G1).expect("a leader");
     let session = rig.session(at, "a");
@@ -91,7 +91,7 @@ fn a_group_is_made_on_its_nodes_and_gets_its_share() {
     create(&mut rig);
     until(&mut rig, is_served);
     for (&id, engine) in &rig.engines {
-        let membership = engine.membership(G3).expect("every node has a member of it");
+        let membership = engine.membership(G3).expect("every node has a controller replica");
         assert_eq!(
             membership.voters().iter().copied().collect::<Vec<_>>(),
             [4, 5, 6].map(NodeId)[..if id.0 > 3 { 3 } else { 0 }]
@@ -101,10 +101,10 @@ fn a_group_is_made_on_its_nodes_and_gets_its_share() {
     }
     let share = newest(&rig).owners.iter().filter(|owner| owner.group == G3).count();
     assert_eq!(share, 2, "of four");
-    // Wherever the key is by now, what was done is done, and once.
+    // The write was applied exactly once, whichever group now owns the key.
     let moved = owner(&rig, shard("a")).0;
     assert_eq!(write(&mut rig, session, 5, "a"), before[4], "in {moved}");
-    // It leaves, and comes back as it was.
+    // The group leaves and rejoins unchanged.
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Leave(BTreeSet::from([G3])));
     until(&mut rig, |rig| !newest(rig).groups.contains_key(&G3));
@@ -117,13 +117,13 @@ fn a_group_is_made_on_its_nodes_and_gets_its_share() {
     admin(&mut rig, 3, base, AdminChange::Join([(G3, members)].into()));
     until(&mut rig, |rig| newest(rig).owners.iter().filter(|owner| owner.group == G3).count() == 2);
     for node in [4, 5, 6] {
-        assert_eq!(beginnings(&rig, NodeId(node)).len(), 1, "n{node} begins once");
+        assert_eq!(beginnings(&rig, NodeId(node)).len(), 1, "n{node} bootstraps once");
     }
 }
 
-/// All with the same entry, whatever else they know: two majorities could come of anything else.
+/// Different bootstrap entries could produce two disjoint majorities.
 #[test]
-fn all_begin_with_the_same_entry() {
+fn all_members_bootstrap_with_the_same_entry() {
     let mut rig = cluster();
     create(&mut rig);
     until(&mut rig, is_served);
@@ -133,11 +133,14 @@ fn all_begin_with_the_same_entry() {
         [Entry { id: LogId { index: 1, term: 1 }, payload: Payload::Membership(_) }]
     ));
     assert!(first.iter().all(|entries| *entries == first[0]), "{first:?}");
-    assert!((1..=3).all(|node| beginnings(&rig, NodeId(node)).is_empty()), "who is no member begins nothing");
+    assert!(
+        (1..=3).all(|node| beginnings(&rig, NodeId(node)).is_empty()),
+        "a non-member does not bootstrap the group"
+    );
 }
 
 #[test]
-fn who_was_away_makes_the_group_from_a_snapshot() {
+fn a_lagging_node_creates_the_group_from_a_controller_snapshot() {
     let mut rig = cluster();
     for node in 1..=6 {
         let mut small = settings(node);
@@ -151,16 +154,17 @@ fn who_was_away_makes_the_group_from_a_snapshot() {
     create(&mut rig);
     until(&mut rig, |rig| is_served(rig) && leader(rig, G3).is_some_and(|id| id != N6));
     assert!(rig.engines[&N6].membership(G3).is_none());
-    // So much happens that the log no longer tells.
+    // Write enough to compact the creation out of the log.
     for id in 0..4 {
         let base = newest(&rig).number;
         let to = if id % 2 == 0 { G1 } else { G3 };
         admin(&mut rig, 100 + id, base, AdminChange::Move { shard: ordeal_client::wire::ShardId(0), to });
         until(&mut rig, |rig| newest(rig).moves.is_empty());
     }
-    let of_controller = |id| rig.engines[&id].member(CONTROLLER).expect("every node has one");
+    let of_controller =
+        |id| rig.engines[&id].member(CONTROLLER).expect("every node has a controller replica");
     let first = of_controller(leader(&rig, CONTROLLER).expect("a leader")).first;
-    assert!(first > of_controller(N6).last.index + 1, "it can only be told by a snapshot");
+    assert!(first > of_controller(N6).last.index + 1, "the node can only catch up from a snapshot");
     rig.isolated.clear();
     until(&mut rig, |rig| {
         let applied = |node| rig.engines[&NodeId(node)].member(G3).map(|member| member.applied);
@@ -169,9 +173,9 @@ fn who_was_away_makes_the_group_from_a_snapshot() {
     assert_eq!(beginnings(&rig, N6).len(), 1);
 }
 
-/// "Owned shards are served without the controller": its log alone says who belongs to it.
+/// Owned shards are served without the controller, because a group's own log defines its membership.
 #[test]
-fn a_restart_needs_nobody_to_tell_it_of_the_group() {
+fn a_restart_recovers_the_group_without_the_controller() {
     let mut rig = cluster();
     create(&mut rig);
     until(&mut rig, is_served);
@@ -183,27 +187,30 @@ fn a_restart_needs_nobody_to_tell_it_of_the_group() {
         assert_eq!(
             engine.membership(G3).map(|known| known.voters().len()),
             Some(3),
-            "before it is told anything"
+            "before any message arrives"
         );
         rig.engines.insert(NodeId(node), engine);
     }
     rig.batches.clear();
     until(&mut rig, |rig| leader(rig, G3).is_some());
-    assert!([4, 5, 6].iter().all(|&node| beginnings(&rig, NodeId(node)).is_empty()), "nothing is begun anew");
+    assert!(
+        [4, 5, 6].iter().all(|&node| beginnings(&rig, NodeId(node)).is_empty()),
+        "the group is not bootstrapped again"
+    );
 }
 
-/// What a member says in the group stands behind its beginning on the disk.
+/// A member sends no message in the group until its bootstrap entry is durable.
 #[test]
-fn nobody_votes_before_the_beginning_is_durable() {
+fn no_member_votes_before_its_bootstrap_is_durable() {
     let mut rig = cluster();
     let ask = || Message::RequestVote { term: 2, last: LogId::new(1, 1), pre: false, handed_over: false };
     let input = || Input::Peer { from: NodeId(5), group: G3, message: ask() };
     let engine = |rig: &mut Rig, input| rig.engines.get_mut(&N4).expect("a node").handle(input);
     engine(&mut rig, input());
-    assert_eq!(rig.turn(N4), [], "a group that is not there yet");
+    assert_eq!(rig.turn(N4), [], "the group does not exist yet");
     create(&mut rig);
     until(&mut rig, |rig| rig.engines[&N4].member(G3).is_some());
-    // As if it died before the disk had it: nothing of it is left, and it begins with the same.
+    // Simulate a crash before the write was durable. The node must bootstrap again with the same entry.
     let began = rig.batches.iter().position(|(id, batch)| {
         *id == N4 && batch.groups.iter().any(|(group, persist)| *group == G3 && !persist.entries.is_empty())
     });
@@ -217,9 +224,9 @@ fn nobody_votes_before_the_beginning_is_durable() {
     );
 }
 
-/// A directory that was lost may have held a vote. Another one under the same id begins nothing, and is silent in the group.
+/// The lost directory may have held a vote, so a new one under the same id must not take part in the group.
 #[test]
-fn a_directory_that_was_begun_anew_has_no_member_of_the_group() {
+fn a_recreated_directory_does_not_bootstrap_the_group() {
     let mut rig = cluster();
     create(&mut rig);
     until(&mut rig, is_served);
@@ -241,7 +248,7 @@ fn a_directory_that_was_begun_anew_has_no_member_of_the_group() {
 }
 
 #[test]
-fn what_makes_no_sense_makes_no_group() {
+fn an_invalid_request_creates_no_group() {
     let mut rig = cluster();
     let base = newest(&rig).number;
     let at = leader(&rig, CONTROLLER).expect("a leader");

@@ -29,7 +29,7 @@ fn batch_of(outputs: &[Output]) -> (BatchTicket, Vec<GroupId>) {
             | Output::Members(_) => None,
         })
         .collect();
-    let [batch] = batches[..] else { panic!("one batch a turn, not {}", batches.len()) };
+    let [batch] = batches[..] else { panic!("one batch per turn, not {}", batches.len()) };
     (batch.ticket, batch.groups.iter().map(|&(group, _)| group).collect())
 }
 
@@ -43,7 +43,7 @@ fn one_turn_is_one_batch_for_all_groups() {
     let outputs = rig.turn(N1);
     let (ticket, groups) = batch_of(&outputs);
     assert_eq!(groups, [GroupId(1), GroupId(2)]);
-    assert_eq!(outputs.len(), 1, "nobody is answered before the disk has it: {outputs:?}");
+    assert_eq!(outputs.len(), 1, "no reply is sent before the write is durable: {outputs:?}");
     rig.engines.get_mut(&N1).expect("a node").handle(Input::Persisted(ticket));
     rig.settle();
     for request in requests {
@@ -52,7 +52,7 @@ fn one_turn_is_one_batch_for_all_groups() {
 }
 
 #[test]
-fn several_batches_may_be_under_way_and_a_later_one_covers_the_earlier() {
+fn batches_are_pipelined_and_a_later_one_covers_the_earlier() {
     let mut rig = Rig::single(1);
     let session = rig.session(N1, "a");
     rig.slow_disks = true;
@@ -75,11 +75,11 @@ fn several_batches_may_be_under_way_and_a_later_one_covers_the_earlier() {
 
 #[test]
 #[should_panic(expected = "batch 99 was never given out")]
-fn only_what_was_given_out_becomes_durable() {
+fn only_an_issued_batch_can_become_durable() {
     Rig::single(1).engines.get_mut(&N1).expect("a node").handle(Input::Persisted(BatchTicket(99)));
 }
 
-/// "No message that promises something about this node's disk leaves before the disk has it."
+/// A message that depends on durable state is not sent until that state is durable.
 #[test]
 fn a_vote_waits_for_the_disk() {
     let mut rig = Rig::new(3, 1);
@@ -98,7 +98,7 @@ fn a_vote_waits_for_the_disk() {
 }
 
 #[test]
-fn echoes_and_unknown_groups_are_not_heard() {
+fn messages_from_self_and_for_unknown_groups_are_ignored() {
     let mut rig = Rig::new(3, 1);
     for (from, group) in [(1, 1), (2, 7), (2, 9)] {
         let message = Message::RequestVote { term: 1, last: LogId::ZERO, pre: false, handed_over: false };
@@ -109,7 +109,7 @@ fn echoes_and_unknown_groups_are_not_heard() {
 }
 
 #[test]
-fn a_node_starts_again_from_snapshot_and_log_with_all_that_was_remembered() {
+fn a_restart_recovers_data_and_sessions_from_snapshot_and_log() {
     let mut settings = config(1, 1, 1);
     (settings.snapshot_entries, settings.trailing_entries) = (10, 2);
     let mut rig = Rig::new(1, 1);
@@ -122,7 +122,7 @@ fn a_node_starts_again_from_snapshot_and_log_with_all_that_was_remembered() {
     }
     let before = rig.engines[&N1].status(0, 0).groups.remove(1);
     assert!(before.snapshot > 30, "three snapshots by now: {before:?}");
-    assert!(before.first > 20, "and the log behind them is gone: {before:?}");
+    assert!(before.first > 20, "the log before them is compacted: {before:?}");
 
     rig.engines.insert(N1, started(settings, rig.recovered(N1)));
     rig.elect();
@@ -131,14 +131,14 @@ fn a_node_starts_again_from_snapshot_and_log_with_all_that_was_remembered() {
     assert_eq!(
         rig.call(N1, append(session, 35, "a", "x")),
         last,
-        "a retry gets the answer of before the restart"
+        "a retry gets the reply from before the restart"
     );
     let value = rig.call(N1, read("a", ReadLevel::Linearizable));
     assert!(matches!(&value[..], [Reply::Value(Some((value, _)))] if value.len() == 35), "{value:?}");
 }
 
 #[test]
-fn bytes_count_too_when_a_snapshot_is_due() {
+fn log_bytes_also_trigger_a_snapshot() {
     let mut settings = config(1, 1, 1);
     settings.snapshot_bytes = 10_000;
     let mut rig = Rig::new(1, 1);
@@ -162,10 +162,10 @@ fn a_snapshot_of_another_build_is_an_error() {
 }
 
 fn started_error(recovered: BTreeMap<GroupId, Recovered>) -> EngineError {
-    crate::engine::Engine::new(config(1, 1, 1), recovered).expect_err("it does not fit")
+    crate::engine::Engine::new(config(1, 1, 1), recovered).expect_err("the snapshot is incompatible")
 }
 
-/// Of all groups at once: a member that is gone is gone in each.
+/// A peer that is down is down in every group.
 #[test]
 fn a_closed_connection_is_a_hint_to_every_group() {
     let mut rig = Rig::new(3, 4);
@@ -187,7 +187,7 @@ fn a_closed_connection_is_a_hint_to_every_group() {
     }
 }
 
-/// A new one, too: who knows no leader has somebody to elect one with.
+/// A group without a leader may now have a quorum to elect one.
 #[test]
 fn a_new_connection_is_a_hint_to_every_group() {
     let mut rig = Rig::new(3, 4);
@@ -201,7 +201,7 @@ fn a_new_connection_is_a_hint_to_every_group() {
 }
 
 #[test]
-fn a_group_goes_on_while_its_snapshot_is_taken_and_takes_one_at_a_time() {
+fn a_group_keeps_serving_during_a_snapshot_and_takes_one_at_a_time() {
     let mut settings = config(1, 1, 1);
     (settings.snapshot_entries, settings.trailing_entries) = (10, 2);
     let mut rig = Rig::single(1);
@@ -219,22 +219,22 @@ fn a_group_goes_on_while_its_snapshot_is_taken_and_takes_one_at_a_time() {
     assert_eq!(
         (status(&rig).snapshot, status(&rig).first),
         (0, 1),
-        "the log is cut behind a durable snapshot"
+        "the log is compacted only after the snapshot is durable"
     );
-    assert!(rig.engines[&N1].hurries_snapshots(), "four more are due: it takes too long");
+    assert!(rig.engines[&N1].hurries_snapshots(), "four more snapshots became due in the meantime");
     let taken = job.clone().run();
     rig.jobs.clear();
     rig.engines.get_mut(&N1).expect("a node").handle(Input::SnapshotTaken(taken));
     rig.settle();
     assert!(!rig.engines[&N1].hurries_snapshots());
     let after = status(&rig);
-    assert!((11..20).contains(&after.snapshot), "of the state as it was when it began: {after:?}");
+    assert!((11..20).contains(&after.snapshot), "the snapshot holds the state from when it began: {after:?}");
     assert!(after.first > 1, "{after:?}");
     write(&mut rig, 51);
     assert_eq!(rig.jobs.len(), 1, "the next is due at once");
 }
 
-/// Three nodes that take snapshots often, one of them cut off; gives the leader of g1 and the one that is cut off.
+/// Starts three nodes that snapshot often, and isolates one. Also returns g1's leader and the isolated node.
 fn one_is_late(groups: u32) -> (Rig, NodeId, NodeId) {
     let mut rig = Rig::new(3, groups);
     for node in 1..=3 {
@@ -251,16 +251,16 @@ fn one_is_late(groups: u32) -> (Rig, NodeId, NodeId) {
         .map(|group| group.leader.expect("somebody leads"))
         .collect();
     let follows = |node: &NodeId| !leaders.contains(node);
-    let late = (1..=3).map(NodeId).find(follows).expect("of three, two at most lead");
+    let late = (1..=3).map(NodeId).find(follows).expect("at most two of the three nodes lead");
     rig.isolated.insert(late);
-    // Longer than the log is kept for who was there just now.
+    // Exceed the time for which the log is retained for a recently active follower.
     (0..30).for_each(|_| rig.tick());
     (rig, leaders[0], late)
 }
 
-/// A file that takes long to write is waited for by who needs it, and by no other group.
+/// A slow snapshot write blocks only the group that needs it.
 #[test]
-fn other_groups_write_while_a_snapshot_of_a_leader_is_stored() {
+fn other_groups_write_while_a_received_snapshot_is_stored() {
     let (mut rig, leader, late) = one_is_late(2);
     let [key, other] = keys_of_two_groups();
     let session = rig.session(leader, &key);
@@ -279,9 +279,9 @@ fn other_groups_write_while_a_snapshot_of_a_leader_is_stored() {
     let session = rig.session(second, &other);
     rig.call(second, append(session, 1, &other, "y"));
     (0..10).for_each(|_| rig.tick());
-    assert_eq!(status(&rig, late, 2).applied, status(&rig, second, 2).last, "the other group goes on");
+    assert_eq!(status(&rig, late, 2).applied, status(&rig, second, 2).last, "the other group makes progress");
     let durable = rig.recovered(late);
-    assert!(durable[&GroupId(1)].snapshot.is_none(), "no batch names what is not stored");
+    assert!(durable[&GroupId(1)].snapshot.is_none(), "no batch refers to a snapshot that is not stored");
     assert!(status(&rig, late, 1).applied < job.snapshot.last.index);
 
     rig.slow_snapshots = false;
@@ -291,16 +291,19 @@ fn other_groups_write_while_a_snapshot_of_a_leader_is_stored() {
     assert_eq!(status(&rig, late, 1).applied, status(&rig, leader, 1).last);
 }
 
-/// Long snapshots are on the disk alone, and a follower that needs one gets it all the same.
+/// Large snapshots are kept only on disk, and a follower that needs one must still get it.
 #[test]
-fn who_lags_behind_gets_a_snapshot_that_nobody_kept() {
+fn a_lagging_follower_gets_a_snapshot_that_is_not_in_memory() {
     for held_bytes in [0, u64::MAX] {
         let (mut rig, leader, late) = one_is_late(1);
         rig.engines.get_mut(&leader).expect("a node").config.held_bytes = held_bytes;
         let session = rig.session(leader, "a");
         (1..=40).for_each(|sequence| drop(rig.call(leader, append(session, sequence, "a", "x"))));
         let status = |rig: &Rig, node| rig.engines[&node].status(0, 0).groups[1].clone();
-        assert!(status(&rig, leader).first > status(&rig, late).last + 1, "the log alone does not help it");
+        assert!(
+            status(&rig, leader).first > status(&rig, late).last + 1,
+            "the follower cannot catch up from the log"
+        );
         rig.isolated.clear();
         (0..100).for_each(|_| rig.tick());
         let (led, helped) = (status(&rig, leader), status(&rig, late));
@@ -308,9 +311,9 @@ fn who_lags_behind_gets_a_snapshot_that_nobody_kept() {
     }
 }
 
-/// For want of space it was tried again at once, and again, a core busy with it and the disk full each time.
+/// Regression test: immediate retries occupied a core and refilled the disk each time.
 #[test]
-fn a_snapshot_that_finds_no_space_waits_with_the_next_try() {
+fn a_snapshot_that_runs_out_of_space_is_retried_with_backoff() {
     let (mut rig, leader, late) = one_is_late(1);
     rig.engines.get_mut(&leader).expect("a node").config.held_bytes = 0;
     let session = rig.session(leader, "a");
@@ -318,7 +321,7 @@ fn a_snapshot_that_finds_no_space_waits_with_the_next_try() {
     rig.slow_snapshots = true;
     rig.isolated.clear();
     (0..100).for_each(|_| rig.tick());
-    assert_eq!(rig.jobs.len(), 1, "{late} needs one");
+    assert_eq!(rig.jobs.len(), 1, "{late} needs a snapshot");
     for (ticks, tried) in [(400, 0), (200, 1), (800, 0), (300, 1)] {
         if !rig.jobs.is_empty() {
             rig.jobs.clear();
@@ -329,9 +332,9 @@ fn a_snapshot_that_finds_no_space_waits_with_the_next_try() {
     }
 }
 
-/// A state that takes long to decode takes nobody's time but its reader's: the member goes on as a follower meanwhile.
+/// Decoding a large state blocks only the restore job. The member keeps working as a follower.
 #[test]
-fn a_group_goes_on_while_a_snapshot_of_its_leader_is_restored() {
+fn a_group_keeps_running_while_a_received_snapshot_is_restored() {
     let (mut rig, leader, late) = one_is_late(1);
     let status = |rig: &Rig, node| rig.engines[&node].status(0, 0).groups[1].clone();
     let session = rig.session(leader, "a");
@@ -363,20 +366,20 @@ fn a_group_goes_on_while_a_snapshot_of_its_leader_is_restored() {
         "its state is the old one"
     );
     let peer = led.peers.iter().find(|peer| peer.node == late).expect("a follower");
-    assert_eq!((peer.matched, restoring.last), (led.last, led.last), "its log goes on");
+    assert_eq!((peer.matched, restoring.last), (led.last, led.last), "its log keeps growing");
 
     let [job] = &rig.restores[..] else { panic!("one job at a time, not {}", rig.restores.len()) };
     let restored = job.clone().run();
     rig.engines.get_mut(&late).expect("a node").handle(Input::SnapshotRestored(restored));
-    (0..10).for_each(|_| rig.tick()); // a heartbeat says what is committed
+    (0..10).for_each(|_| rig.tick()); // a heartbeat carries the commit index
     let after = status(&rig, late);
-    assert_eq!((after.applied, after.digest), (led.last, led.digest), "and then it is level");
+    assert_eq!((after.applied, after.digest), (led.last, led.digest), "the follower has caught up");
 }
 
-/// Who has much to catch up with hears others meanwhile, and beats: a leader that applies all of it at once is mute for so long, and
-/// loses its office.
+/// A node with a large backlog must keep handling messages and sending heartbeats. A leader that applied the
+/// whole backlog at once would go silent and lose its leadership.
 #[test]
-fn a_turn_applies_a_portion_and_the_next_one_needs_no_input() {
+fn a_turn_applies_a_bounded_amount_and_continues_without_input() {
     let mut rig = Rig::single(1);
     let session = rig.session(N1, "a");
     for sequence in 1..=20 {
@@ -397,13 +400,16 @@ fn a_turn_applies_a_portion_and_the_next_one_needs_no_input() {
         }
         portions.extend(Some(applied(&rig) - before).filter(|&count| count > 0));
     }
-    assert!(applied(&rig) >= 22, "in the end all of it");
+    assert!(applied(&rig) >= 22, "everything is eventually applied");
     assert!(portions.len() > 5 && portions.iter().all(|&count| count <= 5), "{portions:?}");
-    assert!(portions.iter().any(|&count| count > 2), "the other group left its half: {portions:?}");
+    assert!(
+        portions.iter().any(|&count| count > 2),
+        "the other group's half of the budget is used too: {portions:?}"
+    );
 }
 
 #[test]
-fn the_disk_has_the_next_batch_before_the_last_one_is_applied() {
+fn the_next_batch_is_issued_before_the_previous_one_is_applied() {
     let mut rig = Rig::single(1);
     let session = rig.session(N1, "a");
     for sequence in 1..=20 {
@@ -433,6 +439,6 @@ fn after_a_start_the_log_is_applied_before_a_snapshot_is_taken() {
     rig.slow_snapshots = true;
     rig.engines.insert(N1, started(settings, recovered));
     (0..100).for_each(|_| rig.tick());
-    let job = rig.jobs.iter().find(|job| job.group == GroupId(1)).expect("one is due");
+    let job = rig.jobs.iter().find(|job| job.group == GroupId(1)).expect("a snapshot is due");
     assert!(job.last.index >= last.index, "{} is before {last}", job.last);
 }

@@ -23,13 +23,13 @@ fn with_a_newcomer(nodes: u32) -> Rig {
     rig
 }
 
-/// Who leads a group, if anybody.
+/// Returns the group's leader, if it has one.
 fn leader(rig: &Rig, group: GroupId) -> Option<NodeId> {
     let leads = |engine: &Engine| engine.member(group).is_some_and(|m| m.role == crate::raft::Role::Leader);
     rig.engines.iter().find(|(_, engine)| leads(engine)).map(|(&id, _)| id)
 }
 
-/// Asks whoever leads until it is done.
+/// Retries the change at the current leader until it succeeds.
 fn change(rig: &mut Rig, group: GroupId, change: &MemberChange) {
     for _ in 0..1_000 {
         rig.tick();
@@ -65,7 +65,7 @@ fn a_node_joins_and_another_leaves() {
 }
 
 #[test]
-fn a_node_that_stops_hands_over_what_it_leads() {
+fn a_stopping_node_transfers_its_leaderships() {
     let mut rig = Rig::new(3, 2);
     let group = GroupId(1);
     while leader(&rig, group).is_none() {
@@ -84,7 +84,7 @@ fn a_node_that_stops_hands_over_what_it_leads() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_a_reason() {
+fn invalid_membership_changes_are_rejected_with_a_reason() {
     let mut rig = Rig::single(2);
     let one = NodeId(1);
     let body = |group, change| RequestBody::ChangeMembers { group, change };
@@ -98,15 +98,19 @@ fn what_makes_no_sense_is_refused_with_a_reason() {
         reply,
         [Reply::Refused(RefusalReason::Unfit("no reachable voter to transfer leadership to".to_owned()))]
     );
-    assert_eq!(rig.call(one, body(GROUPS[0], add(1))), [Reply::Members { done: true }], "it is there");
+    assert_eq!(
+        rig.call(one, body(GROUPS[0], add(1))),
+        [Reply::Members { done: true }],
+        "the member already exists"
+    );
     let session = rig.session(one, "k");
     let id = rig.ask(one, CLIENT, append(session, 1, "k", "v"));
     rig.settle();
-    assert_eq!(rig.replies_to(id).len(), 1, "and it goes on");
+    assert_eq!(rig.replies_to(id).len(), 1, "the group keeps serving");
 }
 
 #[test]
-fn a_leader_that_is_cut_off_does_not_say_that_the_members_are_as_wished() {
+fn an_isolated_leader_does_not_confirm_the_membership() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let is_there = RequestBody::ChangeMembers { group: GroupId(1), change: add(2) };
@@ -114,15 +118,16 @@ fn a_leader_that_is_cut_off_does_not_say_that_the_members_are_as_wished() {
     rig.isolated.insert(leader);
     let asked = rig.ask(leader, CLIENT, is_there);
     rig.settle();
-    assert_eq!(rig.replies_to(asked), [], "the others may have changed them");
+    assert_eq!(rig.replies_to(asked), [], "the majority may have changed the membership");
     (0..60).for_each(|_| rig.tick());
     let replies = rig.replies_to(asked);
     assert!(matches!(replies[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{replies:?}");
 }
 
-/// The controller knew the old address for ever, and refused groups that were to be made where that node is now.
+/// Regression test: the controller kept the old address forever and rejected new groups that used the new
+/// one.
 #[test]
-fn a_node_that_was_started_elsewhere_is_known_to_be_there() {
+fn the_controller_learns_the_new_address_of_a_restarted_node() {
     let mut settings = config(1, 1, 1);
     let (old, new) = ("n1.test:4000".to_owned(), "n1.test:5000".to_owned());
     settings.moved = BTreeMap::from([(NodeId(1), (old, new.clone()))]);

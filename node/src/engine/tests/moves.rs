@@ -19,7 +19,7 @@ pub(super) fn leader(rig: &Rig, group: GroupId) -> Option<NodeId> {
     rig.engines.iter().find(|(_, engine)| leads(engine)).map(|(&id, _)| id)
 }
 
-/// Three nodes with two groups, which all have leaders that the controller knows of.
+/// Starts three nodes with two groups, and waits until the groups have leaders and the controller knows them.
 fn cluster() -> Rig {
     let mut rig = Rig::new(3, 2);
     until(&mut rig, |rig| {
@@ -29,7 +29,7 @@ fn cluster() -> Rig {
     rig
 }
 
-/// Six nodes with two groups that share none.
+/// Starts six nodes with two disjoint groups.
 pub(super) fn apart() -> Rig {
     let mut rig = Rig::new(6, 2);
     for node in 1..=6 {
@@ -51,7 +51,7 @@ pub(super) fn until(rig: &mut Rig, so: impl Fn(&Rig) -> bool) {
         }
         rig.tick();
     }
-    panic!("it never is so");
+    panic!("the condition never held");
 }
 
 pub(super) fn newest(rig: &Rig) -> Configuration {
@@ -59,7 +59,7 @@ pub(super) fn newest(rig: &Rig) -> Configuration {
     all.max_by_key(|configuration| configuration.number).expect("there are nodes")
 }
 
-/// An administrator's command, at the controller's leader.
+/// Sends an admin command to the controller's leader.
 pub(super) fn admin(rig: &mut Rig, id: u64, base: u64, change: AdminChange) -> Decision {
     let at = leader(rig, CONTROLLER).expect("somebody leads");
     match &rig.call(at, RequestBody::Admin { id: CommandId(id), base, change })[..] {
@@ -73,7 +73,7 @@ pub(super) fn owner(rig: &Rig, shard: ShardId) -> (GroupId, u64) {
     (owner.group, owner.epoch)
 }
 
-/// A write, at whoever serves its shard by now; what was refused is asked for again.
+/// Writes to the shard's current owner, retrying if rejected.
 pub(super) fn write(rig: &mut Rig, session: SessionId, sequence: u64, key: &str) -> Reply {
     for _ in 0..200 {
         let group = owner(rig, shard(key)).0;
@@ -81,7 +81,7 @@ pub(super) fn write(rig: &mut Rig, session: SessionId, sequence: u64, key: &str)
             rig.tick();
             continue;
         };
-        // All may be asked for again.
+        // Every rejection is retryable.
         let op = WriteOp::Append("x".into());
         let body = RequestBody::Write { session, sequence, settled: 0, key: key.into(), op };
         match &rig.call(at, body)[..] {
@@ -94,14 +94,14 @@ pub(super) fn write(rig: &mut Rig, session: SessionId, sequence: u64, key: &str)
             ]
             | [] => rig.tick(),
             [reply] => return reply.clone(),
-            other => panic!("one answer: {other:?}"),
+            other => panic!("expected one reply: {other:?}"),
         }
     }
     panic!("never served");
 }
 
 #[test]
-fn every_node_learns_who_the_members_of_all_groups_are() {
+fn every_node_learns_the_members_of_all_groups() {
     let rig = cluster();
     for engine in rig.engines.values() {
         for (group, info) in &engine.configuration().groups {
@@ -113,7 +113,7 @@ fn every_node_learns_who_the_members_of_all_groups_are() {
 }
 
 #[test]
-fn a_shard_moves_with_its_sessions_while_it_is_written_to() {
+fn a_shard_moves_with_its_sessions_under_writes() {
     let mut rig = cluster();
     let key = "a";
     let moved = shard(key);
@@ -131,18 +131,18 @@ fn a_shard_moves_with_its_sessions_while_it_is_written_to() {
     }
     until(&mut rig, |rig| owner(rig, moved) == (to, epoch + 1));
     assert!(newest(&rig).moves.is_empty());
-    // A retry of long ago, at the new owner.
+    // Retry an old write at the new owner.
     assert_eq!(write(&mut rig, session, 5, key), before[4]);
     let at = leader(&rig, to).expect("a leader");
     let value = rig.call(at, read(key, ReadLevel::Linearizable));
     assert!(matches!(&value[..], [Reply::Value(Some((value, _)))] if value.len() == 20), "{value:?}");
-    // Asked for again, the command is told what it was told.
+    // A retried command gets its original result.
     assert_eq!(admin(&mut rig, 7, base, AdminChange::Move { shard: moved, to }), decided);
 }
 
-/// Made at once it would hold up whoever waits for the shard to be handed over.
+/// An immediate snapshot would delay the requests that are waiting for the handover.
 #[test]
-fn who_is_given_a_shard_makes_a_snapshot_of_it_when_that_has_settled() {
+fn the_recipient_snapshots_a_new_shard_after_a_delay() {
     let mut rig = Rig::new(1, 2);
     let mut settings = config(1, 1, 2);
     settings.snapshot_bytes = 500_000;
@@ -161,7 +161,7 @@ fn who_is_given_a_shard_makes_a_snapshot_of_it_when_that_has_settled() {
     admin(&mut rig, 1, base, AdminChange::Move { shard: shard(key), to });
     until(&mut rig, |rig| owner(rig, shard(key)) == (to, epoch + 1));
     for _ in 0..290 {
-        assert_eq!(snapshot(&rig), 0, "the shard has just come");
+        assert_eq!(snapshot(&rig), 0, "the shard has just arrived");
         rig.tick();
     }
     (0..20).for_each(|_| rig.tick());
@@ -169,7 +169,7 @@ fn who_is_given_a_shard_makes_a_snapshot_of_it_when_that_has_settled() {
 }
 
 #[test]
-fn who_asks_the_old_owner_is_told_the_new_one() {
+fn the_old_owner_redirects_to_the_new_one() {
     let mut rig = cluster();
     let moved = shard("a");
     let (from, _) = owner(&rig, moved);
@@ -177,7 +177,7 @@ fn who_asks_the_old_owner_is_told_the_new_one() {
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: moved, to });
     until(&mut rig, |rig| owner(rig, moved).0 == to);
-    // On every node the group of the latest epoch is asked, whichever replicas are there.
+    // Every node routes to the group with the latest epoch, whichever replicas it hosts.
     for id in (1..=3).map(NodeId) {
         let reply = rig.call(id, RequestBody::OpenSession { shard: moved });
         let told = match &reply[..] {
@@ -190,7 +190,7 @@ fn who_asks_the_old_owner_is_told_the_new_one() {
 }
 
 #[test]
-fn who_knows_an_older_owner_only_is_told_which_one_is_newer() {
+fn a_node_that_knows_only_an_older_owner_reports_the_epoch() {
     let mut rig = cluster();
     let moved = shard("a");
     let (from, epoch) = owner(&rig, moved);
@@ -212,7 +212,7 @@ fn who_knows_an_older_owner_only_is_told_which_one_is_newer() {
         };
         assert_eq!((*group, *hint), (to, leads), "{id}");
     }
-    // Whoever leads answers, whatever it is that the client knew.
+    // The leader answers regardless of the client's epoch.
     rig.epoch = epoch;
     let opened = rig.call(leads, RequestBody::OpenSession { shard: moved });
     assert!(matches!(opened[..], [Reply::SessionOpened(_)]), "{opened:?}");
@@ -226,7 +226,7 @@ fn a_group_that_leaves_owns_nothing_and_joins_again() {
     assert!(matches!(admin(&mut rig, 1, base, leaves), Decision::Done { .. }));
     until(&mut rig, |rig| newest(rig).owners.iter().all(|owner| owner.group == G2));
     assert!(!newest(&rig).groups.contains_key(&G1));
-    // Nothing is changed by what makes no sense.
+    // Invalid changes have no effect.
     let base = newest(&rig).number;
     let last = AdminChange::Leave(BTreeSet::from([G2]));
     assert_eq!(admin(&mut rig, 2, base, last), Decision::Refused(RejectReason::LastGroup));
@@ -247,16 +247,16 @@ fn a_group_that_leaves_owns_nothing_and_joins_again() {
     until(&mut rig, |rig| share(rig) == SHARDS as usize / 2);
 }
 
-/// Found by the scenario `no-lease`: the donor went on writing to who had led the recipient's group last.
+/// Regression test: the donor kept sending to the last known leader of the recipient group.
 #[test]
-fn a_move_ends_although_who_led_the_other_group_is_gone() {
+fn a_move_ends_although_the_other_groups_leader_is_down() {
     let mut rig = apart();
     let of_g1: Vec<ShardId> =
         (0..SHARDS).map(ShardId).filter(|&shard| owner(&rig, shard).0 == G1).take(2).collect();
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: of_g1[0], to: G2 });
     until(&mut rig, |rig| owner(rig, of_g1[0]) == (G2, 2) && newest(rig).moves.is_empty());
-    // G1 has heard who leads G2. That node is gone, and another one leads.
+    // G1 knows G2's leader. That node goes down and another one takes over.
     let gone = leader(&rig, G2).expect("it has adopted a shard");
     rig.isolated.insert(gone);
     until(&mut rig, |rig| {
@@ -268,7 +268,7 @@ fn a_move_ends_although_who_led_the_other_group_is_gone() {
 }
 
 #[test]
-fn configurations_are_asked_for_by_number_and_watched() {
+fn configurations_are_queried_by_number_and_watched() {
     let mut rig = cluster();
     let at = NodeId(2);
     let base = newest(&rig).number;
@@ -300,7 +300,7 @@ fn configurations_are_asked_for_by_number_and_watched() {
 }
 
 #[test]
-fn who_waits_for_news_is_told_after_a_second_that_there_is_none() {
+fn an_idle_configuration_watch_is_answered_after_a_second() {
     let mut rig = cluster();
     let base = newest(&rig).number;
     let watching = rig.ask(NodeId(1), CLIENT, RequestBody::Watch { after: base });
@@ -310,7 +310,7 @@ fn who_waits_for_news_is_told_after_a_second_that_there_is_none() {
 }
 
 #[test]
-fn groups_follow_one_another_around_the_nodes() {
+fn groups_are_placed_round_robin_on_the_nodes() {
     let voters = |of: &crate::engine::EngineConfig, group| of.first_members(GroupId(group)).voters().clone();
     let ids = |ids: &[u32]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
     let mut of = config(1, 6, 3);
@@ -320,7 +320,7 @@ fn groups_follow_one_another_around_the_nodes() {
     assert_eq!(voters(&of, 3), ids(&[1, 2, 3]));
     of.node = NodeId(4);
     assert_eq!(voters(&of, 2), ids(&[4, 5, 6]));
-    // Five vote in the controller, and all are told.
+    // The controller has five voters, and every node replicates it.
     let controller = of.first_members(CONTROLLER);
     assert_eq!(*controller.voters(), ids(&[1, 2, 3, 4, 5]));
     assert!(controller.learners().eq([NodeId(6)]));
@@ -329,15 +329,16 @@ fn groups_follow_one_another_around_the_nodes() {
 }
 
 #[test]
-fn a_node_without_a_member_of_a_group_says_where_it_is() {
+fn a_node_without_a_replica_redirects_to_a_member() {
     let mut rig = apart();
-    let of_g2 = (0..SHARDS).map(ShardId).find(|&shard| owner(&rig, shard).0 == G2).expect("it owns some");
+    let of_g2 =
+        (0..SHARDS).map(ShardId).find(|&shard| owner(&rig, shard).0 == G2).expect("the group owns shards");
     let reply = rig.call(NodeId(1), RequestBody::OpenSession { shard: of_g2 });
     let [Reply::Refused(RefusalReason::NotLeader { group: G2, leader: Some((hint, _)) })] = &reply[..] else {
         panic!("{reply:?}")
     };
     assert!(hint.0 > 3, "one of its members: {hint}");
-    // And shards move between groups that share no node.
+    // Shards also migrate between disjoint groups.
     let base = newest(&rig).number;
     admin(&mut rig, 1, base, AdminChange::Move { shard: of_g2, to: G1 });
     until(&mut rig, |rig| owner(rig, of_g2) == (G1, 2) && newest(rig).moves.is_empty());

@@ -10,10 +10,10 @@ use crate::engine::Output;
 const N1: NodeId = NodeId(1);
 
 #[test]
-fn a_node_beats_once_for_all_its_groups_at_rest() {
+fn a_node_sends_one_heartbeat_for_all_quiesced_groups() {
     let mut rig = Rig::new(3, 4);
     (0..300).for_each(|_| rig.tick());
-    assert!(rig.rests(), "idle groups rest");
+    assert!(rig.rests(), "idle groups quiesce");
     let mut said: BTreeMap<NodeId, usize> = BTreeMap::new();
     for _ in 0..100 {
         for (from, output) in rig.tick_and_listen() {
@@ -21,15 +21,16 @@ fn a_node_beats_once_for_all_its_groups_at_rest() {
             *said.entry(from).or_default() += 1;
         }
     }
-    // Each leader with both followers, each follower with its leaders: whoever leads a group has two to tell, and nobody more.
+    // Heartbeats flow between each leader and its two followers, so no node has more than two peers to send
+    // to.
     assert!(said.values().all(|&beats| beats <= 2 * 100 / 5), "{said:?}");
     assert!(said.values().sum::<usize>() >= 4 * 100 / 5, "{said:?}");
     assert!(rig.rests());
 }
 
-/// What is behind the snapshot is applied anew by a restart.
+/// A restart replays every entry after the snapshot.
 #[test]
-fn a_group_at_rest_takes_a_snapshot_sooner() {
+fn a_quiesced_group_takes_a_snapshot_sooner() {
     for (bytes, taken) in [(3 << 20, false), (5 << 20, true)] {
         let mut rig = Rig::new(1, 1);
         rig.engines.insert(N1, started(config(1, 1, 1), BTreeMap::new()));
@@ -39,9 +40,9 @@ fn a_group_at_rest_takes_a_snapshot_sooner() {
             rig.call(N1, append(session, sequence, &format!("key-{sequence}"), &"x".repeat(bytes / 8)));
         }
         let snapshot = |rig: &Rig| rig.engines[&N1].status(0, 0).groups[1].snapshot;
-        assert_eq!(snapshot(&rig), 0, "far from the limits of those who are busy");
+        assert_eq!(snapshot(&rig), 0, "well below the thresholds for a busy group");
         (0..200).for_each(|_| rig.tick());
         assert!(rig.rests());
-        assert_eq!(snapshot(&rig) > 0, taken, "{bytes} bytes behind it");
+        assert_eq!(snapshot(&rig) > 0, taken, "{bytes} bytes after the snapshot");
     }
 }

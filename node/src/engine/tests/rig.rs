@@ -1,4 +1,4 @@
-//! Engines wired to each other: messages arrive at once, disks are quick, unless a test says otherwise.
+//! Engines wired to each other. Messages and disk writes complete immediately unless a test delays them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,16 @@ use crate::raft::{Index, Recovered};
 pub(super) const SHARDS: u32 = 4;
 pub(super) const CLIENT: ClientKey = ClientKey(1);
 
-/// Some engines.
+/// A cluster of engines.
 pub(super) struct Rig {
     pub(super) engines: BTreeMap<NodeId, Engine>,
-    /// Cut off from all others.
+    /// Nodes that are partitioned from all others.
     pub(super) isolated: BTreeSet<NodeId>,
-    /// When set, the last part of a shard is lost on its way.
+    /// When set, the last chunk of a migration is dropped.
     pub(super) loses_seals: bool,
-    /// When set, batches are not made durable by themselves.
+    /// When set, batches do not become durable automatically.
     pub(super) slow_disks: bool,
-    /// When set, snapshots are not taken by themselves, and wait here.
+    /// When set, snapshot jobs are queued instead of run.
     pub(super) slow_snapshots: bool,
     pub(super) jobs: Vec<SnapshotJob>,
     pub(super) stores: Vec<(NodeId, StoreJob)>,
@@ -33,11 +33,11 @@ pub(super) struct Rig {
     pub(super) batches: Vec<(NodeId, Batch)>,
     replies: Vec<(ClientKey, u64, Reply)>,
     requests: u64,
-    /// What clients know of the owners of shards.
+    /// The ownership epoch that client requests carry.
     pub(super) epoch: u64,
 }
 
-/// Settings of a node among `nodes`, with so many groups.
+/// Returns the settings of one node in a cluster of `nodes` nodes and `groups` groups.
 pub(super) fn config(node: u32, nodes: u32, groups: u32) -> EngineConfig {
     let members = (1..=nodes).map(|node| (NodeId(node), format!("n{node}.test:4000"))).collect();
     let mut config = EngineConfig::new(NodeId(node), ClusterId(7), members, SHARDS, 42);
@@ -47,7 +47,7 @@ pub(super) fn config(node: u32, nodes: u32, groups: u32) -> EngineConfig {
 }
 
 impl Rig {
-    /// Fresh nodes.
+    /// Starts nodes with empty disks.
     pub(super) fn new(nodes: u32, groups: u32) -> Self {
         let engine = |node| (NodeId(node), started(config(node, nodes, groups), BTreeMap::new()));
         Rig {
@@ -73,7 +73,7 @@ impl Rig {
         rig
     }
 
-    /// Ticks everybody until one that is not isolated leads all data groups and has committed their first entries.
+    /// Ticks all nodes until a connected one leads all data groups and has committed their first entries.
     pub(super) fn elect(&mut self) -> NodeId {
         for _ in 0..1_000 {
             self.tick();
@@ -95,7 +95,7 @@ impl Rig {
         self.settle();
     }
 
-    /// The same, and what all of them did by it.
+    /// Ticks all nodes and returns their outputs.
     pub(super) fn tick_and_listen(&mut self) -> Vec<(NodeId, Output)> {
         self.engines.values_mut().for_each(|engine| engine.handle(Input::Tick));
         let mut heard = Vec::new();
@@ -109,13 +109,13 @@ impl Rig {
         heard
     }
 
-    /// Whether every group rests on every node.
+    /// Whether every group is quiesced on every node.
     pub(super) fn rests(&self) -> bool {
         let groups = self.engines.values().flat_map(|engine| engine.status(0, 0).groups);
         groups.into_iter().all(|group| group.at_rest)
     }
 
-    /// Sends a request, without a turn; returns its id.
+    /// Sends a request without running a turn, and returns its id.
     pub(super) fn ask(&mut self, to: NodeId, from: ClientKey, body: RequestBody) -> u64 {
         self.requests += 1;
         let request = Request { id: self.requests, epoch: self.epoch, body };
@@ -123,7 +123,7 @@ impl Rig {
         self.requests
     }
 
-    /// Sends a request and lets everything come of it that can.
+    /// Sends a request and runs the cluster until it is idle.
     pub(super) fn call(&mut self, to: NodeId, body: RequestBody) -> Vec<Reply> {
         let id = self.ask(to, CLIENT, body);
         self.settle();
@@ -147,7 +147,7 @@ impl Rig {
         of.into_iter().map(|(_, _, reply)| reply).collect()
     }
 
-    /// Turns of all nodes until nothing happens any more.
+    /// Runs turns on all nodes until the cluster is idle.
     pub(super) fn settle(&mut self) {
         loop {
             let mut quiet = true;
@@ -164,7 +164,7 @@ impl Rig {
         }
     }
 
-    /// One turn of one node: all its outputs, none of them done.
+    /// Runs one turn of one node and returns its outputs without executing them.
     pub(super) fn turn(&mut self, id: NodeId) -> Vec<Output> {
         let engine = self.engines.get_mut(&id).expect("a node");
         std::iter::from_fn(|| engine.poll()).collect()
@@ -244,9 +244,9 @@ impl Rig {
     }
 }
 
-/// An engine that starts.
+/// Starts an engine from recovered state.
 pub(super) fn started(config: EngineConfig, recovered: BTreeMap<GroupId, Recovered>) -> Engine {
-    Engine::new(config, recovered).expect("the disk fits")
+    Engine::new(config, recovered).expect("the recovered state is valid")
 }
 
 /// The shard of a key.
@@ -258,7 +258,7 @@ pub(super) fn shard(key: &str) -> ShardId {
 pub(super) fn keys_of_two_groups() -> [String; 2] {
     [0, 1].map(|rest| {
         let mut keys = (0..).map(|number| format!("key-{number}"));
-        keys.find(|key| shard(key).0 % 2 == rest).expect("one hashes there")
+        keys.find(|key| shard(key).0 % 2 == rest).expect("some key hashes to the group")
     })
 }
 

@@ -1,4 +1,5 @@
-//! A full disk: writes are refused, votes and reads go on, and leadership goes where there is space.
+//! With a full disk, writes are rejected, votes and reads continue, and leadership moves to a node with
+//! space.
 
 use ordeal_client::wire::{
     AdminChange, GroupId, NodeId, RefusalReason, Reply, RequestBody, VALUE_BYTES_MAX, WriteOp,
@@ -24,7 +25,7 @@ fn leads(rig: &Rig, node: NodeId) -> bool {
 }
 
 #[test]
-fn alone_it_refuses_writes_answers_reads_and_goes_on_when_there_is_space() {
+fn a_single_full_node_rejects_writes_serves_reads_and_recovers() {
     let mut rig = Rig::single(1);
     let leader = rig.elect();
     let session = rig.session(leader, "k");
@@ -33,33 +34,33 @@ fn alone_it_refuses_writes_answers_reads_and_goes_on_when_there_is_space() {
     let refused = rig.call(leader, append(session, 1, "k", "x"));
     assert_eq!(refused, [Reply::Refused(RefusalReason::DiskFull)]);
     ticks(&mut rig, 10_000);
-    assert!(leads(&rig, leader), "there is nobody else");
+    assert!(leads(&rig, leader), "there is no other node to transfer to");
     rig.engines.get_mut(&leader).unwrap().handle(Input::DiskHasRoom);
     assert!(matches!(rig.call(leader, append(session, 1, "k", "x"))[..], [Reply::Written { .. }]));
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over_and_takes_no_entry_until_it_has_space() {
+fn a_full_leader_transfers_leadership_and_appends_nothing_until_it_has_space() {
     let mut rig = Rig::new(3, 1);
     let old = rig.elect();
     let session = rig.session(old, "k");
     rig.engines.get_mut(&old).unwrap().handle(Input::DiskFull);
     ticks(&mut rig, 5);
-    assert!(!leads(&rig, old), "it hands over");
+    assert!(!leads(&rig, old), "leadership is transferred");
     let new = rig.elect();
     assert_ne!(new, old);
     let before = last(&rig, old);
     assert!(matches!(rig.call(new, append(session, 1, "k", "x"))[..], [Reply::Written { .. }]));
     ticks(&mut rig, 300);
-    assert_eq!(last(&rig, old), before, "nothing is taken");
-    assert!(leads(&rig, new), "and nothing is disturbed");
+    assert_eq!(last(&rig, old), before, "no entry is appended");
+    assert!(leads(&rig, new), "the group is not disrupted");
     rig.engines.get_mut(&old).unwrap().handle(Input::DiskHasRoom);
     ticks(&mut rig, 300);
     assert_eq!(last(&rig, old), last(&rig, new), "the leader sends it again");
 }
 
 #[test]
-fn where_all_disks_are_full_terms_do_not_run_away() {
+fn terms_stay_bounded_when_all_disks_are_full() {
     let mut rig = Rig::new(3, 1);
     rig.elect();
     for engine in rig.engines.values_mut() {
@@ -72,9 +73,9 @@ fn where_all_disks_are_full_terms_do_not_run_away() {
     assert!(after <= before + 3 * 3, "from term {before} to {after} in a minute");
 }
 
-/// Parts of a shard are long, and what is left of a full disk is for votes.
+/// Migration chunks are large, and the space left on a full disk is reserved for votes.
 #[test]
-fn a_shard_that_arrives_waits_for_space() {
+fn an_incoming_shard_waits_for_space() {
     let mut rig = apart();
     let moved = shard("a");
     let (from, _) = owner(&rig, moved);

@@ -12,21 +12,21 @@ use super::super::limits::SLOW_SYNC;
 use super::*;
 use crate::raft::{Entry, LogId, Payload, Persist, Ticket};
 
-/// A store that says what it was given, and waits to be told what came of it.
+/// A store that reports each write to the test and blocks until the test supplies the result.
 struct Gate {
     given: Sender<Given>,
     marks: Arc<AtomicUsize>,
     room: Arc<AtomicBool>,
-    /// It makes room for as long.
+    /// While set, the store is busy reclaiming space.
     tidying: Arc<AtomicBool>,
-    /// Nothing may go beside anything else.
+    /// While set, syncs must not overlap.
     alone: Arc<AtomicBool>,
-    /// Syncs that have begun, to be ended in this order.
+    /// The number of syncs begun. They must end in the same order.
     begun: u64,
     ended: u64,
 }
 
-/// What it was given: the tickets, and where the answer goes.
+/// A write's tickets and the channel for its result.
 struct Given(Vec<u64>, Sender<bool>);
 
 struct Pending(u64, Receiver<bool>);
@@ -60,7 +60,7 @@ impl Store for Gate {
         Ok(Some(Pending(self.begun, self.give(batches))))
     }
 
-    /// Takes so long that the disk counts as slow.
+    /// Takes long enough for the disk to count as slow.
     fn sync(Pending(number, said): Pending) -> (u64, Result<(), StorageError>) {
         let begun = Instant::now();
         let said = answered(said.recv());
@@ -72,12 +72,12 @@ impl Store for Gate {
 
     fn end(&mut self, (number, said): (u64, Result<(), StorageError>)) -> Result<(), StorageError> {
         self.ended += 1;
-        assert_eq!(number, self.ended, "they end as they began");
+        assert_eq!(number, self.ended, "syncs end in the order in which they began");
         said
     }
 
     fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError> {
-        assert_eq!(self.begun, self.ended, "nothing else is under way");
+        assert_eq!(self.begun, self.ended, "no other sync is in progress");
         answered(self.give(batches).recv())
     }
 
@@ -106,7 +106,7 @@ struct Rig {
     tidying: Arc<AtomicBool>,
     alone: Arc<AtomicBool>,
     poll: Poll,
-    /// As the server does: a wake-up is lost with the last one who holds the waker.
+    /// Kept alive as in the server, because dropping the last waker loses a pending wake-up.
     _waker: Arc<Waker>,
 }
 
@@ -144,15 +144,15 @@ impl Rig {
         self.disk.write(Batch { ticket: BatchTicket(ticket), groups: vec![(GroupId(1), persist)] });
     }
 
-    /// Waits until these are taken; whoever gets the answer's end decides what comes of them.
+    /// Waits until a thread takes these tickets, and returns the sender for their result.
     fn taken(&self, tickets: &[u64]) -> Sender<bool> {
         let Given(taken, answer) =
-            self.given.recv_timeout(Duration::from_secs(60)).expect("a thread takes what waits");
+            self.given.recv_timeout(Duration::from_secs(60)).expect("a thread takes the queued batches");
         assert_eq!(taken, tickets);
         answer
     }
 
-    /// Waits as the loop does.
+    /// Waits for a result as the event loop does.
     fn news(&mut self) -> Result<BatchTicket, ServerError> {
         let mut events = Events::with_capacity(8);
         loop {
@@ -160,7 +160,7 @@ impl Rig {
                 return Ok(ticket);
             }
             self.poll.poll(&mut events, Some(Duration::from_secs(60))).unwrap();
-            assert!(!events.is_empty(), "whoever syncs wakes the loop");
+            assert!(!events.is_empty(), "a finished sync wakes the loop");
         }
     }
 
@@ -175,7 +175,7 @@ impl Rig {
 }
 
 #[test]
-fn what_came_during_a_sync_shares_the_next() {
+fn batches_queued_during_a_sync_share_the_next_one() {
     for alone in [false, true] {
         let mut rig = Rig::new();
         rig.alone.store(alone, Ordering::Relaxed);
@@ -192,7 +192,7 @@ fn what_came_during_a_sync_shares_the_next() {
     }
 }
 
-/// As long as it is there; also when the test fails, for its threads are waited for.
+/// Keeps the store busy until dropped. A failing test must release it too, because the threads are joined.
 struct Tidying(Arc<AtomicBool>);
 
 impl Tidying {
@@ -208,9 +208,9 @@ impl Drop for Tidying {
     }
 }
 
-/// To free a segment may take some MB of writes.
+/// Freeing a segment may take several MB of writes.
 #[test]
-fn what_is_durable_is_told_before_the_log_is_tidied_up() {
+fn durability_is_reported_before_space_is_reclaimed() {
     for alone in [false, true] {
         let mut rig = Rig::new();
         rig.alone.store(alone, Ordering::Relaxed);
@@ -222,7 +222,7 @@ fn what_is_durable_is_told_before_the_log_is_tidied_up() {
 }
 
 #[test]
-fn beside_a_slow_sync_another_begins_and_is_told_after_it() {
+fn a_second_sync_overlaps_a_slow_one_and_is_reported_after_it() {
     let mut rig = Rig::new();
     rig.slow_down();
     rig.write(3, 10);
@@ -231,7 +231,7 @@ fn beside_a_slow_sync_another_begins_and_is_told_after_it() {
     let fourth = rig.taken(&[4]);
     rig.write(5, 10);
     fourth.send(true).unwrap();
-    assert!(rig.disk.news().unwrap().is_none(), "what is behind another is durable with it");
+    assert!(rig.disk.news().unwrap().is_none(), "a later batch is reported together with the earlier one");
     third.send(true).unwrap();
     while rig.news().unwrap() < BatchTicket(4) {}
     rig.taken(&[5]).send(true).unwrap();
@@ -239,7 +239,7 @@ fn beside_a_slow_sync_another_begins_and_is_told_after_it() {
 }
 
 #[test]
-fn what_must_go_alone_waits_for_the_slow_sync_before_it() {
+fn an_exclusive_write_waits_for_the_preceding_slow_sync() {
     let mut rig = Rig::new();
     rig.slow_down();
     rig.write(3, 10);
@@ -266,7 +266,7 @@ fn an_idle_disk_marks_its_last_frame_once() {
     }
 }
 
-/// Else damage to its last write, while it is off, would look like a torn tail.
+/// Otherwise, corruption of the last write while the node is down would look like a torn tail.
 #[test]
 fn a_disk_that_is_closed_marks_its_last_frame() {
     let rig = Rig::new();
@@ -279,7 +279,7 @@ fn a_disk_that_is_closed_marks_its_last_frame() {
 }
 
 #[test]
-fn a_failed_sync_ends_the_threads_and_nothing_is_tried_again() {
+fn a_failed_sync_stops_the_threads_and_is_not_retried() {
     for slow in [false, true] {
         let mut rig = Rig::new();
         if slow {
@@ -293,13 +293,13 @@ fn a_failed_sync_ends_the_threads_and_nothing_is_tried_again() {
         let error = rig.news().unwrap_err();
         assert!(error.to_string().starts_with("sync data/1: "), "{error}");
         fourth.into_iter().for_each(|fourth| fourth.send(true).unwrap());
-        assert!(rig.given.recv().is_err(), "the store is gone, and was not asked again");
+        assert!(rig.given.recv().is_err(), "the store was dropped without another call");
         assert_eq!(rig.disk.shared.durable.load(Ordering::Relaxed), if slow { 2 } else { 0 });
     }
 }
 
 #[test]
-fn a_full_disk_is_told_and_so_is_room() {
+fn a_full_disk_and_its_recovery_are_both_reported() {
     let mut rig = Rig::new();
     let mut ticket = 0;
     for full in [true, false] {
@@ -310,17 +310,17 @@ fn a_full_disk_is_told_and_so_is_room() {
             rig.taken(&[ticket]).send(true).unwrap();
             assert_eq!(rig.news().unwrap(), BatchTicket(ticket));
         }
-        // That there is room again is found without a write.
+        // Free space is detected without a write.
         let mut events = Events::with_capacity(8);
         while rig.disk.lacks_space() != full {
             rig.poll.poll(&mut events, Some(Duration::from_secs(60))).unwrap();
-            assert!(!events.is_empty(), "whoever finds it wakes the loop");
+            assert!(!events.is_empty(), "detecting free space wakes the loop");
         }
     }
 }
 
 #[test]
-fn a_stalled_disk_fills_its_queue_and_not_the_memory() {
+fn a_stalled_disk_has_a_bounded_queue() {
     let mut rig = Rig::new();
     rig.write(1, 10);
     let first = rig.taken(&[1]);
@@ -334,5 +334,5 @@ fn a_stalled_disk_fills_its_queue_and_not_the_memory() {
     let others: Vec<u64> = (2..=count).collect();
     rig.taken(&others).send(true).unwrap();
     while rig.news().unwrap() < BatchTicket(count) {}
-    assert!(!rig.disk.is_full(), "what is durable waits no more");
+    assert!(!rig.disk.is_full(), "durable batches leave the queue");
 }

@@ -86,7 +86,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Two syncs that took so long, and one that has begun.
+    /// Returns the state after two syncs of the given durations, with a third in progress.
     fn after(took: [Duration; 2], begun: Instant) -> Turns {
         let mut turns = Turns::default();
         for took in took {
@@ -95,20 +95,20 @@ mod tests {
             turns.end(Some(took));
         }
         turns.begin();
-        assert_eq!(turns.rest(begun), None, "it is not at the disk yet");
+        assert_eq!(turns.rest(begun), None, "the write has not reached the disk yet");
         turns.note_syncing(begun);
         turns
     }
 
     #[test]
-    fn beside_a_slow_sync_one_more_begins_when_it_is_half_done() {
+    fn a_second_sync_starts_halfway_through_a_slow_one() {
         let now = Instant::now();
         let mut turns = after([4 * MS, 6 * MS], now);
         assert_eq!(turns.rest(now + MS), Some(MS));
         assert_eq!(turns.rest(now + 3 * MS), Some(Duration::ZERO));
         let second = turns.begin();
         turns.note_syncing(now + 3 * MS);
-        assert_eq!(turns.rest(now + 9 * MS), None, "two are enough");
+        assert_eq!(turns.rest(now + 9 * MS), None, "at most two syncs overlap");
         assert!(!turns.is_first(second));
         turns.end(None);
         assert!(turns.is_first(second));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_sync_is_waited_for_also_behind_a_slow_one() {
+    fn a_fast_sync_is_not_overlapped_even_after_a_slow_one() {
         let now = Instant::now();
         for took in [[MS / 5, MS / 4], [90 * MS, MS / 4], [MS / 4, 90 * MS]] {
             assert_eq!(after(took, now).rest(now + 50 * MS), None, "{took:?}");
