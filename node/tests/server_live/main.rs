@@ -6,6 +6,7 @@
     reason = "the tests dial nodes, act as fake nodes, and wait for them"
 )]
 
+mod bad_input;
 mod cluster;
 mod full_disk;
 mod layout;
@@ -13,5 +14,4 @@ mod links;
 mod pipeline;
 mod quiesce;
 mod repair;
-mod strangers;
 mod support;
