@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_make_no_sense_are_named() {
+    fn invalid_settings_are_named_in_the_error() {
         let elsewhere = SocketAddr::from(([127, 0, 0, 1], 9));
         assert_eq!(config(|_| {}), Ok(()));
         assert_eq!(config(|c| c.node = NodeId(4)), Err("n4 is not among the members".to_owned()));
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_member_may_have_moved() {
+    fn an_initial_member_may_change_its_address() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let members = (1..=2).map(|id| (NodeId(id), address(7_000))).collect();
         let mut config = NodeConfig::new(NodeId(1), ClusterId(1), PathBuf::from("data/1"), members);

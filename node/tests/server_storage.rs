@@ -79,13 +79,13 @@ impl Model {
         self.first = persist.first;
     }
 
-    fn append(&mut self, chance: &mut Pcg64, term: u64, after: u64) -> Vec<Entry> {
-        let count = chance.random_range(1..8);
-        (1..=count).map(|step| entry(after + step, term, chance)).collect()
+    fn append(&mut self, rng: &mut Pcg64, term: u64, after: u64) -> Vec<Entry> {
+        let count = rng.random_range(1..8);
+        (1..=count).map(|step| entry(after + step, term, rng)).collect()
     }
 
     /// Generates a valid write: appends, conflicts, and local or received snapshots.
-    fn draw(&mut self, chance: &mut Pcg64) -> Persist {
+    fn draw(&mut self, rng: &mut Pcg64) -> Persist {
         self.tickets += 1;
         let term = self.recovered.hard_state.term;
         let mut persist = Persist {
@@ -98,37 +98,36 @@ impl Model {
             first: self.first,
         };
         let (last, snapshot) = (self.last(), self.snapshot());
-        match chance.random_range(0..10) {
+        match rng.random_range(0..10) {
             0 => {
-                let vote = Some(NodeId(chance.random_range(1..4))).filter(|_| chance.random_bool(0.5));
+                let vote = Some(NodeId(rng.random_range(1..4))).filter(|_| rng.random_bool(0.5));
                 persist.hard_state = Some(HardState { term: term + 1, vote });
             }
             1 if last.index > snapshot.index => {
-                let from = chance.random_range(snapshot.index + 1..=last.index);
+                let from = rng.random_range(snapshot.index + 1..=last.index);
                 persist.hard_state = Some(HardState { term: term + 1, vote: None });
                 persist.truncate_from = Some(from);
-                persist.entries = self.append(chance, term + 1, from - 1);
+                persist.entries = self.append(rng, term + 1, from - 1);
             }
             2 if last.index > snapshot.index => {
-                let upto = self.recovered.entries[chance.random_range(0..self.recovered.entries.len())].id;
+                let upto = self.recovered.entries[rng.random_range(0..self.recovered.entries.len())].id;
                 if upto.index > snapshot.index {
-                    persist.snapshot = Some(any_snapshot(upto, chance));
-                    persist.first =
-                        self.first.max((upto.index + 1).saturating_sub(chance.random_range(0..6)));
+                    persist.snapshot = Some(any_snapshot(upto, rng));
+                    persist.first = self.first.max((upto.index + 1).saturating_sub(rng.random_range(0..6)));
                 }
             }
-            3 if chance.random_bool(0.2) => {
-                let received = LogId::new(last.index + chance.random_range(1..9), term + 1);
+            3 if rng.random_bool(0.2) => {
+                let received = LogId::new(last.index + rng.random_range(1..9), term + 1);
                 persist.hard_state = Some(HardState { term: term + 1, vote: None });
-                persist.snapshot = Some(any_snapshot(received, chance));
+                persist.snapshot = Some(any_snapshot(received, rng));
                 persist.first = received.index + 1;
-                if chance.random_bool(0.5) {
-                    persist.entries = self.append(chance, term + 1, received.index);
+                if rng.random_bool(0.5) {
+                    persist.entries = self.append(rng, term + 1, received.index);
                 }
             }
             _ => {
                 persist.hard_state = (term == 0).then_some(HardState { term: 1, vote: None });
-                persist.entries = self.append(chance, term.max(1), last.index);
+                persist.entries = self.append(rng, term.max(1), last.index);
             }
         }
         self.apply(&persist);
@@ -136,27 +135,27 @@ impl Model {
     }
 }
 
-fn entry(index: u64, term: u64, chance: &mut Pcg64) -> Entry {
-    let payload = match chance.random_range(0..20) {
+fn entry(index: u64, term: u64, rng: &mut Pcg64) -> Entry {
+    let payload = match rng.random_range(0..20) {
         0 => Payload::Noop,
-        1 => Payload::Membership(members(chance)),
-        _ => Payload::Command(bytes(chance, 300)),
+        1 => Payload::Membership(members(rng)),
+        _ => Payload::Command(bytes(rng, 300)),
     };
     Entry { id: LogId::new(index, term), payload }
 }
 
-fn any_snapshot(last: LogId, chance: &mut Pcg64) -> Snapshot {
-    Snapshot { last, membership: members(chance), data: Some(bytes(chance, 600).to_vec().into()) }
+fn any_snapshot(last: LogId, rng: &mut Pcg64) -> Snapshot {
+    Snapshot { last, membership: members(rng), data: Some(bytes(rng, 600).to_vec().into()) }
 }
 
-fn members(chance: &mut Pcg64) -> Arc<Membership> {
-    let addresses = (1..chance.random_range(2..9)).map(|id| (NodeId(id), format!("n{id}:{}", id * 7)));
+fn members(rng: &mut Pcg64) -> Arc<Membership> {
+    let addresses = (1..rng.random_range(2..9)).map(|id| (NodeId(id), format!("n{id}:{}", id * 7)));
     Arc::new(Membership::of_voters(addresses.collect()))
 }
 
-fn bytes(chance: &mut Pcg64, max: usize) -> Arc<[u8]> {
-    let mut bytes = vec![0; chance.random_range(0..max)];
-    chance.fill_bytes(&mut bytes);
+fn bytes(rng: &mut Pcg64, max: usize) -> Arc<[u8]> {
+    let mut bytes = vec![0; rng.random_range(0..max)];
+    rng.fill_bytes(&mut bytes);
     bytes.into()
 }
 
@@ -171,15 +170,15 @@ fn expected(models: &BTreeMap<GroupId, Model>) -> BTreeMap<GroupId, Recovered> {
 /// Writes random batches. Every group but the first is mostly idle.
 fn run_script(seed: u64, batches: u64, mut restart_each: impl FnMut(u64) -> bool) {
     let dir = tempfile::tempdir().unwrap();
-    let mut chance = Pcg64::seed_from_u64(seed);
+    let mut rng = Pcg64::seed_from_u64(seed);
     let mut models: BTreeMap<GroupId, Model> = BTreeMap::new();
     let (mut storage, recovered) = open(dir.path());
     assert_eq!(recovered, BTreeMap::new());
     for number in 1..=batches {
         let mut groups = Vec::new();
         for (group, share) in [(GroupId(0), 0.05), (GroupId(1), 1.0), (GroupId(2), 0.3)] {
-            if chance.random_bool(share) {
-                groups.push((group, models.entry(group).or_default().draw(&mut chance)));
+            if rng.random_bool(share) {
+                groups.push((group, models.entry(group).or_default().draw(&mut rng)));
             }
         }
         storage.persist(&batch(number, groups)).unwrap();
@@ -214,16 +213,16 @@ fn persisted_state_is_recovered_after_many_rollovers() {
 fn disk_usage_is_bounded_while_one_group_is_idle_and_the_other_keeps_compacting() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open(dir.path());
-    let mut chance = Pcg64::seed_from_u64(7);
+    let mut rng = Pcg64::seed_from_u64(7);
     let mut models: BTreeMap<GroupId, Model> = BTreeMap::new();
-    let quiet = models.entry(GroupId(0)).or_default().draw_appends(&mut chance, 20, None);
+    let quiet = models.entry(GroupId(0)).or_default().draw_appends(&mut rng, 20, None);
     storage.persist(&batch(1, vec![(GroupId(0), quiet)])).unwrap();
 
     let mut longest = 0;
     for number in 2..1_000 {
         let model = models.entry(GroupId(1)).or_default();
         let compact = (number % 10 == 0).then_some(5);
-        let persist = model.draw_appends(&mut chance, 10, compact);
+        let persist = model.draw_appends(&mut rng, 10, compact);
         storage.persist(&batch(number, vec![(GroupId(1), persist)])).unwrap();
         assert!(storage.make_room().unwrap());
         longest = longest.max(storage.log_disk_bytes());
@@ -242,15 +241,15 @@ fn disk_usage_is_bounded_while_one_group_is_idle_and_the_other_keeps_compacting(
 impl Model {
     /// Generates `count` entries. With `compact`, also snapshots up to the previous last entry and retains
     /// that many entries before it.
-    fn draw_appends(&mut self, chance: &mut Pcg64, count: u64, compact: Option<u64>) -> Persist {
+    fn draw_appends(&mut self, rng: &mut Pcg64, count: u64, compact: Option<u64>) -> Persist {
         self.tickets += 1;
         let last = self.last();
         let persist = Persist {
             ticket: Ticket(self.tickets),
             hard_state: (last == LogId::ZERO).then_some(HardState { term: 1, vote: None }),
-            snapshot: compact.map(|_| any_snapshot(last, chance)),
+            snapshot: compact.map(|_| any_snapshot(last, rng)),
             truncate_from: None,
-            entries: (1..=count).map(|step| entry(last.index + step, 1, chance)).collect(),
+            entries: (1..=count).map(|step| entry(last.index + step, 1, rng)).collect(),
             repairs: Vec::new(),
             first: compact.map_or(self.first, |kept| last.index + 1 - kept),
         };
@@ -274,10 +273,10 @@ fn unfinished_and_unreferenced_snapshots_are_removed() {
 fn a_missing_snapshot_is_fetched_from_peers_if_there_are_any() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open(dir.path());
-    let mut chance = Pcg64::seed_from_u64(1);
+    let mut rng = Pcg64::seed_from_u64(1);
     let mut model = Model::default();
     for number in 1..3 {
-        let persist = model.draw_appends(&mut chance, 10, (number == 2).then_some(0));
+        let persist = model.draw_appends(&mut rng, 10, (number == 2).then_some(0));
         storage.persist(&batch(number, vec![(GroupId(1), persist)])).unwrap();
     }
     drop(storage);
@@ -300,9 +299,9 @@ fn a_missing_snapshot_is_fetched_from_peers_if_there_are_any() {
 /// Writes three entries and then corrupts the second on disk.
 fn with_a_damaged_entry(dir: &Path, payload: &Payload, found_by: &[u8]) -> Vec<Entry> {
     let (mut storage, _) = open(dir);
-    let mut chance = Pcg64::seed_from_u64(1);
+    let mut rng = Pcg64::seed_from_u64(1);
     let mut model = Model::default();
-    let mut persist = model.draw_appends(&mut chance, 3, None);
+    let mut persist = model.draw_appends(&mut rng, 3, None);
     persist.entries[1].payload = payload.clone();
     let entries = persist.entries.clone();
     storage.persist(&batch(1, vec![(GroupId(1), persist)])).unwrap();
@@ -362,12 +361,12 @@ fn a_damaged_entry_before_the_end_of_the_snapshot_is_left_out() {
     let marked = b"a command that is easily found";
     let payload = Payload::Command(Arc::from(&marked[..]));
     let entries = with_a_damaged_entry(dir.path(), &payload, marked);
-    let mut chance = Pcg64::seed_from_u64(1);
+    let mut rng = Pcg64::seed_from_u64(1);
     let (mut storage, _) = open(dir.path());
     let snapshot = Persist {
         ticket: Ticket(1),
         hard_state: None,
-        snapshot: Some(any_snapshot(LogId::new(2, 1), &mut chance)),
+        snapshot: Some(any_snapshot(LogId::new(2, 1), &mut rng)),
         truncate_from: None,
         entries: Vec::new(),
         repairs: Vec::new(),

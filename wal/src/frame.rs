@@ -320,9 +320,9 @@ mod tests {
             copy
         };
         let head = moved(&ours, batch().payload.len(), &batch().directory);
-        let stranger = moved(&theirs, other.payload.len(), &other.directory);
+        let foreign = moved(&theirs, other.payload.len(), &other.directory);
         let mut both = vec![0; length(SEGMENT.length)];
-        both[FRAMES_START..][..stranger.len()].copy_from_slice(&stranger);
+        both[FRAMES_START..][..foreign.len()].copy_from_slice(&foreign);
         both[FRAMES_START + BLOCK..][..head.len()].copy_from_slice(&head);
         let found = look_for_frames(&mut window(both), FRAMES_START, &SEGMENT);
         assert_eq!(found[&41].at, FRAMES_START + BLOCK);

@@ -163,7 +163,7 @@ pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result
     let mut segments: Vec<u64> = names.iter().filter_map(|name| number_of(name, ".wal")).collect();
     segments.sort_unstable();
     for segment in segments {
-        let Some(mut window) = look_into(media, segment, Window::new)? else { continue };
+        let Some(mut window) = open_if_present(media, segment, Window::new)? else { continue };
         let copies = headers(&mut window);
         let header = copies.iter().find_map(|copy| copy.ok());
         let seen = SegmentSeen {
@@ -185,7 +185,7 @@ pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result
                 break;
             }
             // A frame may have been incomplete when the scan passed it.
-            let Some(again) = look_into(media, segment, Window::new)? else { break };
+            let Some(again) = open_if_present(media, segment, Window::new)? else { break };
             window = again;
             frames = scan::look_for_frames(&mut window, FRAMES_START, &header);
         }
@@ -223,7 +223,7 @@ pub fn entries_of(
     frame: &FrameSeen,
     mut visit: impl FnMut(EntrySeen<'_>),
 ) -> Result<(), WalError> {
-    let Some(mut window) = look_into(media, frame.segment, Window::of_parts)? else { return Ok(()) };
+    let Some(mut window) = open_if_present(media, frame.segment, Window::of_parts)? else { return Ok(()) };
     let Some(header) = headers(&mut window).into_iter().find_map(Result::ok) else { return Ok(()) };
     let Ok(copy) = scan::copy_at(&mut window, frame.copy_at, &header) else { return Ok(()) };
     if copy.head.sequence != frame.sequence {
@@ -247,7 +247,7 @@ pub fn entries_of(
 }
 
 /// A segment to read, if it is still there.
-fn look_into(
+fn open_if_present(
     media: &dyn Media,
     segment: u64,
     window: impl Fn(Box<dyn Source>, usize) -> Window,

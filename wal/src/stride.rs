@@ -128,11 +128,11 @@ mod tests {
     }
 
     #[test]
-    fn what_it_cannot_tell_is_left_to_be_looked_at_one_by_one() {
+    fn unsupported_runs_fall_back_to_per_entry_checks() {
         let mut stride = Stride::default();
         assert!(!check(&mut stride, 64, 63, |_| {}), "too few for new tables");
         assert!(cfg!(miri) || !check(&mut stride, 1025, 64, |_| {}), "too long");
-        assert!(!check(&mut stride, 0, 64, |_| {}), "without contents");
-        assert!(!check(&mut stride, 64, 64, |payload| payload.truncate(100)), "cut short");
+        assert!(!check(&mut stride, 0, 64, |_| {}), "empty entries");
+        assert!(!check(&mut stride, 64, 64, |payload| payload.truncate(100)), "truncated");
     }
 }

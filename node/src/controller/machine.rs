@@ -162,11 +162,11 @@ impl Machine {
     }
 
     fn members(&self, group: GroupId, at: u64, members: &Members) -> Result<Step, Decision> {
-        let objection = match self.state.members(group, at, members) {
+        let reason = match self.state.members(group, at, members) {
             Ok(step) => return Ok(step),
-            Err(objection) => objection,
+            Err(reason) => reason,
         };
-        let newest = objection == RejectReason::MembersOutdated { group, at };
+        let newest = reason == RejectReason::MembersOutdated { group, at };
         let done = newest.then(|| {
             self.history.find_map(|cause| match cause {
                 Cause::Members { group: of, at: known } => ((of, known) == (&group, &at)).then_some(()),
@@ -175,7 +175,7 @@ impl Machine {
         });
         Err(match done.flatten() {
             Some((number, ())) => Decision::Done { number },
-            None => Decision::Refused(objection),
+            None => Decision::Refused(reason),
         })
     }
 

@@ -85,7 +85,7 @@ pub(super) fn refused(machine: &mut Machine, change: AdminChange) -> RejectReaso
     let decision = admin(machine, 7, number, change);
     assert_eq!(machine.digest(), before, "a rejected command has no effect");
     match decision {
-        Decision::Refused(objection) => objection,
+        Decision::Refused(reason) => reason,
         Decision::Done { .. } | Decision::Conflict { .. } => panic!("{decision:?}"),
     }
 }
@@ -206,7 +206,7 @@ fn concurrent_admin_changes_are_not_lost() {
                 seen.insert(group, current);
                 true
             }
-            Decision::Refused(objection) => panic!("{objection}"),
+            Decision::Refused(reason) => panic!("{reason}"),
         });
     }
     assert_eq!(conflicts, 9 * 10 / 2, "one pending change succeeds per round");
@@ -221,11 +221,15 @@ fn a_change_conflicts_only_with_unseen_admin_changes() {
     let base = ask(&mut machine, join([2]));
     settle(&mut machine);
     assert!(machine.latest().number > base, "moves have ended");
-    let said = Command::GroupMembers { group: GroupId(1), at: 9, members: members(5) };
-    assert!(matches!(apply(&mut machine, &said), Decision::Done { .. }));
+    let report = Command::GroupMembers { group: GroupId(1), at: 9, members: members(5) };
+    assert!(matches!(apply(&mut machine, &report), Decision::Done { .. }));
     let current = machine.latest().number;
-    for stranger in [0, 1, base - 1, current + 1, u64::MAX] {
-        assert_eq!(admin(&mut machine, 5, stranger, join([3])), Decision::Conflict { current }, "{stranger}");
+    for wrong_base in [0, 1, base - 1, current + 1, u64::MAX] {
+        assert_eq!(
+            admin(&mut machine, 5, wrong_base, join([3])),
+            Decision::Conflict { current },
+            "{wrong_base}"
+        );
     }
     assert_eq!(admin(&mut machine, 5, base, join([3])), Decision::Done { number: current + 1 });
 }
@@ -396,8 +400,8 @@ fn a_group_reports_its_members() {
     ask(&mut machine, AdminChange::Join([(group, members(8))].into()));
     let info = &machine.latest().groups[&group];
     assert_eq!((&info.members, info.at, info.leaving), (&members(8), 0, false));
-    let said = Command::GroupMembers { group, at: 7, members: members(5) };
-    assert!(matches!(apply(&mut machine, &said), Decision::Done { .. }));
+    let report = Command::GroupMembers { group, at: 7, members: members(5) };
+    assert!(matches!(apply(&mut machine, &report), Decision::Done { .. }));
     assert_eq!(machine.latest().groups[&group].members, members(5));
 }
 

@@ -56,11 +56,11 @@ fn act() -> impl Strategy<Value = Act> {
         2 => (0..9_u32).prop_map(|shard| AdminChange::CancelMove { shard: ShardId(shard) }),
     ];
     let how = || prop_oneof![2 => Just(MoveEnd::Adopted), 1 => Just(MoveEnd::Cancelled)];
-    let said = (0..8_u32, 0..20_u64, 0..4_u32);
+    let report = (0..8_u32, 0..20_u64, 0..4_u32);
     prop_oneof![
         6 => (prop_oneof![4 => Just(0), 1 => 0..6_u64, 1 => Just(u64::MAX)], change)
             .prop_map(|(late, change)| Act::Ask { late, change }),
-        1 => said.prop_map(|(group, at, of)| Act::Members { group, at, members: one_of(of) }),
+        1 => report.prop_map(|(group, at, of)| Act::Members { group, at, members: one_of(of) }),
         8 => (0..8_usize, how()).prop_map(|(place, end)| Act::End { place, end }),
         1 => (0..9_u32, 0..30_u64, how()).prop_map(|(shard, id, end)| Act::EndAny { shard, id, end }),
         2 => (0..1_000_usize).prop_map(|place| Act::Again { place }),

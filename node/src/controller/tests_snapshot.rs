@@ -72,8 +72,8 @@ fn the_version_1_encoding_is_stable() {
         *asked(AdminChange::Create { groups, directories }),
         *b"\x01\0\x07\x05\x04\x01\x02\x01\x04\x03a:1\x01\x04\x06"
     );
-    let said = Command::GroupMembers { group: GroupId(2), at: 9, members: member };
-    assert_eq!(*said.encode(), *b"\x01\x01\x02\x09\x01\x04\x03a:1");
+    let report = Command::GroupMembers { group: GroupId(2), at: 9, members: member };
+    assert_eq!(*report.encode(), *b"\x01\x01\x02\x09\x01\x04\x03a:1");
     let ended = Command::MoveEnd { shard: ShardId(3), id: MoveId(8), end: MoveEnd::Cancelled };
     assert_eq!(*ended.encode(), *b"\x01\x02\x03\x08\x01");
 }

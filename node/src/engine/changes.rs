@@ -49,7 +49,7 @@ pub(super) struct OfGroup {
 pub(super) struct Watches {
     count: usize,
     /// Bytes sent since the last tick.
-    told_bytes: usize,
+    sent_bytes: usize,
     /// Whether positions in the future are refused.
     checks_positions: bool,
 }
@@ -102,7 +102,7 @@ impl Engine {
         if let Some(refusal) = self.not_led(group) {
             return Err(refusal);
         }
-        let machine = self.groups[group].state.data().expect("of a data group");
+        let machine = self.groups[group].state.data().expect("the group is a data group");
         if let Some(mark) = behind.filter(|_| self.watches.checks_positions)
             && machine.position(shard).is_ok_and(|now| mark.version > now)
         {
@@ -127,7 +127,7 @@ impl Engine {
         for place in 0..self.groups.len() {
             let Group { id, applied, ref watchers, .. } = *self.groups.at(place);
             if !watchers.watches.is_empty() && watchers.looked != Some(applied.index) {
-                any |= self.look_at_watches(id, false);
+                any |= self.poll_watches(id, false);
             }
         }
         any
@@ -135,16 +135,16 @@ impl Engine {
 
     /// Answers watches that timed out or whose group is now led elsewhere.
     pub(super) fn tick_watches(&mut self) {
-        self.watches.told_bytes = 0;
+        self.watches.sent_bytes = 0;
         for place in 0..self.groups.len() {
             let Group { id, ref watchers, .. } = *self.groups.at(place);
             if !watchers.watches.is_empty() {
-                self.look_at_watches(id, true);
+                self.poll_watches(id, true);
             }
         }
     }
 
-    fn look_at_watches(&mut self, group: GroupId, is_tick: bool) -> bool {
+    fn poll_watches(&mut self, group: GroupId, is_tick: bool) -> bool {
         let mut watches = std::mem::take(&mut self.groups[group].watchers.watches);
         let (before, refusal) = (watches.len(), self.not_led(group));
         watches.retain_mut(|watch| {
@@ -152,9 +152,9 @@ impl Engine {
             if !self.waiters.is_waiting(watch.token) {
                 return false;
             }
-            let reply = refusal.clone().or_else(|| self.look_at_watch(group, watch, is_tick));
+            let reply = refusal.clone().or_else(|| self.poll_watch(group, watch, is_tick));
             let Some(reply) = reply else { return true };
-            let waiter = self.waiters.take(watch.token).expect("it is waiting");
+            let waiter = self.waiters.take(watch.token).expect("the watcher is waiting");
             self.answer(group, &waiter, reply);
             false
         });
@@ -165,11 +165,11 @@ impl Engine {
     }
 
     /// The reply to a watch, or `None` if it keeps waiting.
-    fn look_at_watch(&mut self, group: GroupId, watch: &mut Watch, is_tick: bool) -> Option<Reply> {
-        if self.watches.told_bytes >= TICK_BYTES_MAX {
+    fn poll_watch(&mut self, group: GroupId, watch: &mut Watch, is_tick: bool) -> Option<Reply> {
+        if self.watches.sent_bytes >= TICK_BYTES_MAX {
             return None;
         }
-        let machine = self.groups[group].state.data().expect("of a data group");
+        let machine = self.groups[group].state.data().expect("the group is a data group");
         match machine.changes(watch.shard, &watch.of, watch.behind, CHANGES_BYTES_MAX) {
             Err(reason) => Some(Reply::Refused(reason)),
             Ok(ChangeBatch { changes, upto, bytes }) => {
@@ -178,7 +178,7 @@ impl Engine {
                     watch.behind = Some(upto);
                     return None;
                 }
-                self.watches.told_bytes += bytes;
+                self.watches.sent_bytes += bytes;
                 Some(Reply::Changes { changes, upto })
             }
         }

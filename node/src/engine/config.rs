@@ -158,7 +158,7 @@ impl EngineConfig {
     /// How the cluster was created.
     #[must_use]
     pub fn layout(&self) -> Layout {
-        let groups = u32::try_from(self.groups.len()).expect("GROUPS_MAX at most");
+        let groups = u32::try_from(self.groups.len()).expect("at most GROUPS_MAX");
         let EngineConfig { replicas, shards, kept_changes, .. } = *self;
         Layout { groups, replicas, shards, kept_changes }
     }

@@ -115,7 +115,7 @@ impl Group {
                 }
             }
             (Awaited::Members, _) => Reply::Members { done: true },
-            (awaited, _) => panic!("{} reads no {awaited:?}", self.id),
+            (awaited, _) => panic!("{} cannot serve a read of {awaited:?}", self.id),
         }
     }
 

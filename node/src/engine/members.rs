@@ -76,12 +76,12 @@ impl Engine {
 
     fn refresh_members(&mut self) -> bool {
         let now = Members::of(&self.config, &self.groups);
-        let news = now.addresses != self.members.addresses;
+        let changed = now.addresses != self.members.addresses;
         self.members = now;
-        if news {
+        if changed {
             self.outputs.push_back(Output::Members(self.members.addresses.clone()));
         }
-        news
+        changed
     }
 
     /// Transfers each leadership to the most up-to-date voter.

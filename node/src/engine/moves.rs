@@ -16,7 +16,7 @@ use super::io::{ClientKey, Output};
 use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
 use crate::controller::{self, Command};
-use crate::mover::{Action, EXPORTS_MAX, Envelope, Message, PARCELS_MAX};
+use crate::mover::{Action, CHUNKS_MAX, EXPORTS_MAX, Envelope, Message};
 use crate::raft::Role;
 
 /// Long-poll duration for configuration watches: one second.
@@ -29,7 +29,7 @@ const MEMBERS_TICKS: u64 = 10;
 const LEADER_TICKS: u64 = 50;
 
 /// Limit on local migration messages per turn: full windows for all exports of all groups, at most 160 MiB.
-const LETTERS_MAX: usize = GROUPS_MAX as usize * EXPORTS_MAX * PARCELS_MAX;
+const ENVELOPES_MAX: usize = GROUPS_MAX as usize * EXPORTS_MAX * CHUNKS_MAX;
 
 /// The shard map and the known leaders of other groups.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Moves {
     /// The last sender for each group, and when it sent.
     leaders: BTreeMap<GroupId, (NodeId, u64)>,
     /// Migration messages between groups on this node.
-    letters: VecDeque<(GroupId, Envelope)>,
+    envelopes: VecDeque<(GroupId, Envelope)>,
     /// Configuration watches and their deadlines.
     watchers: VecDeque<(u64, u64)>,
     ticks: u64,
@@ -49,7 +49,7 @@ impl Moves {
         Moves {
             configuration: Arc::new(configuration.clone()),
             leaders: BTreeMap::new(),
-            letters: VecDeque::new(),
+            envelopes: VecDeque::new(),
             watchers: VecDeque::new(),
             ticks: 0,
         }
@@ -160,11 +160,11 @@ impl Engine {
         let now = self.moves.ticks;
         while self.moves.watchers.front().is_some_and(|&(until, _)| until <= now) {
             let (_, token) = self.moves.watchers.pop_front().expect("the queue is not empty");
-            self.tell_watcher(token);
+            self.notify_watcher(token);
         }
     }
 
-    fn tell_watcher(&mut self, token: u64) {
+    fn notify_watcher(&mut self, token: u64) {
         if let Some(waiter) = self.waiters.take(token) {
             let newest = Box::new(self.configuration().clone());
             self.reply(waiter.client, waiter.request, Reply::Configuration(newest));
@@ -179,7 +179,7 @@ impl Engine {
             let (group, is_due) = (member.id, std::mem::take(&mut member.look));
             any |= is_due && group != CONTROLLER && self.look(group);
         }
-        while let Some((group, letter)) = self.moves.letters.pop_front() {
+        while let Some((group, letter)) = self.moves.envelopes.pop_front() {
             any = true;
             self.hear(group, letter);
         }
@@ -197,7 +197,7 @@ impl Engine {
         self.make_groups();
         self.groups.iter_mut().for_each(|member| member.look = true);
         for (_, token) in std::mem::take(&mut self.moves.watchers) {
-            self.tell_watcher(token);
+            self.notify_watcher(token);
         }
         self.outputs.push_back(Output::Welcome);
         true
@@ -211,7 +211,7 @@ impl Engine {
             return false;
         }
         member.mover();
-        let told = self.tell_of_members(group);
+        let told = self.report_members_to_controller(group);
         let member = &mut self.groups[group];
         let machine = member.state.data().expect("the group is a data group");
         let configuration = &self.moves.configuration;
@@ -221,7 +221,7 @@ impl Engine {
         }
         let (_, mover) = member.mover.as_mut().expect("the mover was just created");
         mover.look(machine, configuration);
-        self.do_wishes(group) || told
+        self.run_mover_actions(group) || told
     }
 
     /// Handles a migration message. A follower forwards it to its leader, at most once.
@@ -231,7 +231,7 @@ impl Engine {
         }
         let Some(member) = self.groups.get(group) else { return };
         if member.leads() {
-            self.take_letter(group, letter);
+            self.accept_envelope(group, letter);
         } else if letter.writer == from
             && let Some(to) = member.raft.status().leader.filter(|&to| to != self.config.node)
         {
@@ -239,10 +239,10 @@ impl Engine {
         }
     }
 
-    fn take_letter(&mut self, group: GroupId, letter: Envelope) {
+    fn accept_envelope(&mut self, group: GroupId, letter: Envelope) {
         // A dropped message is retransmitted.
-        if self.moves.letters.len() < LETTERS_MAX {
-            self.moves.letters.push_back((group, letter));
+        if self.moves.envelopes.len() < ENVELOPES_MAX {
+            self.moves.envelopes.push_back((group, letter));
         }
     }
 
@@ -257,16 +257,16 @@ impl Engine {
         mover.hear(machine, letter.from, letter.message);
         // The message may have enabled the next step.
         mover.look(machine, &self.moves.configuration);
-        self.do_wishes(group);
+        self.run_mover_actions(group);
     }
 
-    fn do_wishes(&mut self, group: GroupId) -> bool {
+    fn run_mover_actions(&mut self, group: GroupId) -> bool {
         let member = &mut self.groups[group];
         let Some((_, mover)) = &mut member.mover else { return false };
-        let wishes: Vec<Action> = mover.wishes().collect();
-        let any = !wishes.is_empty();
-        for wish in wishes {
-            match wish {
+        let actions: Vec<Action> = mover.actions().collect();
+        let any = !actions.is_empty();
+        for action in actions {
+            match action {
                 Action::Propose(command) => {
                     if self.has_room_for(group, &command) {
                         let member = &mut self.groups[group];
@@ -276,7 +276,7 @@ impl Engine {
                 }
                 Action::Tell(to, message) => self.write_to(group, to, message),
                 Action::Ended { shard, id, end } => {
-                    self.tell_controller(&Command::MoveEnd { shard, id, end });
+                    self.send_to_controller(&Command::MoveEnd { shard, id, end });
                 }
             }
         }
@@ -287,7 +287,7 @@ impl Engine {
         let letter = Envelope { from, writer: self.config.node, message };
         let here = self.groups.get(to).filter(|member| !member.raft.membership().is_empty());
         if here.is_some_and(Group::leads) {
-            return self.take_letter(to, letter);
+            return self.accept_envelope(to, letter);
         }
         let leader = here.and_then(|member| member.raft.status().leader);
         if let Some(node) =
@@ -298,7 +298,7 @@ impl Engine {
     }
 
     /// Periodically reports a group's members while the controller's record differs.
-    fn tell_of_members(&mut self, group: GroupId) -> bool {
+    fn report_members_to_controller(&mut self, group: GroupId) -> bool {
         if self.moves.ticks % MEMBERS_TICKS != u64::from(group.0) % MEMBERS_TICKS {
             return false;
         }
@@ -308,17 +308,17 @@ impl Engine {
         let known = self.moves.configuration.groups.get(&group);
         let members =
             membership.addresses().iter().map(|(&node, logged)| (node, self.config.address(node, logged)));
-        let news = known.is_some_and(|info| {
+        let is_new = known.is_some_and(|info| {
             info.at < at && members.clone().ne(info.members.iter().map(|(&node, address)| (node, &**address)))
         });
-        if news && !membership.is_joint() {
+        if is_new && !membership.is_joint() {
             let members = members.map(|(node, address)| (node, address.to_owned())).collect();
-            self.tell_controller(&Command::GroupMembers { group, at, members });
+            self.send_to_controller(&Command::GroupMembers { group, at, members });
         }
-        news
+        is_new
     }
 
-    fn tell_controller(&mut self, command: &Command) {
+    fn send_to_controller(&mut self, command: &Command) {
         let command = command.encode();
         let status = self.groups[CONTROLLER].raft.status();
         match status.leader {
@@ -331,7 +331,7 @@ impl Engine {
     /// Proposes a leader's command to the controller, unless it is invalid or redundant.
     pub(super) fn control(&mut self, command: &Arc<[u8]>) {
         let now = &self.moves.configuration;
-        let news = match controller::Command::decode(command) {
+        let is_new = match controller::Command::decode(command) {
             Ok(Command::MoveEnd { shard, id, end: _ }) => {
                 now.moves.get(&shard).is_some_and(|open| open.id == id)
             }
@@ -342,7 +342,7 @@ impl Engine {
         };
         let has_room = self.has_room_for(CONTROLLER, command);
         let controller = &mut self.groups[CONTROLLER];
-        if news && has_room && controller.leads() {
+        if is_new && has_room && controller.leads() {
             // The sender repeats a refused command.
             let _busy = controller.raft.propose(Arc::clone(command));
         }

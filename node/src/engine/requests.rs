@@ -23,7 +23,7 @@ impl Engine {
         let Request { id, epoch, body } = request;
         let shard = self.shard_of(&body);
         let reply = match body {
-            RequestBody::Status => panic!("a status is answered by the server, which knows the clock"),
+            RequestBody::Status => panic!("the server answers status requests, because they need the clock"),
             RequestBody::OpenSession { shard } => self.open_session(from, id, shard),
             RequestBody::Read { key, level } => self.read(from, id, key, level),
             RequestBody::Write { session, sequence, settled, key, op } => {

@@ -9,9 +9,9 @@ use super::group::Group;
 use super::io::{SnapshotJob, TakenSnapshot};
 use crate::shard::Machine;
 
-/// A quiesced group takes a snapshot when its log exceeds both this size and 1/`REST_SHARE` of the state.
-const REST_BYTES: u64 = 4 << 20;
-const REST_SHARE: u64 = 16;
+/// A quiesced group takes a snapshot when its log exceeds both this size and 1/`QUIESCED_SHARE` of the state.
+const QUIESCED_BYTES: u64 = 4 << 20;
+const QUIESCED_SHARE: u64 = 16;
 
 /// A busy group waits until its log reaches 1/`BUSY_SHARE` of the state, for a write amplification of five. A
 /// value of 2 would give three, but double the replay at a restart.
@@ -48,8 +48,8 @@ impl Group {
         let due = long && self.bytes_since >= self.snapshot_bytes / BUSY_SHARE;
         self.is_late = self.taking && due;
         // An idle group takes a snapshot earlier, to shorten a restart.
-        let idle =
-            self.raft.is_at_rest() && self.bytes_since > REST_BYTES.max(self.snapshot_bytes / REST_SHARE);
+        let idle = self.raft.is_at_rest()
+            && self.bytes_since > QUIESCED_BYTES.max(self.snapshot_bytes / QUIESCED_SHARE);
         let needed = self.raft.needs_state() && self.no_space.is_over();
         if self.taking || self.restoring.is_some() || !(due || idle || needed || self.frees_space) {
             return None;
@@ -72,7 +72,7 @@ impl Group {
     /// Handles a finished snapshot. It has no effect if a received snapshot has superseded it.
     pub(super) fn snapshot_taken(&mut self, taken: TakenSnapshot) {
         let TakenSnapshot { group: _, snapshot, bytes } = taken;
-        assert!(self.taking, "{}: a snapshot was asked for before it is taken", self.id);
+        assert!(self.taking, "{}: a snapshot finished without being requested", self.id);
         (self.taking, self.is_quiet) = (false, false);
         self.no_space = Backoff::default();
         if snapshot.last == self.snapshot {
@@ -84,7 +84,7 @@ impl Group {
     /// Handles a snapshot that ran out of space. It is retried at the next threshold, or after a backoff if a
     /// follower needs it.
     pub(super) fn snapshot_given_up(&mut self) {
-        assert!(self.taking, "{}: a snapshot was asked for before it is given up", self.id);
+        assert!(self.taking, "{}: a snapshot was abandoned without being requested", self.id);
         (self.taking, self.is_quiet) = (false, false);
         self.no_space.begin(NO_SPACE_TICKS);
     }

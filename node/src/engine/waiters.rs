@@ -71,7 +71,7 @@ impl Waiters {
 
     /// Adds a waiter, which the limits must allow, and returns its token.
     pub(super) fn add(&mut self, waiter: Waiter) -> u64 {
-        assert!(self.has_room(waiter.client), "room is asked for before a request is taken");
+        assert!(self.has_room(waiter.client), "capacity is checked before a request is accepted");
         self.tokens += 1;
         let token = self.tokens;
         if let Awaited::Entry { group, id } = waiter.awaited {

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_told_in_words() {
+    fn commands_are_described_in_words() {
         let write = |op| Command::Write {
             shard: ShardId(7),
             session: SessionId(12),
@@ -145,7 +145,7 @@ mod tests {
             ),
         ] {
             assert_eq!(command_in_words(&command), expected);
-            // As it lies in the log: one byte that says "a command", and the command.
+            // In the log, a one-byte tag precedes the command.
             let content = [&[1], &command.encode()[..]].concat();
             assert_eq!(of(1, LogId::new(1, 1), &content), Ok(expected.to_owned()));
         }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_somebody_else_are_told_as_such() {
+    fn foreign_bytes_are_reported_as_undecodable() {
         for strange in [&[][..], &[9, 9, 9], &[1, 200, 1, 2]] {
             assert!(of(1, LogId::new(1, 1), strange).is_err(), "{strange:?}");
         }

@@ -138,12 +138,12 @@ impl Findings {
             oldest: 0,
         };
         findings.check_group()?;
-        findings.look_at_frames(&media, args.last)?;
+        findings.read_frames(&media, args.last)?;
         if let Some(found) = findings.verified.as_mut().filter(|found| !found.is_empty()) {
             // Retry, because a running node may have been halfway through a frame.
             let first = std::mem::take(found);
             (findings.segments, findings.frames) = (Vec::new(), VecDeque::new());
-            findings.look_at_frames(&media, args.last)?;
+            findings.read_frames(&media, args.last)?;
             let again = findings.verified.take().unwrap_or_default().into_iter();
             let counts = |suspect: &Suspect| {
                 suspect.frame <= findings.durable && !findings.is_void(suspect.segment, suspect.frame)
@@ -182,7 +182,7 @@ impl Findings {
         Err(InspectError::NoGroup { dir: self.dir.clone(), group, known })
     }
 
-    fn look_at_frames(&mut self, media: &dyn Media, last: usize) -> Result<(), InspectError> {
+    fn read_frames(&mut self, media: &dyn Media, last: usize) -> Result<(), InspectError> {
         let mut failed = None;
         ordeal_wal::inspect(media, |seen| {
             match seen {
@@ -313,11 +313,11 @@ mod tests {
     fn a_log_is_found_by_any_directory_of_its_node() {
         let node = tempfile::tempdir().expect("a directory");
         let log = node.path().join("data/wal");
-        // What makes it a log is the name of a segment: whether that can be read is looked at later.
+        // A segment's file name identifies a log. Its contents are checked later.
         let segment = log.join("0000000000000001.wal");
         std::fs::DirBuilder::new().recursive(true).create(segment).expect("made");
         for given in [node.path(), &node.path().join("data"), &log] {
-            assert_eq!(log_dir(given).expect("it is there"), log, "{}", given.display());
+            assert_eq!(log_dir(given).expect("the log is found"), log, "{}", given.display());
         }
     }
 }

@@ -31,7 +31,7 @@ Examples:
 
 The node may be running. DIR may be the log's own directory. Each line of JSON has \"v\":1.
 
-Exit codes: 0 whole (a torn tail is no damage: nobody was promised it), 2 usage, 3 no log there, or one of a newer build,
+Exit codes: 0 intact (a torn tail is not damage: it was never acknowledged), 2 usage, 3 no log there, or one of a newer build,
 10 damage found, even if a second copy repairs it.";
 
 /// Flags of `ordeal node inspect wal`.

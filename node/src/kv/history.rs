@@ -140,7 +140,7 @@ impl History {
             Some(_) | None => 1,
         };
         let noted = self.push(Event::with_digest(of_item, item, removed, part));
-        assert!(noted, "versions of a shard grow");
+        assert!(noted, "a shard's versions must increase");
     }
 
     /// Appends a change. Returns false, changing nothing, if it is out of order.
@@ -156,7 +156,7 @@ impl History {
         if self.parts.back().is_none_or(full) {
             self.parts.push_back(Arc::new(Part { events: Vec::with_capacity(PART_CHANGES), bytes: 0 }));
         }
-        let last = Arc::make_mut(self.parts.back_mut().expect("added just now"));
+        let last = Arc::make_mut(self.parts.back_mut().expect("just added"));
         last.bytes += event.bytes();
         last.events.push(event);
         self.evict(self.limits);
@@ -239,7 +239,7 @@ impl History {
 
     /// Forgets the oldest change.
     fn forget(&mut self) {
-        let oldest = self.oldest().expect("there is one to forget");
+        let oldest = self.oldest().expect("the history is not empty");
         let (bytes, digest) = (oldest.bytes(), oldest.digest);
         self.count -= 1;
         self.bytes -= bytes;

@@ -164,7 +164,7 @@ impl Parts {
         let count = self.parts.len();
         // Hashes are uniform, so interpolation lands within a step or two.
         let about = (u64::from(tag) * count as u64) >> 32;
-        let mut at = usize::try_from(about).expect("a share of a length");
+        let mut at = usize::try_from(about).expect("a fraction of a length fits in usize");
         while at > 0 && self.parts[at].low > tag {
             at -= 1;
         }
@@ -249,30 +249,30 @@ mod tests {
             assert_eq!(parts.find(&key.to_be_bytes()), Some(item));
         }
         let places = || parts.parts.iter().flat_map(|part| part.body.from(0));
-        assert!(places().all(|(its, item)| its == tag(item.key())), "tags are the keys'");
+        assert!(places().all(|(its, item)| its == tag(item.key())), "the tags match the keys");
         assert!(places().is_sorted_by(|one, next| order(one.1.key()) < order(next.1.key())), "in order");
-        assert!(parts.after(None).eq(parts.iter()), "behind nothing are all");
+        assert!(parts.after(None).eq(parts.iter()), "without a start key, all items are returned");
         for (at, part) in parts.parts.iter().enumerate() {
-            assert!((1..=PART_ITEMS_MAX).contains(&part.body.len()), "a part holds what it may");
-            assert!(at == 0 || part.low <= part.body.tag(0), "and nothing below it");
+            assert!((1..=PART_ITEMS_MAX).contains(&part.body.len()), "a part is within its size limit");
+            assert!(at == 0 || part.low <= part.body.tag(0), "no key is below its part's range");
             let before = at.checked_sub(1).and_then(|before| parts.parts[before].body.from(0).last());
-            assert!(before.is_none_or(|(before, _)| before < part.low), "nor above the next");
+            assert!(before.is_none_or(|(before, _)| before < part.low), "no key is in the next part's range");
         }
     }
 
-    /// Writes at random, more keys and then fewer of them, so that parts split and join.
-    fn play(seed: u64, rounds: u32, parts: &mut Parts, model: &mut BTreeMap<u32, Item>) {
-        let mut chance = Pcg32::seed_from_u64(seed);
+    /// Writes randomly, first growing and then shrinking the key set, so that parts split and merge.
+    fn write_randomly(seed: u64, rounds: u32, parts: &mut Parts, model: &mut BTreeMap<u32, Item>) {
+        let mut rng = Pcg32::seed_from_u64(seed);
         for round in 0..rounds {
-            let key: u32 = chance.random_range(0..1_000);
+            let key: u32 = rng.random_range(0..1_000);
             let grows = (round / 3_000).is_multiple_of(2);
-            if chance.random_range(0..10) < if grows { 8 } else { 1 } {
+            if rng.random_range(0..10) < if grows { 8 } else { 1 } {
                 let item = item(key, u64::from(round) + 1);
                 assert_eq!(parts.put(item.clone()), model.insert(key, item));
             } else {
                 assert_eq!(parts.remove(&key.to_be_bytes()), model.remove(&key));
             }
-            let asked: u32 = chance.random_range(0..1_000);
+            let asked: u32 = rng.random_range(0..1_000);
             assert_eq!(parts.find(&asked.to_be_bytes()), model.get(&asked));
             if round % 500 == 0 {
                 check(parts, model);
@@ -281,24 +281,24 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_a_map() {
+    fn parts_behave_like_a_map() {
         let (mut parts, mut model) = (Parts::default(), BTreeMap::new());
-        play(1, 12_000, &mut parts, &mut model);
-        assert!(parts.parts.len() < 40, "short parts were joined");
+        write_randomly(1, 12_000, &mut parts, &mut model);
+        assert!(parts.parts.len() < 40, "short parts were merged");
         check(&parts, &model);
     }
 
     #[test]
-    fn a_copy_never_notices_what_is_written_to_the_other() {
+    fn a_copy_is_unaffected_by_writes_to_the_original() {
         let (mut parts, mut model) = (Parts::default(), BTreeMap::new());
-        play(2, 2_000, &mut parts, &mut model);
+        write_randomly(2, 2_000, &mut parts, &mut model);
         let (copy, before) = (parts.clone(), model.clone());
-        play(3, 6_000, &mut parts, &mut model);
+        write_randomly(3, 6_000, &mut parts, &mut model);
         check(&copy, &before);
         check(&parts, &model);
     }
 
-    /// The reason for all of this: a write after a copy copies one part, and not all that there is.
+    /// This is the purpose of parts: copy-on-write copies one part, not the whole shard.
     #[test]
     fn a_write_after_a_copy_copies_a_single_part() {
         let mut parts = filled(0..10_000);
@@ -307,11 +307,11 @@ mod tests {
         let shared = |(one, other): (&Shared, &Shared)| Arc::ptr_eq(&one.body, &other.body);
         let shared = parts.parts.iter().zip(&copy.parts).filter(|&pair| shared(pair)).count();
         assert_eq!(shared, copy.parts.len() - 1);
-        assert!(parts != copy, "and the copy is what it was");
+        assert!(parts != copy, "the copy is unchanged");
     }
 
     #[test]
-    fn behind_a_key_is_what_comes_after_it_in_order() {
+    fn iteration_resumes_in_order_after_a_key() {
         let parts = filled((0..1_000).filter(|key| key % 3 == 0));
         for key in 0..1_000u32 {
             let key = key.to_be_bytes();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_pushed_in_order_is_what_was_put_in_any() {
+    fn pushing_in_order_equals_inserting_in_any_order() {
         for count in [0, 1, 46, 47, 48, 49, 1_000] {
             let mut put = Parts::default();
             (0..count).rev().for_each(|key| assert_eq!(put.put(item(key, 1)), None));
@@ -332,15 +332,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_order_is_not_pushed() {
+    fn an_out_of_order_push_is_rejected() {
         let mut parts = filled(0..100);
         let before = parts.clone();
-        assert!((0..100).all(|key| !parts.push(item(key, 2))), "they are there");
+        assert!((0..100).all(|key| !parts.push(item(key, 2))), "duplicates are rejected");
         assert_eq!(parts, before);
     }
 
     #[test]
-    fn few_that_are_left_of_many_hold_on_to_their_own_bytes_only() {
+    fn a_few_surviving_items_release_the_shared_buffer() {
         let mut run = Vec::new();
         let all = filled(0..1_000);
         all.iter().for_each(|item| item.write_to(&mut run));
@@ -348,20 +348,23 @@ mod tests {
         let mut parts = Parts::default();
         let each = item(0, 1).run_bytes();
         for at in 0..1_000 {
-            assert!(parts.push(Item::read_from(&run, at * each).expect("one stands here")), "they ascend");
+            assert!(
+                parts.push(Item::read_from(&run, at * each).expect("an item starts here")),
+                "they ascend"
+            );
         }
         assert_eq!(Arc::strong_count(&run), 1_001);
         (0..1_000u32).filter(|key| key % 20 != 0).for_each(|key| drop(parts.remove(&key.to_be_bytes())));
         assert_eq!(parts.len(), 50);
-        assert!(Arc::strong_count(&run) < 10, "{} still hold on", Arc::strong_count(&run));
+        assert!(Arc::strong_count(&run) < 10, "{} items still share the buffer", Arc::strong_count(&run));
     }
 
     #[test]
-    fn looking_ahead_takes_any_keys() {
+    fn prefetching_accepts_any_keys() {
         let (empty, parts) = (Parts::default(), filled(0..1_000));
         let keys: Vec<[u8; 4]> = (0..2_000u32).map(u32::to_be_bytes).collect();
         assert_eq!(look_ahead(keys.iter().map(|key| (&empty, &key[..]))), 0);
-        assert!(look_ahead(keys.iter().map(|key| (&parts, &key[..]))) > 0, "something was looked at");
+        assert!(look_ahead(keys.iter().map(|key| (&parts, &key[..]))) > 0, "something was prefetched");
         assert_eq!(parts, filled(0..1_000));
     }
 }

@@ -118,8 +118,8 @@ impl Session {
 
     /// Caches a reply.
     pub fn remember(&mut self, sequence: u64, reply: Reply) {
-        assert!(self.is_open(sequence), "what is remembered is within the window");
-        let place = self.place(sequence).expect_err("a write is remembered once");
+        assert!(self.is_open(sequence), "cached replies are within the window");
+        let place = self.place(sequence).expect_err("a reply is cached only once");
         let (bytes, digest) = weigh(sequence, &reply);
         self.bytes += bytes;
         self.digest = self.digest.wrapping_add(digest);
@@ -225,7 +225,7 @@ impl Sessions {
         let id = SessionId(moment);
         assert!(
             !self.sessions.contains_key(&id),
-            "session {moment} is opened once, by the entry it is named after"
+            "session {moment} must be opened once, by the entry that it is named after"
         );
         self.insert(id, Session::new(0, moment));
         self.expire();
@@ -241,7 +241,7 @@ impl Sessions {
     /// Records a use of the session and caches the reply to a [`Turn::Fresh`] write. Never creates a session.
     pub fn note(&mut self, claim: Claim, moment: u64, fresh: Option<&Reply>) {
         let Some(session) = self.sessions.get_mut(&claim.session) else {
-            return assert!(fresh.is_none(), "a fresh turn is of a session that is there");
+            return assert!(fresh.is_none(), "a new write belongs to an existing session");
         };
         let session = Arc::make_mut(session);
         self.digest = self.digest.wrapping_sub(session.counted);
@@ -264,9 +264,9 @@ impl Sessions {
         self.remembered_bytes += session.bytes;
         assert!(
             self.order.insert(session.used, id).is_none(),
-            "a moment is one entry, and names one session"
+            "each moment identifies one entry and one session"
         );
-        assert!(self.sessions.insert(id, Arc::new(session)).is_none(), "a session is there once");
+        assert!(self.sessions.insert(id, Arc::new(session)).is_none(), "session ids are unique");
     }
 
     /// Whether a restored session can be added: its id and last use are unique, and it fits the limits.
@@ -324,10 +324,10 @@ impl Sessions {
             || self.remembered_bytes > self.limits.remembered_bytes
         {
             let (placed, id) = self.order.pop_first().expect("a table beyond its limit is not empty");
-            let last_use = self.sessions.get(&id).expect("who stands in the order is there").used;
+            let last_use = self.sessions.get(&id).expect("every session in the LRU order exists").used;
             if last_use > placed {
                 let other = self.order.insert(last_use, id);
-                assert!(other.is_none(), "a moment is one entry, and names one session");
+                assert!(other.is_none(), "each moment identifies one entry and one session");
                 continue;
             }
             let session = self.sessions.remove(&id).expect("checked above");

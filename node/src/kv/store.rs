@@ -277,7 +277,7 @@ impl Kv {
             self.digest = self.digest.wrapping_sub(before.digest());
         }
         let replaced = before.map(|item| item.version());
-        assert!(replaced < Some(made), "versions of a key grow");
+        assert!(replaced < Some(made), "a key's versions must increase");
         replaced
     }
 

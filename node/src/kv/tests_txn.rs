@@ -132,10 +132,10 @@ fn an_oversized_transaction_is_rejected_atomically() {
     let mut kv = example();
     let long = "v".repeat(VALUE_BYTES_MAX);
     let refused = |reply: Reply, of: &str, limit: usize| {
-        let Reply::Refused(RefusalReason::TooLong { what, limit: told, .. }) = reply else {
+        let Reply::Refused(RefusalReason::TooLong { what, limit: reported, .. }) = reply else {
             panic!("{of} is too long")
         };
-        assert_eq!((what.as_str(), told), (of, limit as u64));
+        assert_eq!((what.as_str(), reported), (of, limit as u64));
     };
     let reply = transact(&mut kv, 3, 2, &does(vec![put("b", "z"), append("a", &long)]));
     refused(reply, "value", VALUE_BYTES_MAX);

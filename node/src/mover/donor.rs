@@ -7,8 +7,8 @@ use ordeal_client::wire::{Configuration, GroupId, Move, MoveEnd, MoveId, ShardId
 
 use super::message::{Message, Way};
 use super::{
-    ASK_TICKS, Action, CATCH_UP_TICKS, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX, LOST_TRIES_MAX, Mover,
-    NOTED_MAX, PARCEL_BYTES, PARCELS_MAX, RESEND_TICKS, Throttled,
+    ASK_TICKS, Action, CATCH_UP_TICKS, CHUNK_BYTES, CHUNKS_MAX, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX,
+    LOST_TRIES_MAX, Mover, NOTED_MAX, RESEND_TICKS, Throttled,
 };
 use crate::mutant::mutant;
 use crate::shard::Machine;
@@ -24,9 +24,9 @@ pub(super) struct Sending {
     under_way: VecDeque<Cursor>,
     /// Whether the final chunk has been sent.
     sealed: bool,
-    /// The recipient's last reported position. `news` is when it changed.
-    told: Option<Cursor>,
-    news: u64,
+    /// The recipient's last reported position. `progressed_at` is when it changed.
+    reported: Option<Cursor>,
+    progressed_at: u64,
     /// When the recipient last replied.
     heard: u64,
     /// When sending last started or restarted.
@@ -75,8 +75,8 @@ impl Sending {
             at: None,
             under_way: VecDeque::new(),
             sealed: false,
-            told: None,
-            news: now,
+            reported: None,
+            progressed_at: now,
             heard: now,
             tried: now,
             lost_tries: 0,
@@ -96,9 +96,9 @@ impl Sending {
     /// Records the recipient's position.
     fn is_at(&mut self, cursor: Cursor, now: u64) {
         self.heard = now;
-        if self.told.as_ref() != Some(&cursor) {
-            self.told = Some(cursor.clone());
-            (self.news, self.lost_tries) = (now, 0);
+        if self.reported.as_ref() != Some(&cursor) {
+            self.reported = Some(cursor.clone());
+            (self.progressed_at, self.lost_tries) = (now, 0);
         }
         if let Some(arrived) = self.under_way.iter().position(|to| *to == cursor) {
             self.under_way.drain(..=arrived);
@@ -113,7 +113,7 @@ impl Sending {
     /// Whether the retransmission timeout has expired.
     fn is_lost(&self, now: u64) -> bool {
         let doubled = self.lost_tries.saturating_sub(LOST_TRIES_MAX).min(6);
-        self.at.is_some() && now - self.news.max(self.tried) >= RESEND_TICKS << doubled
+        self.at.is_some() && now - self.progressed_at.max(self.tried) >= RESEND_TICKS << doubled
     }
 }
 
@@ -139,12 +139,12 @@ impl Capacity {
 }
 
 impl Mover {
-    pub(super) fn look_at_exports(&mut self, machine: &Machine, configuration: &Configuration) {
+    pub(super) fn poll_exports(&mut self, machine: &Machine, configuration: &Configuration) {
         let own = self.group;
         let mut leaving: Vec<ShardId> = machine.on_their_way().collect();
         let mut room = self.room(machine, &leaving);
         for (&shard, open) in configuration.moves.iter().filter(|(_, open)| open.from == own) {
-            self.wish_of_controller(machine, shard, *open, &mut room);
+            self.act_on_open_move(machine, shard, *open, &mut room);
         }
         self.sending.retain(|shard, _| leaving.contains(shard));
         // Rotate for fairness, because the first export may use the whole budget.
@@ -177,7 +177,7 @@ impl Mover {
     }
 
     /// Acts on a migration from this group that the controller has opened.
-    fn wish_of_controller(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Capacity) {
+    fn act_on_open_move(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Capacity) {
         let Move { id, to, epoch, unwanted, .. } = open;
         match machine.stage(shard) {
             Stage::Owned { epoch: now } if now == epoch => {
@@ -202,7 +202,7 @@ impl Mover {
     /// The capacity left by running and just proposed exports. A stalled export counts only against its own
     /// recipient.
     fn room(&self, machine: &Machine, on_their_way: &[ShardId]) -> Capacity {
-        let proposed = self.said.iter().filter(|((shard, action), _)| {
+        let proposed = self.throttled.iter().filter(|((shard, action), _)| {
             *action == Throttled::ExportBegin && matches!(machine.stage(*shard), Stage::Owned { .. })
         });
         let mut taken = proposed.count();
@@ -218,7 +218,7 @@ impl Mover {
 
     /// Whether the recipient has made progress recently.
     fn goes_on(&self, shard: ShardId) -> bool {
-        self.sending.get(&shard).is_none_or(|sending| self.now - sending.news < FORSAKEN_TICKS)
+        self.sending.get(&shard).is_none_or(|sending| self.now - sending.progressed_at < FORSAKEN_TICKS)
     }
 
     /// Whether the dirty set has grown too much since the recipient stalled. Earlier growth is ignored, so
@@ -230,7 +230,7 @@ impl Mover {
 
     pub(super) fn ended(&mut self, shard: ShardId, id: MoveId, end: MoveEnd) {
         if self.is_time_to(shard, id, Throttled::Ended) {
-            self.wishes.push(Action::Ended { shard, id, end });
+            self.actions.push(Action::Ended { shard, id, end });
         }
     }
 
@@ -267,7 +267,7 @@ impl Mover {
                 let sending = self.sending.get_mut(&shard).filter(|sending| sending.id == id);
                 if let (Some(sending), Some(cursor)) = (sending, cursor) {
                     sending.is_at(cursor, now);
-                    if sending.news == now {
+                    if sending.progressed_at == now {
                         sending.noted = machine.noted(shard);
                     }
                 }
@@ -279,8 +279,9 @@ impl Mover {
     fn send(&mut self, machine: &Machine, leaving: Leaving) {
         let Leaving { shard, id, to, epoch, frozen } = leaving;
         let now = self.now;
-        let began_here =
-            || self.sending.contains_key(&shard) || self.said.contains_key(&(shard, Throttled::ExportBegin));
+        let began_here = || {
+            self.sending.contains_key(&shard) || self.throttled.contains_key(&(shard, Throttled::ExportBegin))
+        };
         if mutant("moves-not-resumed") && !began_here() {
             return;
         }
@@ -293,10 +294,10 @@ impl Mover {
             // Clients are now waiting, so reset the backoff.
             (sending.frozen, sending.lost_tries) = (Some(now), 0);
         }
-        let silent = sending.frozen.map_or(0, |since| now - since.max(sending.news));
+        let silent = sending.frozen.map_or(0, |since| now - since.max(sending.progressed_at));
         if silent >= ASK_TICKS {
             if self.is_time_to(shard, id, Throttled::Ask) {
-                self.tell(to, Message::Ask { shard, id, epoch: epoch + 1 });
+                self.send_message(to, Message::Ask { shard, id, epoch: epoch + 1 });
             }
             return;
         }
@@ -310,7 +311,7 @@ impl Mover {
         }
         let Some(at) = sending.at.clone() else {
             if self.is_time_to(shard, id, Throttled::Offer) {
-                self.tell(to, Message::Offer { shard, id, epoch: epoch + 1 });
+                self.send_message(to, Message::Offer { shard, id, epoch: epoch + 1 });
             }
             return;
         };
@@ -344,23 +345,23 @@ impl Mover {
             Cursor::Items { .. } | Cursor::Sessions { .. } => self.budget.min(self.copies),
             Cursor::Changes { .. } => self.budget,
         };
-        let allowed = if frozen { PARCEL_BYTES } else { allowed };
-        if sending.sealed || sending.under_way.len() >= PARCELS_MAX || allowed == 0 {
+        let allowed = if frozen { CHUNK_BYTES } else { allowed };
+        if sending.sealed || sending.under_way.len() >= CHUNKS_MAX || allowed == 0 {
             return false;
         }
-        let parcel =
-            machine.parcel(shard, from, allowed.min(PARCEL_BYTES)).expect("the shard is being exported");
-        let is_last = machine.left_to_send(shard, &parcel.to, 1) == Some(0);
+        let chunk =
+            machine.chunk(shard, from, allowed.min(CHUNK_BYTES)).expect("the shard is being exported");
+        let is_last = machine.left_to_send(shard, &chunk.to, 1) == Some(0);
         let seal = machine.seal(shard).filter(|_| is_last);
-        if seal.is_none() && parcel.to == parcel.from {
+        if seal.is_none() && chunk.to == chunk.from {
             return false;
         }
         sending.sealed = seal.is_some();
-        sending.under_way.push_back(parcel.to.clone());
-        self.budget = self.budget.saturating_sub(parcel.bytes.len());
-        self.copies = self.copies.saturating_sub(parcel.bytes.len());
-        let (way, bytes) = (Way { from: parcel.from, to: parcel.to }, parcel.bytes);
-        self.tell(
+        sending.under_way.push_back(chunk.to.clone());
+        self.budget = self.budget.saturating_sub(chunk.bytes.len());
+        self.copies = self.copies.saturating_sub(chunk.bytes.len());
+        let (way, bytes) = (Way { from: chunk.from, to: chunk.to }, chunk.bytes);
+        self.send_message(
             to,
             match seal {
                 Some(seal) => Message::Last { shard, id, way, bytes, seal },

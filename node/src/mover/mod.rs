@@ -35,16 +35,20 @@ use recipient::Receiving;
 #[doc(hidden)]
 pub use Action as Wish;
 #[doc(hidden)]
+pub use CHUNK_BYTES as PARCEL_BYTES;
+#[doc(hidden)]
+pub use CHUNKS_MAX as PARCELS_MAX;
+#[doc(hidden)]
 pub use Envelope as Letter;
 
 /// Maximum concurrent exports per group, not counting stalled ones; also the maximum per recipient.
 pub const EXPORTS_MAX: usize = 4;
 
 /// Chunk size, small enough to stay in the CPU cache. The chunks of one tick share a sync.
-pub const PARCEL_BYTES: usize = TICK_BYTES / 4;
+pub const CHUNK_BYTES: usize = TICK_BYTES / 4;
 
 /// Chunks in flight per shard: four ticks' worth, which hides the round trip and the recipient's commit.
-pub const PARCELS_MAX: usize = 16;
+pub const CHUNKS_MAX: usize = 16;
 
 /// Rate limit per group and 10 ms tick for shards that are not frozen: 16 MB/s. Three replicas write each
 /// byte to the WAL and to a snapshot, which is 100 MB/s on a shared disk.
@@ -117,8 +121,8 @@ pub struct Mover {
     sending: BTreeMap<ShardId, Sending>,
     receiving: BTreeMap<ShardId, Receiving>,
     /// When each rate-limited action last happened.
-    said: BTreeMap<(ShardId, Throttled), (MoveId, u64)>,
-    wishes: Vec<Action>,
+    throttled: BTreeMap<(ShardId, Throttled), (MoveId, u64)>,
+    actions: Vec<Action>,
 }
 
 /// The rate-limited actions.
@@ -150,8 +154,8 @@ impl Mover {
             log_end: 0,
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
-            said: BTreeMap::new(),
-            wishes: Vec::new(),
+            throttled: BTreeMap::new(),
+            actions: Vec::new(),
         }
     }
 
@@ -168,9 +172,9 @@ impl Mover {
     /// Reconciles the shards' stages with the configuration. Call it after a tick, an apply or a new
     /// configuration.
     pub fn look(&mut self, machine: &Machine, configuration: &Configuration) {
-        self.look_at_exports(machine, configuration);
-        self.look_at_imports(machine, configuration);
-        self.said.retain(|_, (_, at)| *at + AGAIN_TICKS > self.now);
+        self.poll_exports(machine, configuration);
+        self.poll_imports(machine, configuration);
+        self.throttled.retain(|_, (_, at)| *at + AGAIN_TICKS > self.now);
     }
 
     /// Handles a message. For an open migration, only the other participating group is accepted.
@@ -193,20 +197,25 @@ impl Mover {
     /// Whether the recipient recently reported that it adopted this frozen shard.
     #[must_use]
     pub fn is_taken(&self, shard: ShardId, id: MoveId) -> bool {
-        self.said.get(&(shard, Throttled::ExportDone)).is_some_and(|&(of, _)| of == id)
+        self.throttled.get(&(shard, Throttled::ExportDone)).is_some_and(|&(of, _)| of == id)
     }
 
     /// Drains the pending actions, in order.
-    pub fn wishes(&mut self) -> impl Iterator<Item = Action> {
-        self.wishes.drain(..)
+    pub fn actions(&mut self) -> impl Iterator<Item = Action> {
+        self.actions.drain(..)
     }
 
-    fn tell(&mut self, to: GroupId, message: Message) {
-        self.wishes.push(Action::Tell(to, message));
+    #[doc(hidden)]
+    pub fn wishes(&mut self) -> impl Iterator<Item = Action> {
+        self.actions()
+    }
+
+    fn send_message(&mut self, to: GroupId, message: Message) {
+        self.actions.push(Action::Tell(to, message));
     }
 
     fn propose(&mut self, shard: ShardId, id: MoveId, step: Step<'_>) {
-        self.wishes.push(Action::Propose(Command::Move { shard, id, step }.encode()));
+        self.actions.push(Action::Propose(Command::Move { shard, id, step }.encode()));
     }
 
     /// Proposes a step, unless it was proposed recently.
@@ -218,11 +227,11 @@ impl Mover {
 
     /// Whether the rate limit allows the action. If so, records it.
     fn is_time_to(&mut self, shard: ShardId, id: MoveId, action: Throttled) -> bool {
-        let last = self.said.get(&(shard, action));
+        let last = self.throttled.get(&(shard, action));
         if last.is_some_and(|&(of, at)| of == id && at + AGAIN_TICKS > self.now) {
             return false;
         }
-        self.said.insert((shard, action), (id, self.now));
+        self.throttled.insert((shard, action), (id, self.now));
         true
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Receiving {
 }
 
 impl Mover {
-    pub(super) fn look_at_imports(&mut self, machine: &Machine, configuration: &Configuration) {
+    pub(super) fn poll_imports(&mut self, machine: &Machine, configuration: &Configuration) {
         let arriving: Vec<ShardId> = machine.on_their_way().collect();
         self.receiving.retain(|shard, _| arriving.contains(shard));
         for shard in arriving {
@@ -91,7 +91,7 @@ impl Mover {
         }
         if std::mem::take(&mut receiving.owes) {
             let cursor = Some(cursor.clone());
-            self.tell(from, Message::Progress { shard, id, fate: Fate::Open, cursor });
+            self.send_message(from, Message::Progress { shard, id, fate: Fate::Open, cursor });
         }
     }
 
@@ -116,7 +116,7 @@ impl Mover {
                 self.propose_once(shard, id, Throttled::ImportBegin, Step::ImportBegin { epoch, from });
             }
             (fate @ (Fate::Adopted | Fate::Refused), _) => {
-                self.tell(from, Message::Progress { shard, id, fate, cursor: None });
+                self.send_message(from, Message::Progress { shard, id, fate, cursor: None });
             }
         }
     }
@@ -142,11 +142,11 @@ impl Mover {
         if receiving.next != way.from {
             receiving.owes = true;
             if mutant("moves-early-part-dropped") && seal.is_some() {
-                self.tell(from, Message::Progress { shard, id, fate: Fate::Adopted, cursor: None });
+                self.send_message(from, Message::Progress { shard, id, fate: Fate::Adopted, cursor: None });
             }
             return;
         }
-        if !machine.is_parcel(shard, &way.from, &way.to, bytes) {
+        if !machine.is_valid_chunk(shard, &way.from, &way.to, bytes) {
             // An incompatible or corrupt chunk must not enter the log.
             return self.propose_once(shard, id, Throttled::Refuse, Step::Refuse { epoch });
         }
@@ -185,7 +185,7 @@ impl Mover {
     fn decided(&mut self, machine: &Machine, shard: ShardId, id: MoveId, to: GroupId, epoch: u64) {
         let fate = machine.fate(shard, id, epoch);
         if self.is_time_to(shard, id, Throttled::Decided) {
-            self.tell(to, Message::Progress { shard, id, fate, cursor: None });
+            self.send_message(to, Message::Progress { shard, id, fate, cursor: None });
         }
     }
 }

@@ -22,18 +22,18 @@ struct Layout {
     shards: u32,
     groups: u32,
     /// One in this many messages is lost or duplicated. `None` disables message faults.
-    trouble: Option<u32>,
+    fault_one_in: Option<u32>,
     /// Bytes per shard that are never rewritten and only lengthen a migration.
     ballast: usize,
     /// Out of this many ticks, one has a join, a leave or a cancelled move, and four have a shard move.
-    calm: u32,
+    admin_period: u32,
 }
 
 /// Small enough that every shard meets every fault.
-const SMALL: Layout = Layout { shards: 4, groups: 3, trouble: None, ballast: 0, calm: 400 };
+const SMALL: Layout = Layout { shards: 4, groups: 3, fault_one_in: None, ballast: 0, admin_period: 400 };
 
 /// Ticks allowed for all open moves to end once faults stop. Covers several consecutive silence timeouts.
-const CALM_TICKS: u64 = 2_000;
+const SETTLE_TICKS: u64 = 2_000;
 
 /// The number of keys per shard that clients write to.
 const KEYS: usize = 6;
@@ -49,7 +49,7 @@ pub(super) struct Group {
 }
 
 struct World {
-    chance: Pcg32,
+    rng: Pcg32,
     now: u64,
     layout: Layout,
     groups: BTreeMap<GroupId, Group>,
@@ -99,7 +99,7 @@ impl World {
         let groups = ids.map(|id| (id, group(layout, id, &owned(id)))).collect();
         let written = (0..shards).flat_map(|shard| keys(shards, ShardId(shard), KEYS)).collect();
         World {
-            chance: Pcg32::seed_from_u64(seed),
+            rng: Pcg32::seed_from_u64(seed),
             now: 0,
             layout,
             groups,
@@ -112,17 +112,17 @@ impl World {
     }
 
     fn one_in(&mut self, many: u32) -> bool {
-        self.chance.random_range(0..many) == 0
+        self.rng.random_range(0..many) == 0
     }
 
-    fn is_trouble(&mut self) -> bool {
-        self.layout.trouble.is_some_and(|many| self.chance.random_range(0..many) == 0)
+    fn draws_fault(&mut self) -> bool {
+        self.layout.fault_one_in.is_some_and(|many| self.rng.random_range(0..many) == 0)
     }
 
     fn later(&mut self) -> u64 {
         // Without faults, messages arrive in order, as on a connection.
-        let most = if self.is_trouble() { 40 } else { 1 + u64::from(self.layout.trouble.is_some()) };
-        self.now + self.chance.random_range(1..=most)
+        let most = if self.draws_fault() { 40 } else { 1 + u64::from(self.layout.fault_one_in.is_some()) };
+        self.now + self.rng.random_range(1..=most)
     }
 
     /// Advances one tick: runs the due events and polls every mover.
@@ -141,19 +141,19 @@ impl World {
         }
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         for id in ids {
-            if self.layout.trouble.is_some() && self.one_in(150) {
+            if self.layout.fault_one_in.is_some() && self.one_in(150) {
                 self.new_leader(id);
             }
             self.log_of(id);
             let latest = self.controller.latest().number;
-            let hears = self.layout.trouble.is_none() || self.one_in(5);
+            let hears = self.layout.fault_one_in.is_none() || self.one_in(5);
             let group = self.groups.get_mut(&id).expect("a group");
             group.knows = if hears { latest } else { group.knows };
             let known = self.controller.query(group.knows).expect("the configuration exists");
             group.mover.look(&group.machine, &known);
-            let wishes: Vec<Action> = group.mover.wishes().collect();
-            self.is_bounded(id, &wishes);
-            wishes.into_iter().for_each(|wish| self.fulfil(id, wish));
+            let actions: Vec<Action> = group.mover.actions().collect();
+            self.is_bounded(id, &actions);
+            actions.into_iter().for_each(|action| self.fulfil(id, action));
         }
         self.seen.tick(now, &self.groups, self.controller.latest());
     }
@@ -162,7 +162,7 @@ impl World {
     /// and knows an older configuration than its predecessor.
     fn new_leader(&mut self, id: GroupId) {
         let keep = self.one_in(2);
-        let behind = self.chance.random_range(0..3);
+        let behind = self.rng.random_range(0..3);
         let group = self.groups.get_mut(&id).expect("a group");
         group.mover = Mover::new(id);
         group.knows = group.knows.saturating_sub(behind).max(1);
@@ -195,12 +195,12 @@ impl World {
 
     /// Checks the per-tick limits on the bytes sent of served shards and on the chunks per shard. Without
     /// leader changes, also checks the limit on concurrent exports.
-    fn is_bounded(&self, id: GroupId, wishes: &[Action]) {
+    fn is_bounded(&self, id: GroupId, actions: &[Action]) {
         let machine = &self.groups[&id].machine;
         let (mut sent, mut last, mut parts) = (0, 0, BTreeMap::new());
-        for wish in wishes {
+        for action in actions {
             if let Action::Tell(_, Message::Part { shard, bytes, .. } | Message::Last { shard, bytes, .. }) =
-                wish
+                action
             {
                 *parts.entry(*shard).or_insert(0) += 1;
                 if matches!(machine.stage(*shard), Stage::Leaving { .. }) {
@@ -209,29 +209,29 @@ impl World {
             }
         }
         assert!(sent < TICK_BYTES, "{sent} bytes, and {last} more");
-        assert!(parts.values().all(|&parts| parts <= PARCELS_MAX), "{parts:?}");
+        assert!(parts.values().all(|&parts| parts <= CHUNKS_MAX), "{parts:?}");
         let leaves =
             |shard: &ShardId| matches!(machine.stage(*shard), Stage::Leaving { .. } | Stage::Frozen { .. });
         let leaving = machine.on_their_way().filter(leaves).count();
-        assert!(leaving <= EXPORTS_MAX || self.layout.trouble.is_some(), "{leaving} shards leave {id}");
+        assert!(leaving <= EXPORTS_MAX || self.layout.fault_one_in.is_some(), "{leaving} shards leave {id}");
     }
 
-    fn fulfil(&mut self, id: GroupId, wish: Action) {
-        match wish {
+    fn fulfil(&mut self, id: GroupId, action: Action) {
+        match action {
             Action::Propose(command) => {
                 let at = self.now + 1;
                 self.groups.get_mut(&id).expect("a group").proposed.push((at, command));
             }
             Action::Tell(to, message) => {
-                for _ in 0..if self.is_trouble() { 2 } else { 1 } {
-                    if !self.is_trouble() {
+                for _ in 0..if self.draws_fault() { 2 } else { 1 } {
+                    if !self.draws_fault() {
                         let at = self.later();
                         self.messages.push((at, to, id, message.clone()));
                     }
                 }
             }
             Action::Ended { shard, id, end } => {
-                if !self.is_trouble() {
+                if !self.draws_fault() {
                     self.decide(&controller::Command::MoveEnd { shard, id, end });
                 }
             }
@@ -249,18 +249,18 @@ impl World {
     }
 
     fn work(&mut self) {
-        let Layout { shards, groups, calm, .. } = self.layout;
+        let Layout { shards, groups, admin_period, .. } = self.layout;
         for which in 0..self.clients.count() {
             if self.one_in(3) {
                 // Pick a random group, like a client with a stale shard map.
-                let to = GroupId(self.chance.random_range(1..=groups));
+                let to = GroupId(self.rng.random_range(1..=groups));
                 let machine = &mut self.groups.get_mut(&to).expect("a group").machine;
-                self.clients.ask(which, machine, &mut self.chance);
+                self.clients.ask(which, machine, &mut self.rng);
             }
         }
-        let shard = ShardId(self.chance.random_range(0..shards));
-        let group = GroupId(self.chance.random_range(1..=groups));
-        match self.chance.random_range(0..calm) {
+        let shard = ShardId(self.rng.random_range(0..shards));
+        let group = GroupId(self.rng.random_range(1..=groups));
+        match self.rng.random_range(0..admin_period) {
             0..4 => self.admin(AdminChange::Move { shard, to: group }),
             4 => self.admin(AdminChange::CancelMove { shard }),
             5 => self.admin(AdminChange::Leave([group].into())),
@@ -276,8 +276,8 @@ impl World {
 
     /// Stops the faults, then checks that every move ends and that ownership matches the controller's.
     fn settle(&mut self) {
-        self.layout.trouble = None;
-        for _ in 0..CALM_TICKS {
+        self.layout.fault_one_in = None;
+        for _ in 0..SETTLE_TICKS {
             self.tick();
         }
         is_settled(&self.groups, self.controller.latest());
@@ -291,7 +291,7 @@ impl World {
     }
 }
 
-fn play(seed: u64, layout: Layout, ticks: u64) -> World {
+fn simulate(seed: u64, layout: Layout, ticks: u64) -> World {
     let mut world = World::new(seed, layout);
     for _ in 0..ticks {
         world.work();
@@ -303,8 +303,10 @@ fn play(seed: u64, layout: Layout, ticks: u64) -> World {
 
 #[test]
 fn every_move_ends_and_every_write_applies_once_despite_message_loss() {
-    let troubles = [Some(4), Some(20), None].into_iter().cycle();
-    let worlds = (0..40).zip(troubles).map(|(seed, trouble)| play(seed, Layout { trouble, ..SMALL }, 3_000));
+    let has_faults = [Some(4), Some(20), None].into_iter().cycle();
+    let worlds = (0..40)
+        .zip(has_faults)
+        .map(|(seed, fault_one_in)| simulate(seed, Layout { fault_one_in, ..SMALL }, 3_000));
     let adopted: u64 = worlds.map(|world| world.adopted()).sum();
     assert!(adopted > 500, "{adopted} moves");
 }
@@ -313,10 +315,12 @@ fn every_move_ends_and_every_write_applies_once_despite_message_loss() {
 /// chunks.
 #[test]
 fn many_shards_move_between_groups_that_join_and_leave() {
-    let ballast = PARCEL_BYTES + PARCEL_BYTES / 2;
-    let large = Layout { shards: 16, groups: 4, trouble: None, ballast, calm: 120 };
-    let troubles = [Some(10), Some(50), None].into_iter().cycle();
-    let worlds = (0..6).zip(troubles).map(|(seed, trouble)| play(seed, Layout { trouble, ..large }, 1_500));
+    let ballast = CHUNK_BYTES + CHUNK_BYTES / 2;
+    let large = Layout { shards: 16, groups: 4, fault_one_in: None, ballast, admin_period: 120 };
+    let has_faults = [Some(10), Some(50), None].into_iter().cycle();
+    let worlds = (0..6)
+        .zip(has_faults)
+        .map(|(seed, fault_one_in)| simulate(seed, Layout { fault_one_in, ..large }, 1_500));
     let adopted: u64 = worlds.map(|world| world.adopted()).sum();
     assert!(adopted > 300, "{adopted} moves");
 }

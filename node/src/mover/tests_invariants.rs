@@ -81,9 +81,9 @@ impl Seen {
         );
     }
 
-    fn never_falls(&mut self, who: Option<GroupId>, shard: ShardId, epoch: u64) {
-        let newest = self.epochs.entry((who, shard)).or_insert(epoch);
-        assert!(epoch >= *newest, "{shard} fell from epoch {newest} to {epoch}, as {who:?} knows it");
+    fn never_falls(&mut self, observer: Option<GroupId>, shard: ShardId, epoch: u64) {
+        let newest = self.epochs.entry((observer, shard)).or_insert(epoch);
+        assert!(epoch >= *newest, "{shard} fell from epoch {newest} to {epoch}, as {observer:?} knows it");
         *newest = epoch;
     }
 

@@ -46,7 +46,7 @@ impl Side {
     fn donor(keys: u64) -> Side {
         let mut side = Side::new(DONOR, &[SHARD]);
         side.apply(&Command::OpenSession { shard: SHARD }.encode());
-        (1..=keys).for_each(|number| side.put(number, PARCEL_BYTES));
+        (1..=keys).for_each(|number| side.put(number, CHUNK_BYTES));
         side
     }
 
@@ -93,12 +93,12 @@ impl Side {
         let mut others = Vec::new();
         loop {
             self.mover.look(&self.machine, self.controller.latest());
-            let wishes: Vec<Action> = self.mover.wishes().collect();
+            let actions: Vec<Action> = self.mover.actions().collect();
             let before = self.machine.applied();
-            for wish in wishes {
-                match wish {
+            for action in actions {
+                match action {
                     Action::Propose(command) => self.apply(&command),
-                    Action::Tell(..) | Action::Ended { .. } => others.push(wish),
+                    Action::Tell(..) | Action::Ended { .. } => others.push(action),
                 }
             }
             if self.machine.applied() == before {
@@ -140,7 +140,7 @@ pub(super) fn progress(fate: Fate, cursor: Option<Cursor>) -> Message {
 }
 
 /// The action that sends `message` to the recipient.
-fn tells(message: Message) -> Action {
+fn sends(message: Message) -> Action {
     Action::Tell(RECIPIENT, message)
 }
 
@@ -155,20 +155,20 @@ fn ended(end: MoveEnd) -> Action {
 }
 
 /// Returns the ranges of the chunks that the actions send.
-fn ways(wishes: &[Action]) -> Vec<Way> {
-    let way = |wish: &Action| match wish {
+fn ways(actions: &[Action]) -> Vec<Way> {
+    let way = |action: &Action| match action {
         Action::Tell(_, Message::Part { way, .. } | Message::Last { way, .. }) => Some(way.clone()),
         Action::Tell(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
         | Action::Propose(_)
         | Action::Ended { .. } => None,
     };
-    wishes.iter().filter_map(way).collect()
+    actions.iter().filter_map(way).collect()
 }
 
 /// Returns a donor that is exporting to a recipient whose cursor is at the start.
 pub(super) fn sending(keys: u64) -> (Side, Vec<Way>) {
     let mut donor = Side::donor(keys);
-    assert_eq!(donor.look(), [tells(offer())]);
+    assert_eq!(donor.look(), [sends(offer())]);
     let sent = donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
     (donor, ways(&sent))
 }
@@ -183,9 +183,9 @@ fn the_donor_accepts_replies_only_from_the_recipient() {
         }
         let stage = donor.stage();
         for fate in [Fate::Adopted, Fate::Refused, Fate::Open] {
-            for stranger in [OTHER, DONOR] {
-                assert_eq!(donor.hear(stranger, progress(fate, Some(Cursor::START))), [], "{fate:?}");
-                assert_eq!(donor.stage(), stage, "{stranger} says {fate:?}");
+            for sender in [OTHER, DONOR] {
+                assert_eq!(donor.hear(sender, progress(fate, Some(Cursor::START))), [], "{fate:?}");
+                assert_eq!(donor.stage(), stage, "{sender} says {fate:?}");
             }
         }
         let of_another = Message::Progress { shard: SHARD, id: MoveId(2), fate: Fate::Refused, cursor: None };
@@ -217,14 +217,14 @@ fn the_recipient_accepts_messages_only_from_the_donor() {
 /// The donor cannot distinguish a lost chunk from one that arrived but never committed.
 #[test]
 fn lost_chunks_are_resent_from_the_recipients_cursor() {
-    let (mut donor, sent) = sending(PARCELS_MAX as u64);
-    assert_eq!(sent.len(), TICK_BYTES / PARCEL_BYTES);
+    let (mut donor, sent) = sending(CHUNKS_MAX as u64);
+    assert_eq!(sent.len(), TICK_BYTES / CHUNK_BYTES);
     assert_eq!(ways(&again(&mut donor)), sent);
 }
 
 /// After chunks are lost, the donor asks for the recipient's cursor and resumes from it.
 pub(super) fn again(donor: &mut Side) -> Vec<Action> {
-    assert!(donor.pass(AGAIN_TICKS).contains(&tells(offer())), "the donor asks for the cursor");
+    assert!(donor.pass(AGAIN_TICKS).contains(&sends(offer())), "the donor asks for the cursor");
     donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)))
 }
 
@@ -237,7 +237,7 @@ fn an_uncommitted_or_early_chunk_is_requested_again() {
     let sent = donor.hear(RECIPIENT, progress(Fate::Open, here()));
     let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("chunks are sent") };
     recipient.mover.hear(&recipient.machine, DONOR, part.clone());
-    assert!(matches!(recipient.mover.wishes().next(), Some(Action::Propose(_))), "a deposed leader");
+    assert!(matches!(recipient.mover.actions().next(), Some(Action::Propose(_))), "a deposed leader");
     assert_eq!(recipient.pass(AGAIN_TICKS), [answers(Fate::Open, here())]);
     let second = ways(std::slice::from_ref(next)).remove(0);
     let early = Message::Part { shard: SHARD, id: MOVE, way: second, bytes: Vec::new() };
@@ -248,14 +248,14 @@ fn an_uncommitted_or_early_chunk_is_requested_again() {
 
 #[test]
 fn chunks_in_flight_and_bytes_per_tick_are_limited() {
-    let values = 2 * PARCELS_MAX as u64;
+    let values = 2 * CHUNKS_MAX as u64;
     let (mut donor, mut sent) = sending(values);
-    assert_eq!(sent.len(), TICK_BYTES / PARCEL_BYTES);
+    assert_eq!(sent.len(), TICK_BYTES / CHUNK_BYTES);
     sent.extend(ways(&donor.pass(RESEND_TICKS - 1)));
-    assert_eq!(sent.len(), PARCELS_MAX);
+    assert_eq!(sent.len(), CHUNKS_MAX);
     let first = progress(Fate::Open, Some(sent[0].to.clone()));
     sent.extend(ways(&donor.hear(RECIPIENT, first)));
-    assert_eq!(sent.len(), PARCELS_MAX + 1, "one has arrived");
+    assert_eq!(sent.len(), CHUNKS_MAX + 1, "one has arrived");
     assert!(sent.windows(2).all(|two| two[0].to == two[1].from), "the chunks are consecutive");
     // A frozen shard does not wait for its turn.
     let mut frozen = Side::donor(values);
@@ -264,7 +264,7 @@ fn chunks_in_flight_and_bytes_per_tick_are_limited() {
     let sent = frozen.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
     assert_eq!(ways(&sent), [], "its leader has offered nothing yet");
     let sent = frozen.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
-    assert_eq!(ways(&sent).len(), PARCELS_MAX);
+    assert_eq!(ways(&sent).len(), CHUNKS_MAX);
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
         (1..=400).for_each(|number| donor.put(number, 1 << 10));
         donor.pass(100);
         let sent = donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
-        let bytes = sent.iter().filter_map(|wish| match wish {
+        let bytes = sent.iter().filter_map(|action| match action {
             Action::Tell(_, Message::Part { bytes, .. }) => Some(bytes.len()),
             Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => None,
         });
@@ -341,9 +341,9 @@ fn a_silent_recipient_of_a_frozen_shard_is_asked_and_decides() {
     donor.look();
     donor.step(Step::Freeze);
     donor.look();
-    assert!(!donor.pass(ASK_TICKS - 1).contains(&tells(ask())));
-    assert!(donor.pass(1).contains(&tells(ask())));
-    assert!(donor.pass(AGAIN_TICKS).contains(&tells(ask())), "the message may be lost");
+    assert!(!donor.pass(ASK_TICKS - 1).contains(&sends(ask())));
+    assert!(donor.pass(1).contains(&sends(ask())));
+    assert!(donor.pass(AGAIN_TICKS).contains(&sends(ask())), "the message may be lost");
     assert!(matches!(donor.stage(), Stage::Frozen { .. }), "a timeout never decides the outcome");
     let mut adopted = donor.machine.clone();
     assert_eq!(donor.hear(RECIPIENT, progress(Fate::Refused, None)), [ended(MoveEnd::Cancelled)]);
@@ -397,20 +397,20 @@ fn a_new_leader_resumes_the_move() {
     let (mut donor, mut recipient) = (Side::donor(1), Side::recipient());
     donor.look();
     donor.depose();
-    assert_eq!(donor.look(), [tells(offer())]);
+    assert_eq!(donor.look(), [sends(offer())]);
     recipient.hear(DONOR, offer());
     recipient.depose();
     assert_eq!(recipient.look(), [answers(Fate::Open, Some(Cursor::START))]);
     donor.step(Step::Freeze);
     donor.depose();
-    assert_eq!(donor.look(), [tells(offer())]);
-    assert!(donor.pass(ASK_TICKS).contains(&tells(ask())));
+    assert_eq!(donor.look(), [sends(offer())]);
+    assert!(donor.pass(ASK_TICKS).contains(&sends(ask())));
     donor.depose();
     donor.look();
     let mut cursor = Cursor::START;
     while let Stage::Arriving { .. } = recipient.stage() {
-        for wish in donor.hear(RECIPIENT, progress(Fate::Open, Some(cursor.clone()))) {
-            let Action::Tell(RECIPIENT, message) = wish else { panic!("{wish:?}") };
+        for action in donor.hear(RECIPIENT, progress(Fate::Open, Some(cursor.clone()))) {
+            let Action::Tell(RECIPIENT, message) = action else { panic!("{action:?}") };
             recipient.hear(DONOR, message);
         }
         if let Stage::Arriving { cursor: now, .. } = recipient.stage() {
@@ -471,8 +471,8 @@ fn concurrent_exports_are_limited() {
     for _ in 0..50 {
         mover.tick(0, 0);
         mover.look(&machine, controller.latest());
-        for wish in mover.wishes().collect::<Vec<_>>() {
-            if let Action::Propose(command) = wish {
+        for action in mover.actions().collect::<Vec<_>>() {
+            if let Action::Propose(command) = action {
                 machine.apply(machine.applied() + 1, &command);
             }
         }

@@ -72,7 +72,7 @@ fn exports_take_turns() {
     let mut donor = donor_of(&own);
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
     let firsts = (0..AGAIN_TICKS * EXPORTS_MAX as u64).filter_map(|_| {
-        donor.pass(1).into_iter().find_map(|wish| match wish {
+        donor.pass(1).into_iter().find_map(|action| match action {
             Action::Tell(_, Message::Offer { shard, .. }) => Some(shard),
             _ => None,
         })
@@ -103,8 +103,8 @@ fn dirty_keys_are_bounded_while_the_recipient_is_unreachable() {
     (2..2 + NOTED_MAX as u64).for_each(|number| donor.put(number, 1));
     donor.pass(FORSAKEN_TICKS - 1);
     assert!(matches!(donor.stage(), Stage::Leaving { .. }), "the recipient may still return");
-    let wishes = donor.pass(1);
-    assert!(wishes.iter().any(|wish| matches!(wish, Action::Ended { end: MoveEnd::Cancelled, .. })));
+    let actions = donor.pass(1);
+    assert!(actions.iter().any(|action| matches!(action, Action::Ended { end: MoveEnd::Cancelled, .. })));
     assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
 }
 
@@ -122,20 +122,20 @@ fn a_long_copy_outlasts_a_silence() {
 /// The recipient drops every chunk and keeps reporting the same cursor.
 #[test]
 fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
-    let (mut donor, _) = sending(2 * PARCELS_MAX as u64);
+    let (mut donor, _) = sending(2 * CHUNKS_MAX as u64);
     let mut sent = 0;
     for _tick in 0..1_000 {
-        let mut wishes = donor.pass(1);
-        if wishes.iter().any(|wish| matches!(wish, Action::Tell(_, Message::Offer { .. }))) {
-            wishes.extend(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))));
+        let mut actions = donor.pass(1);
+        if actions.iter().any(|action| matches!(action, Action::Tell(_, Message::Offer { .. }))) {
+            actions.extend(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))));
         }
-        let bytes = wishes.iter().map(|wish| match wish {
+        let bytes = actions.iter().map(|action| match action {
             Action::Tell(_, Message::Part { bytes, .. }) => bytes.len(),
             Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => 0,
         });
         sent += bytes.sum::<usize>();
     }
-    assert!(sent < 16 * PARCELS_MAX * PARCEL_BYTES, "{sent} bytes, which is more than 16 tries");
+    assert!(sent < 16 * CHUNKS_MAX * CHUNK_BYTES, "{sent} bytes, which is more than 16 tries");
 }
 
 /// When commits are slow, duplicate proposals would slow them further.
@@ -146,7 +146,7 @@ fn a_chunk_awaiting_commit_is_not_proposed_again() {
     recipient.hear(DONOR, offer());
     let proposes = |recipient: &mut Side| {
         recipient.mover.hear(&recipient.machine, DONOR, part.clone());
-        recipient.mover.wishes().any(|wish| matches!(wish, Action::Propose(_)))
+        recipient.mover.actions().any(|action| matches!(action, Action::Propose(_)))
     };
     assert!(proposes(&mut recipient));
     recipient.waiting = 1;

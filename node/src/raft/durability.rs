@@ -206,7 +206,7 @@ impl Durability {
         };
         assert!(self.handed + persist.entries.len() as u64 == last, "a write has no gaps");
         let state = persist.snapshot.as_ref().and_then(|snapshot| snapshot.data.as_ref());
-        let (bytes, aside) = (log.bytes_behind(self.handed), state.map_or(0, |state| state.len() as u64));
+        let (bytes, aside) = (log.bytes_after(self.handed), state.map_or(0, |state| state.len() as u64));
         self.hard_state_handed = hard_state;
         self.handed = last;
         if self.under_way.is_empty() {

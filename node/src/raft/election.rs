@@ -256,10 +256,10 @@ impl Raft {
         let followers = others.map(|node| (node, Progress::new(next_index))).collect();
         let (reads, lease) = (Reads::default(), Lease::default());
         let whole = repairing.is_none();
-        let told_commit = self.commit;
+        let announced_commit = self.commit;
         self.state = State::Leader(Leader {
             followers,
-            told_commit,
+            announced_commit,
             reads,
             lease,
             handover: None,
@@ -282,7 +282,7 @@ impl Raft {
         if let State::Leader(old) = &mut self.state {
             for token in old.reads.drain_tokens() {
                 let serve = mutant("read-served-on-step-down");
-                self.output.tell(if serve {
+                self.output.emit(if serve {
                     Event::ReadReady { token }
                 } else {
                     Event::ReadFailed { token }
@@ -305,7 +305,7 @@ impl Raft {
 
     /// Accepts `from` as the leader of `term`, which is at least ours. Returns false if that term has another
     /// leader.
-    pub(super) fn hear_leader(&mut self, from: NodeId, term: Term) -> bool {
+    pub(super) fn accept_leader(&mut self, from: NodeId, term: Term) -> bool {
         assert!(term >= self.hard_state.term, "stale leaders are rejected earlier");
         if term == self.hard_state.term {
             let known = self.leader.is_some_and(|leader| leader != from);

@@ -30,7 +30,7 @@ impl Raft {
         if is_stale && !mutant("stale-leader-accepted") {
             return self.refuse_append(from, previous);
         }
-        if !(is_stale || self.hear_leader(from, term)) || !self.agrees_with_committed(previous, &entries) {
+        if !(is_stale || self.accept_leader(from, term)) || !self.agrees_with_committed(previous, &entries) {
             return;
         }
         if self.lacks_state() {
@@ -42,7 +42,7 @@ impl Raft {
         if previous.index > self.commit && !matches {
             return self.refuse_append(from, previous);
         }
-        if !self.finds_room(&entries) {
+        if !self.reserve_space(&entries) {
             return; // treated as lost: the leader will retransmit
         }
         let before = self.log.last();
@@ -116,7 +116,7 @@ impl Raft {
     }
 
     /// Reserves disk space for the new or repaired commands in `entries`. Returns false if they do not fit.
-    pub(super) fn finds_room(&mut self, entries: &[Entry]) -> bool {
+    pub(super) fn reserve_space(&mut self, entries: &[Entry]) -> bool {
         let Some(room_bytes) = self.room_bytes else { return true };
         let commands = entries.iter().filter(|entry| matches!(entry.payload, Payload::Command(_)));
         let lacking = commands.filter(|entry| self.lacks(entry) || self.log.is_lost(entry.id));
@@ -156,11 +156,11 @@ impl Raft {
             let reply = Message::HeartbeatReply { term, round: 0, rest: false, promise: 0 };
             return self.output.send_now(from, reply);
         }
-        if !self.hear_leader(from, term) {
+        if !self.accept_leader(from, term) {
             return;
         }
         self.commit_upto(commit.min(self.log.last().index));
-        let rest = rest && self.agrees_to_rest();
+        let rest = rest && self.agrees_to_quiesce();
         let promise = self.promise_ticks();
         self.send_in_term(from, Message::HeartbeatReply { term, round, rest, promise });
     }

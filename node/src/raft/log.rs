@@ -207,13 +207,13 @@ impl Log {
     }
 
     /// Weight of the entries after `index`.
-    pub(super) fn bytes_behind(&self, index: Index) -> u64 {
+    pub(super) fn bytes_after(&self, index: Index) -> u64 {
         self.bytes_upto(self.last().index) - self.bytes_upto(index.max(self.base.index))
     }
 
     /// Bytes of the commands.
     pub(super) fn command_bytes(&self) -> usize {
-        to_usize(self.bytes_behind(self.base.index)) - self.slots.len() * ENTRY_OVERHEAD_BYTES
+        to_usize(self.bytes_after(self.base.index)) - self.slots.len() * ENTRY_OVERHEAD_BYTES
     }
 
     fn bytes_upto(&self, index: Index) -> u64 {
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(log.command_bytes(), 8);
         log.truncate_from(4);
         assert_eq!(log.last(), LogId::new(3, 2));
-        assert_eq!(log.bytes_behind(2), 36);
+        assert_eq!(log.bytes_after(2), 36);
     }
 
     #[test]
@@ -310,7 +310,7 @@ mod tests {
         let payload = Payload::Command(Arc::from(&b"four"[..]));
         log.fill(Entry { id: LogId::new(13, 2), payload });
         log.weigh_from(13);
-        assert_eq!((log.bytes_behind(12), log.first_lost()), (36 + 32 + 32, Some(15)));
+        assert_eq!((log.bytes_after(12), log.first_lost()), (36 + 32 + 32, Some(15)));
         log.truncate_from(15);
         assert_eq!((log.lost_count(), log.slice(12, 15, 1000).len()), (0, 3));
         log.append_lost(LogId::new(15, 4));

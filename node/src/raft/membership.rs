@@ -344,10 +344,10 @@ mod tests {
         both.learners.insert(NodeId(1), false);
         let mut nowhere = sound.clone();
         nowhere.addresses.remove(&NodeId(1));
-        let mut stranger = sound;
-        stranger.addresses.insert(NodeId(7), String::new());
+        let mut stray_address = sound;
+        stray_address.addresses.insert(NodeId(7), String::new());
         let many = (1..=16).collect::<Vec<u32>>();
-        for wrong in [both, nowhere, stranger, of(&[]), of(&[0]), of(&many)] {
+        for wrong in [both, nowhere, stray_address, of(&[]), of(&[0]), of(&many)] {
             assert!(!wrong.is_sound(), "{wrong}");
         }
     }

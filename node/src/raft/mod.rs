@@ -130,7 +130,7 @@ enum State {
 struct Leader {
     followers: BTreeMap<NodeId, Progress>,
     /// The last commit index announced under [`Config::tells_commits`].
-    told_commit: Index,
+    announced_commit: Index,
     reads: Reads,
     lease: Lease,
     handover: Option<Handover>,
@@ -166,7 +166,7 @@ impl Raft {
     pub fn new(config: Config, recovered: Recovered) -> Raft {
         invariants::check_config(&config);
         let Recovered { hard_state, snapshot, entries, lost, state_lost } = recovered;
-        assert!(snapshot.is_none() || state_lost.is_none(), "a snapshot is there, or it is damaged");
+        assert!(snapshot.is_none() || state_lost.is_none(), "a snapshot is either present or damaged");
         let covered = snapshot.as_ref().map(|snapshot| snapshot.last).or(state_lost).unwrap_or(LogId::ZERO);
         let first = match &snapshot {
             Some(_) if mutant("membership-not-in-snapshot") => &config.bootstrap,
@@ -294,7 +294,7 @@ impl Raft {
     pub fn propose(&mut self, command: Arc<[u8]>) -> Result<LogId, ProposeError> {
         self.as_leader()?;
         self.keeps_leading()?;
-        if self.log.bytes_behind(self.commit) > self.config.uncommitted_bytes_max as u64 {
+        if self.log.bytes_after(self.commit) > self.config.uncommitted_bytes_max as u64 {
             return Err(ProposeError::Busy);
         }
         let id = self.append_as_leader(Payload::Command(command));
@@ -343,7 +343,7 @@ impl Raft {
         assert!(last.index <= self.applied, "a snapshot at {last} is ahead of applied {}", self.applied);
         let newest = self.snapshot_index().max(self.durability.newest_snapshot_index());
         if last.index > newest {
-            assert!(self.log.holds(last), "a snapshot at {last} is of another log");
+            assert!(self.log.holds(last), "a snapshot at {last} belongs to another log");
             let membership = Arc::clone(self.memberships.at(last.index));
             if !membership.is_empty() {
                 self.durability.taken(Snapshot { last, membership, data });
@@ -356,7 +356,7 @@ impl Raft {
 
     /// The size of the log's entries after `index`.
     pub(crate) fn bytes_after(&self, index: Index) -> u64 {
-        self.log.bytes_behind(index.min(self.log.last().index))
+        self.log.bytes_after(index.min(self.log.last().index))
     }
 
     /// Term of the entry at `index`, if the log holds it.
@@ -383,13 +383,13 @@ impl Raft {
     /// # Panics
     /// If `ready` is not empty.
     pub fn fill(&mut self, ready: &mut Ready) {
-        assert!(ready.is_empty(), "one is done before the next is asked for");
+        assert!(ready.is_empty(), "a request completes before the next is issued");
         if matches!(self.state, State::Leader(_)) {
             self.advance_membership();
             self.hand_over_when_ready();
             self.start_round_if_due();
             self.replicate();
-            self.tell_commit();
+            self.announce_commit();
         }
         self.ask_leader_if_due();
         self.take_events(&mut ready.events);
@@ -474,7 +474,7 @@ impl Raft {
     fn finish(&mut self) {
         self.fail_reads_of_old_leader();
         let (role, term, leader) = (self.role(), self.hard_state.term, self.leader);
-        self.output.tell_role(role, term, leader);
+        self.output.emit_role(role, term, leader);
         self.check();
     }
 }

@@ -10,7 +10,7 @@ pub(super) struct Output {
     send_now: Vec<(NodeId, Message)>,
     send_after_persist: Vec<(NodeId, Message)>,
     events: Vec<Event>,
-    told: (Role, Term, Option<NodeId>),
+    reported: (Role, Term, Option<NodeId>),
 }
 
 impl Output {
@@ -20,7 +20,7 @@ impl Output {
             send_now: Vec::new(),
             send_after_persist: Vec::new(),
             events: Vec::new(),
-            told: (Role::Follower, term, None),
+            reported: (Role::Follower, term, None),
         }
     }
 
@@ -40,14 +40,14 @@ impl Output {
     }
 
     /// Queues an event.
-    pub(super) fn tell(&mut self, event: Event) {
+    pub(super) fn emit(&mut self, event: Event) {
         self.events.push(event);
     }
 
     /// Queues a role event if anything changed.
-    pub(super) fn tell_role(&mut self, role: Role, term: Term, leader: Option<NodeId>) {
-        if self.told != (role, term, leader) {
-            self.told = (role, term, leader);
+    pub(super) fn emit_role(&mut self, role: Role, term: Term, leader: Option<NodeId>) {
+        if self.reported != (role, term, leader) {
+            self.reported = (role, term, leader);
             self.events.push(Event::Role { role, term, leader });
         }
     }

@@ -203,8 +203,8 @@ impl Progress {
     /// Records a durable match through `upto`; `first` is our log's first index. Returns whether the match
     /// index advanced.
     pub(super) fn matched(&mut self, upto: Index, first: Index) -> bool {
-        let news = upto > self.match_index;
-        if news {
+        let advanced = upto > self.match_index;
+        if advanced {
             self.stuck_ticks = 0;
         }
         self.match_index = self.match_index.max(upto);
@@ -219,7 +219,7 @@ impl Progress {
                 }
             }
         }
-        news
+        advanced
     }
 
     /// Starts pipelining after `match_index`.

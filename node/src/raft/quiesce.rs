@@ -88,20 +88,20 @@ impl Raft {
     }
 
     /// Advances the leader's idle timer.
-    pub(super) fn tick_rest(&mut self) {
+    pub(super) fn tick_quiesce(&mut self) {
         if self.config.rest_after_ticks.is_none() {
             return;
         }
         if self.has_nothing_to_do() {
             self.rest.idle_ticks = self.rest.idle_ticks.saturating_add(1);
-            self.rest_when_agreed();
+            self.quiesce_when_agreed();
         } else {
             self.wake();
         }
     }
 
     /// Whether heartbeat round `round` should propose quiescence.
-    pub(super) fn proposes_rest(&mut self, round: u64) -> bool {
+    pub(super) fn proposes_quiesce(&mut self, round: u64) -> bool {
         let due = self.config.rest_after_ticks.is_some_and(|ticks| self.rest.idle_ticks >= ticks);
         if due {
             self.rest.proposed.get_or_insert(round);
@@ -110,14 +110,14 @@ impl Raft {
     }
 
     /// Quiesces a follower if its whole log is committed and durable.
-    pub(super) fn agrees_to_rest(&mut self) -> bool {
+    pub(super) fn agrees_to_quiesce(&mut self) -> bool {
         let last = self.log.last().index;
         self.rest.at_rest = self.commit == last && self.durability.durable() == last;
         self.rest.at_rest
     }
 
     /// Handles a follower's response. An awake follower needs heartbeats, so it wakes the leader.
-    pub(super) fn on_rest_reply(&mut self, from: NodeId, round: u64, rest: bool) {
+    pub(super) fn on_quiesce_reply(&mut self, from: NodeId, round: u64, rest: bool) {
         if !rest && self.rest.at_rest {
             self.wake();
         }
@@ -125,10 +125,10 @@ impl Raft {
         if let Some(follower) = leader.followers.get_mut(&from).filter(|_| rest) {
             follower.rested_round = follower.rested_round.max(round);
         }
-        self.rest_when_agreed();
+        self.quiesce_when_agreed();
     }
 
-    fn rest_when_agreed(&mut self) {
+    fn quiesce_when_agreed(&mut self) {
         let (State::Leader(leader), Some(proposed)) = (&self.state, self.rest.proposed) else { return };
         self.rest.at_rest = leader.followers.values().all(|follower| follower.rested_round >= proposed);
     }

@@ -93,7 +93,7 @@ mod tests {
             membership.begin(&change).unwrap()
         });
         let joint = joint.promoting(&[4, 5, 6].map(NodeId)); // 4 of 1 to 6, and 2 of 1 to 3
-        for (who, enough) in [
+        for (voters_for, enough) in [
             (&[1, 2][..], false),
             (&[1, 2, 4], false),
             (&[1, 4, 5, 6], false),
@@ -101,8 +101,11 @@ mod tests {
             (&[1, 2, 3, 4], true),
             (&[4, 5, 6, 7], false),
         ] {
-            assert_eq!(joint.has_majority(|node| who.contains(&node.0)), enough, "{who:?}");
-            assert_eq!(joint.reached(|node| 3 * u64::from(who.contains(&node.0))), 3 * u64::from(enough));
+            assert_eq!(joint.has_majority(|node| voters_for.contains(&node.0)), enough, "{voters_for:?}");
+            assert_eq!(
+                joint.reached(|node| 3 * u64::from(voters_for.contains(&node.0))),
+                3 * u64::from(enough)
+            );
         }
         assert!(!Membership::default().has_majority(|_| true), "an empty set of voters decides nothing");
         assert_eq!(Membership::default().reached(|_| 7), 0);

@@ -117,13 +117,13 @@ impl Raft {
         self.asking.leader = None;
         let asked = self.asking.asked.drain(..).map(|(_, token)| token);
         for token in asked.chain(self.asking.next.drain(..)) {
-            self.output.tell(Event::ReadFailed { token });
+            self.output.emit(Event::ReadFailed { token });
         }
     }
 
     /// Handles a follower's request for a read index. The follower retries if we drop it.
     pub(super) fn on_read_index(&mut self, from: NodeId, term: Term, number: u64) {
-        if self.hear_follower(from, term) {
+        if self.accept_follower(from, term) {
             let _busy_or_deposed = self.queue_read(Reader::Member(from, number));
         }
     }

@@ -187,11 +187,11 @@ impl Raft {
     pub(super) fn tick_waiting_reads(&mut self) {
         let patience = 2 * self.config.election_ticks;
         for (_, token) in self.confirmed_reads.tick(patience) {
-            self.output.tell(Event::ReadFailed { token });
+            self.output.emit(Event::ReadFailed { token });
         }
         let State::Leader(leader) = &mut self.state else { return };
         for token in leader.reads.tick(patience).into_iter().filter_map(Reader::token) {
-            self.output.tell(Event::ReadFailed { token });
+            self.output.emit(Event::ReadFailed { token });
         }
     }
 

@@ -203,7 +203,7 @@ impl Raft {
         entries.retain(|entry| self.log.is_lost(entry.id));
         // A write that does not fit would block later ones, including other groups' votes. Dropped entries
         // are fetched again.
-        let entries = if self.finds_room(&entries) { entries } else { Vec::new() };
+        let entries = if self.reserve_space(&entries) { entries } else { Vec::new() };
         if self.refill(entries) && absent.is_empty() {
             self.ask_for_lost(from);
         }
@@ -253,8 +253,8 @@ impl Raft {
             repairing.absent.entry(id.index).or_default().insert(from);
         }
         let (own, latest) = (self.config.id, self.memberships.latest());
-        let nowhere = repairing.absent.iter().find(|(index, who)| {
-            self.log.is_lost_at(**index) && latest.has_majority(|node| node != own && who.contains(&node))
+        let nowhere = repairing.absent.iter().find(|(index, nodes)| {
+            self.log.is_lost_at(**index) && latest.has_majority(|node| node != own && nodes.contains(&node))
         });
         if let Some((&index, _)) = nowhere {
             self.become_follower(self.hard_state.term, None);

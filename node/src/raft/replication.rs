@@ -33,7 +33,7 @@ impl Raft {
         if self.disk_stalls() {
             return self.give_up();
         }
-        self.tick_rest();
+        self.tick_quiesce();
         if beat && !self.is_at_rest() {
             self.broadcast_heartbeat();
             self.confirm_reads(); // a sole voter confirms its own round
@@ -82,7 +82,7 @@ impl Raft {
                     break; // it is lost here as well
                 }
                 let upto = previous + entries.len() as u64;
-                follower.sent(upto, self.log.bytes_behind(previous) - self.log.bytes_behind(upto));
+                follower.sent(upto, self.log.bytes_after(previous) - self.log.bytes_after(upto));
                 let message = Message::AppendEntries {
                     term: self.hard_state.term,
                     previous: LogId::new(previous, term),
@@ -100,7 +100,7 @@ impl Raft {
 
     /// Handles the reply to an append.
     pub(super) fn on_append_entries_reply(&mut self, from: NodeId, term: Term, result: AppendResult) {
-        if !self.hear_follower(from, term) {
+        if !self.accept_follower(from, term) {
             return;
         }
         let State::Leader(leader) = &mut self.state else { return };
@@ -131,7 +131,7 @@ impl Raft {
 
     /// Checks the sender and term of a reply, stepping down on a member's higher term. Returns whether the
     /// reply should be processed.
-    pub(super) fn hear_follower(&mut self, from: NodeId, term: Term) -> bool {
+    pub(super) fn accept_follower(&mut self, from: NodeId, term: Term) -> bool {
         if !self.membership().addresses().contains_key(&from) {
             return false;
         }
@@ -152,7 +152,7 @@ impl Raft {
     /// 2), each broadcast with a number of its own. Never a commit index beyond what the follower is known to
     /// hold.
     pub(super) fn broadcast_heartbeat(&mut self) {
-        let rest = self.proposes_rest(self.round + 1);
+        let rest = self.proposes_quiesce(self.round + 1);
         let State::Leader(leader) = &mut self.state else { return };
         self.round += 1;
         leader.lease.sent(self.round, self.now, self.config.lease_ticks.unwrap_or(0));
@@ -166,12 +166,12 @@ impl Raft {
     }
 
     /// Announces a new commit index in an extra heartbeat, if configured.
-    pub(super) fn tell_commit(&mut self) {
+    pub(super) fn announce_commit(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         if (self.config.tells_commits || mutant("control-eager-commit-notice"))
-            && leader.told_commit < self.commit
+            && leader.announced_commit < self.commit
         {
-            leader.told_commit = self.commit;
+            leader.announced_commit = self.commit;
             self.broadcast_heartbeat();
         }
     }
@@ -202,7 +202,7 @@ impl Raft {
         rest: bool,
         promise: u32,
     ) {
-        if !self.hear_follower(from, term) || round > self.round {
+        if !self.accept_follower(from, term) || round > self.round {
             return;
         }
         let State::Leader(leader) = &mut self.state else { return };
@@ -215,6 +215,6 @@ impl Raft {
             self.send_again(from);
         }
         self.confirm_reads();
-        self.on_rest_reply(from, round, rest);
+        self.on_quiesce_reply(from, round, rest);
     }
 }

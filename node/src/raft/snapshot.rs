@@ -122,7 +122,7 @@ impl Raft {
         if term < self.hard_state.term {
             return self.answer_part(from, last, 0);
         }
-        if !self.hear_leader(from, term) {
+        if !self.accept_leader(from, term) {
             return;
         }
         if self.log.holds(last) && last.index > self.commit {
@@ -215,7 +215,7 @@ impl Raft {
     pub(super) fn on_snapshot_durable(&mut self, snapshot: Snapshot, origin: Origin) {
         match origin {
             Origin::Taken => {
-                self.cut_behind(snapshot.last.index);
+                self.compact_through(snapshot.last.index);
                 self.memberships.forget_before(snapshot.last.index);
             }
             Origin::Received => self.install = Some(snapshot.clone()),
@@ -224,7 +224,7 @@ impl Raft {
     }
 
     /// Compacts through `covered`, keeping trailing entries and those that a follower needs.
-    fn cut_behind(&mut self, covered: Index) {
+    fn compact_through(&mut self, covered: Index) {
         let kept_from = self.log.trailing_from(covered, &self.config).min(self.needed_from());
         if kept_from > self.log.first() {
             self.log.cut_upto(kept_from - 1);
@@ -237,7 +237,7 @@ impl Raft {
             return;
         }
         if self.config.catching_up_bytes_max > 0 {
-            self.cut_behind(self.snapshot_index());
+            self.compact_through(self.snapshot_index());
         }
         let takes = |follower: &Progress| matches!(follower.mode, Mode::Snapshot(_));
         let is_wanted = matches!(&self.state, State::Leader(l) if l.needs_state.is_some() || l.followers.values().any(takes));
@@ -259,7 +259,7 @@ impl Raft {
             follower.silent_ticks < patience && follower.stuck_ticks < STUCK_TIMEOUTS * patience
         };
         let is_kept = |&index: &Index| {
-            index >= self.log.first() && self.log.bytes_behind(index - 1) <= self.config.catching_up_bytes_max
+            index >= self.log.first() && self.log.bytes_after(index - 1) <= self.config.catching_up_bytes_max
         };
         let needed = leader.followers.values().filter(takes).map(Progress::needs_from).filter(is_kept);
         needed.min().unwrap_or(Index::MAX)
@@ -290,7 +290,7 @@ impl Raft {
         received: u64,
         installed: bool,
     ) {
-        if !self.hear_follower(from, term) {
+        if !self.accept_follower(from, term) {
             return;
         }
         let State::Leader(leader) = &mut self.state else { return };

@@ -96,7 +96,7 @@ impl Admission {
     }
 
     fn log_copy(&mut self, peer: NodeId, evidence: &str) {
-        if self.copies.is_news(format!("{peer} {evidence}")) {
+        if self.copies.is_new(format!("{peer} {evidence}")) {
             warn!("{peer} {evidence}: one data directory is a copy; hint: ordeal node adopt --help");
         }
     }
@@ -118,7 +118,7 @@ impl Admission {
             Ok(false) => {
                 warn!(
                     peer = %from,
-                    "comes with another data directory than before: its votes and entries are lost, and it is not let in; \
+                    "has a different data directory than before: its votes and entries are lost, so it is rejected; \
                      hint: replace it as its own error explains. Only if its directory was restored without any loss: \
                      stop this node, remove the file `peers` of this node's directory, and start it again"
                 );

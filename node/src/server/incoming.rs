@@ -110,7 +110,7 @@ impl Incoming {
             let is_nobody =
                 |inbound: &Inbound| matches!(inbound.role, InboundRole::Unidentified | InboundRole::Leaving);
             let Some((&oldest, _)) = self.inbounds.iter().find(|(_, inbound)| is_nobody(inbound)) else {
-                warn!(%remote, limit = ACCEPTED_MAX, "connection dropped, there are too many");
+                warn!(%remote, limit = ACCEPTED_MAX, "connection dropped: too many connections");
                 return;
             };
             self.end(oldest, &End::Silent, registry, events);
@@ -129,7 +129,7 @@ impl Incoming {
     }
 
     /// Updates the handshake reply.
-    pub(super) fn tell(&mut self, welcome: Welcome) {
+    pub(super) fn set_welcome(&mut self, welcome: Welcome) {
         self.admission.welcome = welcome;
     }
 
@@ -171,7 +171,7 @@ impl Incoming {
                 continue;
             }
             inbound.ready = false;
-            if let Err(end) = self.guest_turn(token, registry, scratch, now, events) {
+            if let Err(end) = self.connection_turn(token, registry, scratch, now, events) {
                 self.end(token, &end, registry, events);
             } else if let Some(inbound) = self.inbounds.get_mut(&token) {
                 inbound.list(token, &mut self.ready, &mut self.unsent);
@@ -248,7 +248,7 @@ impl Incoming {
         !self.ready.is_empty() || (!is_full && !self.held.is_empty())
     }
 
-    fn guest_turn(
+    fn connection_turn(
         &mut self,
         token: usize,
         registry: &Registry,
@@ -308,7 +308,7 @@ impl Incoming {
                 Role::Peer { from, .. } => from.to_string(),
             };
             let reason = format!("this node {refusal}");
-            if self.refused.is_news(format!("{role}: {reason}")) {
+            if self.refused.is_new(format!("{role}: {reason}")) {
                 warn!(%remote, %role, %reason, "handshake refused");
             }
             // The queue is still empty, so the refusal fits.
@@ -350,7 +350,7 @@ impl Incoming {
                 debug!(%remote, "connection ended unused");
             }
             // Log each host's reason once.
-            InboundRole::Unidentified if self.refused.is_news(format!("{}: {end}", remote.ip())) => {
+            InboundRole::Unidentified if self.refused.is_new(format!("{}: {end}", remote.ip())) => {
                 warn!(%remote, reason = %end, "unidentified connection ended");
             }
             InboundRole::Unidentified => {

@@ -14,15 +14,17 @@ pub(super) struct Leaders(BTreeMap<GroupId, (Term, Option<NodeId>)>);
 
 impl Leaders {
     /// Logs the changes since the last call.
-    pub(super) fn tell(&mut self, engine: &Engine) {
+    pub(super) fn log(&mut self, engine: &Engine) {
         for (group, term, leader) in engine.leaders() {
-            let told = self.0.entry(group).or_default();
+            let logged = self.0.entry(group).or_default();
             match leader {
-                Some(leader) if *told != (term, Some(leader)) => info!(%group, term, %leader, "has a leader"),
-                None if told.1.is_some() => info!(%group, term, "has lost contact with its leader"),
+                Some(leader) if *logged != (term, Some(leader)) => {
+                    info!(%group, term, %leader, "has a leader")
+                }
+                None if logged.1.is_some() => info!(%group, term, "has lost contact with its leader"),
                 Some(_) | None => continue,
             }
-            *told = (term, leader);
+            *logged = (term, leader);
         }
     }
 }

@@ -26,7 +26,7 @@ pub const DESCRIPTORS_KEPT: u64 = 16;
 const DESCRIPTORS_OWN: u64 = 32;
 
 /// Delay after a failed accept.
-pub const ACCEPT_REST: Duration = Duration::from_millis(100);
+pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Time allowed for the handshake, and for a rejected connection to close.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,7 +102,7 @@ pub const SLOW_SYNC: Duration = Duration::from_millis(1);
 pub const DISK_IDLE: Duration = Duration::from_millis(10);
 
 /// Retry interval while the disk is full.
-pub const DISK_FULL_REST: Duration = Duration::from_millis(200);
+pub const DISK_FULL_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Interval between timeout checks.
 pub const SWEEP_EVERY: Duration = Duration::from_millis(100);

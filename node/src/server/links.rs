@@ -94,13 +94,13 @@ impl Links {
         if let Some(address) =
             address.filter(|_| inbound != self.us.identity.node && self.inbounds.len() < LINKS_MAX)
         {
-            let said = address.parse().ok();
+            let advertised = address.parse().ok();
             self.inbounds.insert(inbound, address);
             self.relink(registry, now);
             let link = self.by_node.get(&inbound).and_then(|&place| self.links.get_mut(place));
             if let Some(link) = link.filter(|link| matches!(link.phase, Phase::Resting { .. })) {
                 // Prefer the address that the peer has just advertised.
-                let place = link.addresses.iter().position(|address| Some(*address) == said);
+                let place = link.addresses.iter().position(|address| Some(*address) == advertised);
                 link.place = place.unwrap_or(link.place);
             }
         }
@@ -170,7 +170,7 @@ impl Links {
                     self.links.len() - 1
                 }
                 None => {
-                    warn!(peer = %to, limit = LINKS_MAX, "no link, there are too many");
+                    warn!(peer = %to, limit = LINKS_MAX, "cannot open a link: too many links");
                     continue;
                 }
             };
@@ -308,8 +308,8 @@ impl Links {
 
     /// Whether there is unread input or an unreported event.
     pub(super) fn has_work(&self) -> bool {
-        let untold = !self.closed.is_empty() || !self.up.is_empty();
-        untold
+        let has_unreported = !self.closed.is_empty() || !self.up.is_empty();
+        has_unreported
             || self.links.iter().any(|link| match &link.phase {
                 Phase::Up { connection, .. } | Phase::Greeting { connection, .. } => connection.has_work(),
                 Phase::Vacant | Phase::Resting { .. } | Phase::Connecting { .. } => false,

@@ -8,7 +8,7 @@ use ordeal_client::wire::{GroupId, NodeStatus};
 use tracing::{info, warn};
 
 /// Logging interval.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The number of lost entries in each affected group.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Losses {
 impl Losses {
     /// Starts with the losses found and logged at start-up.
     pub(super) fn found(status: &NodeStatus, now: Instant) -> Losses {
-        Losses { lost: lacking(status), next: now + TELL_EVERY }
+        Losses { lost: lacking(status), next: now + LOG_INTERVAL }
     }
 
     /// Whether a check is due. Losses arise only at start-up, so never on a healthy node.
@@ -29,7 +29,7 @@ impl Losses {
     }
 
     /// Logs remaining losses and completed repairs.
-    pub(super) fn tell(&mut self, status: &NodeStatus, now: Instant) {
+    pub(super) fn log(&mut self, status: &NodeStatus, now: Instant) {
         for (group, lost) in self.look(lacking(status), now) {
             if lost == 0 {
                 info!(%group, "all lost entries were repaired from peers");
@@ -46,7 +46,7 @@ impl Losses {
     /// Returns the current count for each previously affected group.
     fn look(&mut self, lost: BTreeMap<GroupId, u64>, now: Instant) -> Vec<(GroupId, u64)> {
         let known = std::mem::replace(&mut self.lost, lost);
-        self.next = now + TELL_EVERY;
+        self.next = now + LOG_INTERVAL;
         known.into_keys().map(|group| (group, self.lost.get(&group).copied().unwrap_or(0))).collect()
     }
 }

@@ -61,7 +61,7 @@ use disk::{Disk, Store};
 use error::loop_error;
 use incoming::{Event, Incoming};
 use leaders::Leaders;
-use limits::{ACCEPT_REST, ACCEPTS_PER_TURN, HANDOVER_MAX, LINKS_MAX, READ_BYTES};
+use limits::{ACCEPT_BACKOFF, ACCEPTS_PER_TURN, HANDOVER_MAX, LINKS_MAX, READ_BYTES};
 use link::LocalNode;
 use links::Links;
 use losses::Losses;
@@ -190,15 +190,15 @@ impl Server {
         let rng = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
         let address = config.members.get(&us.node).map_or_else(String::new, ToString::to_string);
         let (dial, flags) = (config.dial.clone(), config.members.clone());
-        let said = LocalNode {
+        let local = LocalNode {
             identity: Identity { cluster: origin.cluster(), ..us },
             directory,
             address,
             founders: founders.clone(),
         };
-        let mut links = Links::new(said, dial, flags, FIRST_LINK, rng);
+        let mut links = Links::new(local, dial, flags, FIRST_LINK, rng);
         links.follow(engine.members(), registry, now);
-        let (welcome, known_peers) = (engine.welcome(), storage.acquaintances()?);
+        let (welcome, known_peers) = (engine.welcome(), storage.known_peers()?);
         let admission = Admission::new(us, origin, welcome, founders, known_peers);
         let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
         let waker = Arc::new(waker);
@@ -283,14 +283,14 @@ impl Server {
     fn turn(&mut self, events: &mut Events) -> Result<(), ServerError> {
         self.wait(events)?;
         let now = Instant::now();
-        if let Some(ticket) = self.disk.news()? {
+        if let Some(ticket) = self.disk.poll_result()? {
             self.engine.handle(Input::Persisted(ticket));
         }
-        self.look_at_space();
+        self.check_space();
         if self.losses.is_due(now) {
-            self.losses.tell(&self.engine.status(0, 0), now);
+            self.losses.log(&self.engine.status(0, 0), now);
         }
-        while let Some(done) = self.snapshots.news()? {
+        while let Some(done) = self.snapshots.poll_result()? {
             if let Input::SnapshotRestored(_) = &done {
                 info!("installed a snapshot from the leader");
             }
@@ -317,7 +317,7 @@ impl Server {
         }
         self.drive(now);
         if due.ticks > 0 {
-            self.leaders.tell(&self.engine);
+            self.leaders.log(&self.engine);
         }
         self.snapshots.hurry(self.engine.hurries_snapshots());
         self.links.flush(self.poll.registry(), now);
@@ -326,7 +326,7 @@ impl Server {
     }
 
     /// Reports when the disk fills up and when it has space again.
-    fn look_at_space(&mut self) {
+    fn check_space(&mut self) {
         self.engine.set_disk_available(self.space.available());
         match (self.engine.has_disk_alarm(), self.space.set_tight(self.engine.has_disk_alarm())) {
             (true, false) => warn!("alarm: the disk is nearly full; hint: delete keys or free space"),
@@ -401,7 +401,7 @@ impl Server {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     warn!(reason = %error, "cannot accept connections, will retry");
-                    self.accept_from = now + ACCEPT_REST;
+                    self.accept_from = now + ACCEPT_BACKOFF;
                     return;
                 }
             }
@@ -478,9 +478,9 @@ impl Server {
                 }
                 Output::Members(members) => {
                     self.links.follow(&members, self.poll.registry(), now);
-                    self.incoming.tell(self.engine.welcome());
+                    self.incoming.set_welcome(self.engine.welcome());
                 }
-                Output::Welcome => self.incoming.tell(self.engine.welcome()),
+                Output::Welcome => self.incoming.set_welcome(self.engine.welcome()),
                 // The followers' disks work while ours does (thesis §10.2.1).
                 Output::Persist(batch) => self.disk.write(batch),
                 Output::TakeSnapshot(job) => {

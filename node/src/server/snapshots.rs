@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use mio::Waker;
 
 use super::error::{ServerError, loop_error};
-use super::limits::DISK_FULL_REST;
+use super::limits::DISK_FULL_BACKOFF;
 use crate::config::GROUPS_MAX;
 use crate::engine::{Input, RestoreJob, SnapshotJob, StoreJob, TakenSnapshot};
 use crate::shard::Leftover;
@@ -121,7 +121,7 @@ impl SnapshotThread {
     ///
     /// # Errors
     /// A fatal write error.
-    pub(super) fn news(&self) -> Result<Option<Input>, ServerError> {
+    pub(super) fn poll_result(&self) -> Result<Option<Input>, ServerError> {
         match self.done.try_recv() {
             Ok(done) => Ok(Some(done?)),
             Err(TryRecvError::Empty) => Ok(None),
@@ -203,7 +203,7 @@ fn next(jobs: &Receiver<Job>, waiting: &Waiting, stuck: &mut VecDeque<StoreJob>)
     let job = if stuck.is_empty() {
         jobs.recv().ok()?
     } else {
-        match jobs.recv_timeout(DISK_FULL_REST) {
+        match jobs.recv_timeout(DISK_FULL_BACKOFF) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => return stuck.pop_front().map(Job::Store),
             Err(RecvTimeoutError::Disconnected) => return None,

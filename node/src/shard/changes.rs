@@ -37,8 +37,8 @@ impl Machine {
     ) -> Result<ChangeBatch, RefusalReason> {
         let held = self.readable(shard)?;
         let now = Mark::behind(Version { epoch: held.epoch, index: self.applied });
-        let mut told = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
-        let Some(behind) = behind else { return Ok(told) };
+        let mut batch = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
+        let Some(behind) = behind else { return Ok(batch) };
         let history = held.kv.history();
         if behind < history.floor() {
             return Err(RefusalReason::Compacted { shard, oldest: history.floor() });
@@ -51,14 +51,14 @@ impl Machine {
             }
             let mark = event.behind(events.peek().copied());
             let value = (!event.is_removal()).then(|| item.value().to_vec());
-            told.bytes += item.key().len() + item.value().len();
-            told.changes.push(Change { key: item.key().to_vec(), value, mark });
-            if told.bytes >= bytes_max {
-                told.upto = mark;
-                return Ok(told);
+            batch.bytes += item.key().len() + item.value().len();
+            batch.changes.push(Change { key: item.key().to_vec(), value, mark });
+            if batch.bytes >= bytes_max {
+                batch.upto = mark;
+                return Ok(batch);
             }
         }
-        told.upto = now.max(behind);
-        Ok(told)
+        batch.upto = now.max(behind);
+        Ok(batch)
     }
 }

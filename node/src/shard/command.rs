@@ -189,8 +189,8 @@ impl<'a> Command<'a> {
                 (head, [key, first, second])
             }
             Command::Move { shard, id, step } => {
-                let (step, parcel) = step_parts(step);
-                (Head::Move { shard, id, step }, [parcel, &[], &[]])
+                let (step, chunk) = step_parts(step);
+                (Head::Move { shard, id, step }, [chunk, &[], &[]])
             }
         }
     }

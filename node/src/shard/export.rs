@@ -118,7 +118,7 @@ impl Export {
 
     /// Builds the next chunk. It exceeds the byte limit by at most one reply and one item, and so fits a
     /// frame.
-    pub(super) fn parcel(
+    pub(super) fn chunk(
         &self,
         (shard, epoch): (ShardId, u64),
         kv: &Kv,

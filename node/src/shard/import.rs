@@ -135,16 +135,16 @@ impl Import {
     }
 
     /// Applies a chunk if it is the next one.
-    pub(super) fn take(&mut self, parcel: Contents) -> bool {
-        if parcel.from != self.cursor {
+    pub(super) fn take(&mut self, chunk: Contents) -> bool {
+        if chunk.from != self.cursor {
             return false;
         }
-        self.cursor = parcel.to;
-        parcel.items.into_iter().for_each(|item| self.kv.stage(item));
-        parcel.removed.iter().for_each(|key| self.kv.unstage(key));
+        self.cursor = chunk.to;
+        chunk.items.into_iter().for_each(|item| self.kv.stage(item));
+        chunk.removed.iter().for_each(|key| self.kv.unstage(key));
         // A mismatch changes the digest, so the seal will catch it.
-        let _fits = self.kv.stage_history(parcel.floor, parcel.events);
-        for (id, session) in parcel.sessions {
+        let _fits = self.kv.stage_history(chunk.floor, chunk.events);
+        for (id, session) in chunk.sessions {
             self.stage_session(id, session);
         }
         true

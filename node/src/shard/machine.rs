@@ -260,7 +260,7 @@ impl Held {
                 export.note(version.index, Changed::Key(key.into()));
             }
             (Reply::Txn { made, succeeded, .. }, Op::Txn(bytes)) if *made == version => {
-                let txn = Txn::from_bytes(bytes).expect("it was done just now");
+                let txn = Txn::from_bytes(bytes).expect("the write was just applied");
                 for op in txn.branch(*succeeded).iter().filter(|op| !op.is_read()) {
                     export.note(version.index, Changed::Key(op.key().into()));
                 }

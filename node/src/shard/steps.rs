@@ -41,7 +41,7 @@ impl Machine {
                 }
             }
             Step::ImportBegin { epoch, from } => return self.import_begin(shard, id, epoch, from),
-            Step::Parcel { bytes } => self.take_parcel(index, shard, id, bytes),
+            Step::Parcel { bytes } => self.apply_chunk(index, shard, id, bytes),
             Step::Adopt { seal, bytes } => return self.adopt(index, shard, id, seal, bytes),
             Step::Refuse { epoch } => return self.refuse(shard, id, epoch),
         }
@@ -122,16 +122,28 @@ impl Machine {
     /// Whether `bytes` is a valid chunk of the shard between `from` and `to`. Only valid chunks may be
     /// proposed.
     #[must_use]
-    pub fn is_parcel(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
+    pub fn is_valid_chunk(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
         way_of(bytes, shard, self.shards).is_ok_and(|way| (&way.0, &way.1) == (from, to))
     }
 
     /// The next chunk of an exported shard, of about `bytes_max`.
     #[must_use]
-    pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Chunk> {
+    pub fn chunk(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Chunk> {
         let held = self.held.get(&shard)?;
         let export = held.leaving.as_ref()?;
-        Some(export.parcel((shard, held.epoch), &held.kv, from, bytes_max))
+        Some(export.chunk((shard, held.epoch), &held.kv, from, bytes_max))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_parcel(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
+        self.is_valid_chunk(shard, from, to, bytes)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Chunk> {
+        self.chunk(shard, from, bytes_max)
     }
 
     /// Counts an export's unsent changes up to `limit`, weighting large values more. Returns `limit` during
@@ -200,7 +212,7 @@ impl Machine {
         before.map(|import| Leftover(LeftoverOf::Arriving(import)))
     }
 
-    fn take_parcel(&mut self, index: u64, shard: ShardId, id: MoveId, bytes: &[u8]) {
+    fn apply_chunk(&mut self, index: u64, shard: ShardId, id: MoveId, bytes: &[u8]) {
         let contents = self.contents(index, shard, bytes);
         if let Some(import) = self.arriving.get_mut(&shard).filter(|import| import.id == id) {
             Arc::make_mut(import).take(contents);

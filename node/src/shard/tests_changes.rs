@@ -5,7 +5,7 @@ use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, SessionId, Shar
 
 use super::moving::{Stage, Step};
 use super::tests_moves::{
-    FROM, PARCEL_BYTES, SHARD, SHARDS, TO, answer, append, keys, recipient, step, steps,
+    CHUNK_BYTES, FROM, SHARD, SHARDS, TO, answer, append, keys, recipient, step, steps,
 };
 use super::*;
 use crate::kv::{Kept, Op};
@@ -16,12 +16,12 @@ fn whole(epoch: u64, index: u64) -> Mark {
     Mark::behind(Version { epoch, index })
 }
 
-fn told(machine: &Machine, behind: Mark) -> ChangeBatch {
+fn changes_after(machine: &Machine, behind: Mark) -> ChangeBatch {
     machine.changes(SHARD, &ALL, Some(behind), usize::MAX).expect("the changes are available")
 }
 
 /// Returns the changes that a watcher gets with a tiny limit per request.
-fn told_in_pieces(machine: &Machine, mut behind: Mark) -> Vec<Change> {
+fn changes_in_pieces(machine: &Machine, mut behind: Mark) -> Vec<Change> {
     let mut all = Vec::new();
     loop {
         let ChangeBatch { changes, upto, .. } =
@@ -88,7 +88,7 @@ fn a_lower_retention_limit_survives_a_snapshot_restore() {
         else {
             panic!("most are gone")
         };
-        assert_eq!(told(machine, oldest).changes.len(), 2);
+        assert_eq!(changes_after(machine, oldest).changes.len(), 2);
     }
     assert_eq!(machine.digest(), restored.digest());
 }
@@ -113,16 +113,16 @@ fn expected() -> Vec<Change> {
 #[test]
 fn every_change_is_reported_once_followed_by_progress() {
     let (machine, expected) = (example(), expected());
-    let ChangeBatch { changes, upto, .. } = told(&machine, Mark::BEGINNING);
+    let ChangeBatch { changes, upto, .. } = changes_after(&machine, Mark::BEGINNING);
     assert_eq!((&changes, upto), (&expected, whole(1, 8)));
-    assert_eq!(told_in_pieces(&machine, Mark::BEGINNING), expected);
+    assert_eq!(changes_in_pieces(&machine, Mark::BEGINNING), expected);
     for (at, change) in expected.iter().enumerate() {
-        assert_eq!(told(&machine, change.mark).changes, expected[at + 1..], "behind {}", change.mark);
+        assert_eq!(changes_after(&machine, change.mark).changes, expected[at + 1..], "after {}", change.mark);
     }
     let now = machine.changes(SHARD, &ALL, None, usize::MAX).expect("the changes are available");
     assert_eq!((now.changes, now.upto), (vec![], whole(1, 8)));
     // A watcher that is ahead of this replica keeps its position.
-    let ahead = told(&machine, whole(1, 99));
+    let ahead = changes_after(&machine, whole(1, 99));
     assert_eq!((ahead.changes, ahead.upto), (vec![], whole(1, 99)));
     let one = machine.changes(SHARD, &Interest::Key(keys()[1].clone()), Some(whole(1, 3)), usize::MAX);
     assert_eq!(one.expect("the changes are available").changes, [expected[2].clone(), expected[4].clone()]);
@@ -135,17 +135,17 @@ fn a_restart_from_a_snapshot_loses_no_change() {
     let machine = example();
     let restored = Machine::restore(&machine.snapshot()).expect("a valid snapshot");
     assert_eq!(restored, machine);
-    assert_eq!(told_in_pieces(&restored, Mark::BEGINNING), expected());
+    assert_eq!(changes_in_pieces(&restored, Mark::BEGINNING), expected());
 }
 
 /// Migrates the shard in small chunks.
 fn hand_over(from: &mut Machine, to: &mut Machine, id: u64) {
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
-        let parcel = from.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is leaving");
-        let (bytes, is_last) = (&parcel.bytes, from.left_to_send(SHARD, &parcel.to, 1) == Some(0));
+        let chunk = from.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is leaving");
+        let (bytes, is_last) = (&chunk.bytes, from.left_to_send(SHARD, &chunk.to, 1) == Some(0));
         match from.seal(SHARD).filter(|_| is_last) {
             Some(seal) => steps(to, id, &[Step::Adopt { seal, bytes }]),
-            None if parcel.to == cursor => steps(from, id, &[Step::Freeze]),
+            None if chunk.to == cursor => steps(from, id, &[Step::Freeze]),
             None => steps(to, id, &[Step::Parcel { bytes }]),
         }
         // Either side may restart from a snapshot at any time.
@@ -167,22 +167,22 @@ fn a_watcher_resumes_at_the_next_owner() {
     for sequence in 7..10 {
         answer(&mut one, &append(1, sequence, sequence - 1, &keys()[3], "w"));
     }
-    let before = told(&one, Mark::BEGINNING).changes;
+    let before = changes_after(&one, Mark::BEGINNING).changes;
     assert_eq!(before.len(), expected().len() + 3);
     hand_over(&mut one, &mut two, 1);
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
     let frozen = one.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
     assert_eq!(frozen, Err(RefusalReason::Frozen { shard: SHARD }));
     answer(&mut two, &append(1, 10, 9, &keys()[3], "n"));
-    let after = told_in_pieces(&two, Mark::BEGINNING);
+    let after = changes_in_pieces(&two, Mark::BEGINNING);
     assert_eq!(after[..before.len()], before);
     assert_eq!(after.len(), before.len() + 1);
     assert_eq!(
-        (after.last().expect("one").mark, told(&two, whole(1, 8)).upto),
+        (after.last().expect("one").mark, changes_after(&two, whole(1, 8)).upto),
         (whole(2, two.applied()), whole(2, two.applied()))
     );
     for (at, change) in after.iter().enumerate() {
-        assert_eq!(told(&two, change.mark).changes, after[at + 1..], "behind {}", change.mark);
+        assert_eq!(changes_after(&two, change.mark).changes, after[at + 1..], "after {}", change.mark);
     }
     super::tests_moves::apply(&mut one, &step(1, Step::ExportDone));
     let moved = Err(RefusalReason::Moved { shard: SHARD, epoch: 2, group: TO });
@@ -205,16 +205,16 @@ fn changes_evicted_during_a_move_are_reported_as_such_by_the_next_owner() {
         }
     };
     for round in 0..100 {
-        let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("it is arriving") };
-        let parcel = one.parcel(SHARD, &cursor, 10 * PARCEL_BYTES).expect("it is leaving");
-        steps(&mut two, 1, &[Step::Parcel { bytes: &parcel.bytes }]);
+        let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("the shard is arriving") };
+        let chunk = one.chunk(SHARD, &cursor, 10 * CHUNK_BYTES).expect("the shard is leaving");
+        steps(&mut two, 1, &[Step::Parcel { bytes: &chunk.bytes }]);
         write(&mut one, if round == 50 { 9_000 } else { 1 });
     }
     hand_over(&mut one, &mut two, 1);
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
     let compacted = two.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
     let Err(RefusalReason::Compacted { shard: SHARD, oldest }) = compacted else { panic!("{compacted:?}") };
-    let left = told(&two, oldest).changes;
+    let left = changes_after(&two, oldest).changes;
     assert_eq!(left.len(), 8_192, "the retention limit of one of two shards");
     assert!(left.iter().all(|change| change.mark > oldest));
     let marks: Vec<u64> = left.iter().map(|change| change.mark.version.index).collect();

@@ -63,18 +63,18 @@ impl Clients {
     }
 
     /// Sends one client request to the group.
-    pub(crate) fn ask(&mut self, which: usize, machine: &mut Machine, chance: &mut Pcg32) {
+    pub(crate) fn ask(&mut self, which: usize, machine: &mut Machine, rng: &mut Pcg32) {
         self.asked += 1;
-        if !self.late.is_empty() && chance.random_range(0..8) == 0 {
-            let which = chance.random_range(0..self.late.len());
+        if !self.late.is_empty() && rng.random_range(0..8) == 0 {
+            let which = rng.random_range(0..self.late.len());
             return self.ask_late(which, machine);
         }
-        let key = self.keys[chance.random_range(0..self.keys.len())].clone();
+        let key = self.keys[rng.random_range(0..self.keys.len())].clone();
         let shard = shard_of(&key, self.shards);
         if !self.clients[which].contains_key(&shard) {
             return self.open(which, shard, machine);
         }
-        let sequence = self.sequence(which, &key, chance);
+        let sequence = self.sequence(which, &key, rng);
         self.write(which, shard, sequence, machine);
     }
 
@@ -114,12 +114,12 @@ impl Clients {
     }
 
     /// Returns the sequence number of a new or retryable write.
-    fn sequence(&mut self, which: usize, key: &[u8], chance: &mut Pcg32) -> u64 {
+    fn sequence(&mut self, which: usize, key: &[u8], rng: &mut Pcg32) -> u64 {
         let shard = shard_of(key, self.shards);
-        let op = self.op(key, chance);
+        let op = self.op(key, rng);
         let session = self.clients[which].get_mut(&shard).expect("the session is open");
         let is_full = session.unsettled.len() >= self.unsettled_max;
-        if is_full || chance.random_range(0..16) == 0 {
+        if is_full || rng.random_range(0..16) == 0 {
             while let Some((&oldest, Write { first: Some(first), .. })) = session.unsettled.first_key_value()
             {
                 self.late.push((session.command(shard, oldest), first.clone()));
@@ -129,8 +129,8 @@ impl Clients {
             self.late.drain(..self.late.len().saturating_sub(LATE_MAX));
         }
         let again = session.unsettled.len();
-        if again >= self.unsettled_max || (again > 0 && chance.random_range(0..2) == 0) {
-            let place = chance.random_range(0..again);
+        if again >= self.unsettled_max || (again > 0 && rng.random_range(0..2) == 0) {
+            let place = rng.random_range(0..again);
             return *session.unsettled.keys().nth(place).expect("an unsettled write exists");
         }
         let next = session.unsettled.last_key_value().map_or(session.settled, |(&last, _)| last) + 1;
@@ -138,34 +138,34 @@ impl Clients {
         next
     }
 
-    fn op(&self, key: &[u8], chance: &mut Pcg32) -> WriteOp {
+    fn op(&self, key: &[u8], rng: &mut Pcg32) -> WriteOp {
         let new = format!("<{}>", self.asked).into_bytes();
-        match chance.random_range(0..10) {
+        match rng.random_range(0..10) {
             0..3 => WriteOp::Append(new),
             3 => WriteOp::Put(new),
             4..6 => WriteOp::Delete,
             6 => {
                 let there = self.truth.get(key).map(|(value, _)| value.clone());
-                WriteOp::Cas { expected: there.filter(|_| chance.random_range(0..3) > 0), new }
+                WriteOp::Cas { expected: there.filter(|_| rng.random_range(0..3) > 0), new }
             }
-            _ => WriteOp::Txn(self.txn(key, new, chance).to_bytes().expect("a valid transaction")),
+            _ => WriteOp::Txn(self.txn(key, new, rng).to_bytes().expect("a valid transaction")),
         }
     }
 
     /// Compares a key, and writes it and another one of its shard.
-    fn txn(&self, key: &[u8], new: Vec<u8>, chance: &mut Pcg32) -> Txn {
+    fn txn(&self, key: &[u8], new: Vec<u8>, rng: &mut Pcg32) -> Txn {
         let shard = shard_of(key, self.shards);
         let others = self.keys.iter().filter(|other| shard_of(other, self.shards) == shard && *other != key);
         let others: Vec<_> = others.collect();
-        let (key, other) = (key.to_vec(), others[chance.random_range(0..others.len())].clone());
+        let (key, other) = (key.to_vec(), others[rng.random_range(0..others.len())].clone());
         let there = self.truth.get(&key);
-        let with = match chance.random_range(0..4) {
+        let with = match rng.random_range(0..4) {
             0 => Operand::Value(there.map(|(value, _)| value.clone())),
             1 => Operand::Version(there.map(|(_, version)| *version)),
             2 => Operand::Value(Some(new.clone())),
             _ => Operand::Version(None),
         };
-        let relation = [Relation::Equal, Relation::NotEqual, Relation::Less][chance.random_range(0..3)];
+        let relation = [Relation::Equal, Relation::NotEqual, Relation::Less][rng.random_range(0..3)];
         Txn {
             compares: vec![Compare { key: key.clone(), relation, with }],
             then: vec![

@@ -12,7 +12,7 @@ pub(super) const SHARDS: u32 = 2;
 pub(super) const SHARD: ShardId = ShardId(1);
 
 /// A chunk size so small that a shard of a few keys needs many chunks.
-pub(super) const PARCEL_BYTES: usize = 100;
+pub(super) const CHUNK_BYTES: usize = 100;
 
 /// An encoded command, as stored in the log.
 pub(super) type Encoded = Arc<[u8]>;
@@ -70,20 +70,20 @@ pub(super) const FROM: GroupId = GroupId(1);
 /// Sends chunks until nothing is left.
 fn copy(from: &Machine, to: &mut Machine, id: u64) {
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
-        let parcel = from.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is leaving");
-        if parcel.to == cursor {
+        let chunk = from.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is leaving");
+        if chunk.to == cursor {
             return;
         }
-        steps(to, id, &[Step::Parcel { bytes: &parcel.bytes }]);
+        steps(to, id, &[Step::Parcel { bytes: &chunk.bytes }]);
     }
 }
 
 fn adopt(from: &Machine, to: &mut Machine, id: u64) {
     copy(from, to, id);
-    let Stage::Arriving { cursor, .. } = to.stage(SHARD) else { panic!("it is arriving") };
-    let parcel = from.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is frozen");
-    let seal = from.seal(SHARD).expect("it is frozen");
-    steps(to, id, &[Step::Adopt { seal, bytes: &parcel.bytes }]);
+    let Stage::Arriving { cursor, .. } = to.stage(SHARD) else { panic!("the shard is arriving") };
+    let chunk = from.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
+    let seal = from.seal(SHARD).expect("the shard is frozen");
+    steps(to, id, &[Step::Adopt { seal, bytes: &chunk.bytes }]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_shard_moves_with_its_sessions_and_versions_keep_increasing() {
     // A write during the copy migrates with its cached reply, however late it is.
     let late = append(1, 13, 12, key, "y");
     let written = answer(&mut one, &late);
-    let Reply::Written { made, replaced } = written else { panic!("it is served") };
+    let Reply::Written { made, replaced } = written else { panic!("the shard is served") };
     assert!(replaced < Some(made));
     steps(&mut one, 1, &[Step::Freeze]);
     let frozen = Reply::Refused(RefusalReason::Frozen { shard: SHARD });
@@ -172,9 +172,9 @@ fn the_recipient_decides_once() {
     steps(&mut two, 1, &[Step::Refuse { epoch: 2 }]);
     assert_eq!((two.stage(SHARD), two.fate(SHARD, MoveId(1), 2)), (Stage::Owned { epoch: 2 }, Fate::Adopted));
     copy(&one, &mut refused, 1);
-    let Stage::Arriving { cursor, .. } = refused.stage(SHARD) else { panic!("it is arriving") };
-    let last = one.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is frozen");
-    let seal = one.seal(SHARD).expect("it is frozen");
+    let Stage::Arriving { cursor, .. } = refused.stage(SHARD) else { panic!("the shard is arriving") };
+    let last = one.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
+    let seal = one.seal(SHARD).expect("the shard is frozen");
     steps(&mut refused, 1, &[Step::Refuse { epoch: 2 }, Step::Adopt { seal, bytes: &last.bytes }]);
     assert_eq!((refused.stage(SHARD), refused.fate(SHARD, MoveId(1), 2)), (Stage::Absent, Fate::Refused));
 }
@@ -186,9 +186,9 @@ fn a_shard_that_differs_from_the_frozen_one_is_refused() {
         steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }, Step::Freeze]);
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
         copy(&one, &mut two, 1);
-        let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("it is arriving") };
-        let last = one.parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is frozen");
-        let mut seal = one.seal(SHARD).expect("it is frozen");
+        let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("the shard is arriving") };
+        let last = one.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
+        let mut seal = one.seal(SHARD).expect("the shard is frozen");
         match wrong {
             0 => seal.digest ^= 1,
             1 => seal.keys -= 1,
@@ -233,10 +233,10 @@ fn a_damaged_snapshot_of_a_move_is_an_error() {
 fn an_invalid_chunk_is_rejected() {
     let mut one = donor();
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
-    let parcel = one.parcel(SHARD, &Cursor::START, PARCEL_BYTES).expect("it is leaving").bytes;
-    assert!(super::import::Contents::read(&parcel, SHARD, SHARDS).is_ok());
-    for cut in 0..parcel.len() {
-        assert!(super::import::Contents::read(&parcel[..cut], SHARD, SHARDS).is_err(), "cut at {cut}");
+    let chunk = one.chunk(SHARD, &Cursor::START, CHUNK_BYTES).expect("the shard is leaving").bytes;
+    assert!(super::import::Contents::read(&chunk, SHARD, SHARDS).is_ok());
+    for cut in 0..chunk.len() {
+        assert!(super::import::Contents::read(&chunk[..cut], SHARD, SHARDS).is_err(), "cut at {cut}");
     }
-    assert!(super::import::Contents::read(&parcel, ShardId(0), SHARDS).is_err(), "keys of another shard");
+    assert!(super::import::Contents::read(&chunk, ShardId(0), SHARDS).is_err(), "keys of another shard");
 }

@@ -6,7 +6,7 @@ use rand_pcg::Pcg32;
 
 use super::moving::{Fate, Stage, Step};
 use super::tests_clients::Clients;
-use super::tests_moves::{Encoded, PARCEL_BYTES, SHARD, SHARDS, apply, keys, step};
+use super::tests_moves::{CHUNK_BYTES, Encoded, SHARD, SHARDS, apply, keys, step};
 use super::*;
 
 /// The donor freezes when no more changes than this are left to be sent.
@@ -14,14 +14,14 @@ const LEFT_MAX: usize = 3;
 
 /// Three groups and every message sent so far, any of which may be delivered at any time.
 struct World {
-    chance: Pcg32,
+    rng: Pcg32,
     groups: Vec<Machine>,
     /// Past states of some groups, which act as leaders that do not know that they are deposed.
     former: Vec<(usize, Machine)>,
-    said: Vec<(usize, Encoded)>,
+    sent: Vec<(usize, Encoded)>,
     clients: Clients,
     /// The donor's chunk size. Small chunks split sessions.
-    parcel_bytes: usize,
+    chunk_bytes: usize,
     /// The open move: its id, donor, recipient and the recipient's epoch.
     open: Option<(u64, usize, usize, u64)>,
     moves: u64,
@@ -38,19 +38,19 @@ impl World {
     fn new(seed: u64) -> World {
         let mut groups =
             vec![Machine::new(SHARDS, [SHARD]), Machine::new(SHARDS, []), Machine::new(SHARDS, [])];
-        let mut chance = Pcg32::seed_from_u64(seed);
+        let mut rng = Pcg32::seed_from_u64(seed);
         for machine in &mut groups {
-            let ahead = chance.random_range(0..1_000);
+            let ahead = rng.random_range(0..1_000);
             (1..=ahead).for_each(|index| machine.skip(index));
         }
-        let parcel_bytes = [PARCEL_BYTES, 5 * PARCEL_BYTES, 50 * PARCEL_BYTES][chance.random_range(0..3)];
+        let chunk_bytes = [CHUNK_BYTES, 5 * CHUNK_BYTES, 50 * CHUNK_BYTES][rng.random_range(0..3)];
         World {
-            chance,
+            rng,
             groups,
             former: Vec::new(),
-            said: Vec::new(),
+            sent: Vec::new(),
             clients: Clients::new(4, 6, keys(), SHARDS),
-            parcel_bytes,
+            chunk_bytes,
             open: None,
             moves: 0,
             adopted: 0,
@@ -60,19 +60,19 @@ impl World {
     }
 
     fn one_in(&mut self, many: u32) -> bool {
-        self.chance.random_range(0..many) == 0
+        self.rng.random_range(0..many) == 0
     }
 
     /// Sends a command to a group. It is delivered immediately, later, both or never.
-    fn say(&mut self, to: usize, command: Encoded) {
+    fn send(&mut self, to: usize, command: Encoded) {
         if !self.one_in(4) {
-            self.hear(to, &command);
+            self.deliver(to, &command);
         }
-        self.said.push((to, command));
+        self.sent.push((to, command));
     }
 
     /// Applies a step to a group.
-    fn hear(&mut self, to: usize, command: &Encoded) {
+    fn deliver(&mut self, to: usize, command: &Encoded) {
         let before = self.groups[to].stage(SHARD);
         let applied = apply(&mut self.groups[to], command);
         assert!(matches!(applied, Applied::Step(_)), "only steps are sent");
@@ -126,22 +126,22 @@ impl World {
             }
             Stage::Leaving { id: of, .. } if of == MoveId(id) => {
                 let Stage::Arriving { id: of, cursor, .. } = arrived else {
-                    return self.say(to, step(id, Step::ImportBegin { epoch, from: group(from) }));
+                    return self.send(to, step(id, Step::ImportBegin { epoch, from: group(from) }));
                 };
                 assert_eq!(of, MoveId(id), "one move at a time");
-                let parcel = seen.parcel(SHARD, &cursor, self.parcel_bytes).expect("it is leaving");
-                self.say(to, step(id, Step::Parcel { bytes: &parcel.bytes }));
-                let left = seen.left_to_send(SHARD, &cursor, LEFT_MAX + 1).expect("it is leaving");
+                let chunk = seen.chunk(SHARD, &cursor, self.chunk_bytes).expect("the shard is leaving");
+                self.send(to, step(id, Step::Parcel { bytes: &chunk.bytes }));
+                let left = seen.left_to_send(SHARD, &cursor, LEFT_MAX + 1).expect("the shard is leaving");
                 if stale.is_none() && self.one_in(20) {
-                    self.say(from, step(id, Step::ExportCancel));
+                    self.send(from, step(id, Step::ExportCancel));
                 } else if stale.is_none() && left <= LEFT_MAX {
-                    self.say(from, step(id, Step::Freeze));
+                    self.send(from, step(id, Step::Freeze));
                 }
             }
             Stage::Frozen { id: of, .. } if of == MoveId(id) => {
                 match self.groups[to].fate(SHARD, MoveId(id), epoch) {
-                    Fate::Adopted if stale.is_none() => self.say(from, step(id, Step::ExportDone)),
-                    Fate::Refused if stale.is_none() => self.say(from, step(id, Step::Unfreeze)),
+                    Fate::Adopted if stale.is_none() => self.send(from, step(id, Step::ExportDone)),
+                    Fate::Refused if stale.is_none() => self.send(from, step(id, Step::Unfreeze)),
                     Fate::Open | Fate::Adopted | Fate::Refused => self.send_the_last(&seen, id, to, epoch),
                 }
             }
@@ -159,14 +159,14 @@ impl World {
 
     /// Continues a move that the donor has not begun or has finished.
     fn go_on_from_owned(&mut self, id: u64, from: usize, to: usize, epoch: u64) {
-        self.say(from, step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
+        self.send(from, step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
         if matches!(self.groups[from].stage(SHARD), Stage::Owned { .. }) {
             // The move is spent or its messages were lost, so the recipient refuses it.
-            self.say(to, step(id, Step::Refuse { epoch }));
+            self.send(to, step(id, Step::Refuse { epoch }));
             if self.groups[to].fate(SHARD, MoveId(id), epoch) == Fate::Refused {
                 // Another move can begin only once this one never can.
-                self.hear(from, &step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
-                self.hear(from, &step(id, Step::ExportCancel));
+                self.deliver(from, &step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
+                self.deliver(from, &step(id, Step::ExportCancel));
                 (self.open, self.refused) = (None, self.refused + 1);
             }
         }
@@ -174,14 +174,14 @@ impl World {
 
     fn send_the_last(&mut self, seen: &Machine, id: u64, to: usize, epoch: u64) {
         if self.one_in(6) {
-            return self.say(to, step(id, Step::Refuse { epoch }));
+            return self.send(to, step(id, Step::Refuse { epoch }));
         }
         let Stage::Arriving { cursor, .. } = self.groups[to].stage(SHARD) else { return };
-        let parcel = seen.parcel(SHARD, &cursor, self.parcel_bytes).expect("it is frozen");
-        let left = seen.left_to_send(SHARD, &parcel.to, 1).expect("it is frozen");
-        let bytes = &parcel.bytes;
-        let seal = seen.seal(SHARD).expect("it is frozen");
-        self.say(to, step(id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }));
+        let chunk = seen.chunk(SHARD, &cursor, self.chunk_bytes).expect("the shard is frozen");
+        let left = seen.left_to_send(SHARD, &chunk.to, 1).expect("the shard is frozen");
+        let bytes = &chunk.bytes;
+        let seal = seen.seal(SHARD).expect("the shard is frozen");
+        self.send(to, step(id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }));
     }
 
     /// Opens the next move from the shard's current owner.
@@ -189,33 +189,33 @@ impl World {
         let owner =
             self.groups.iter().position(|machine| matches!(machine.stage(SHARD), Stage::Owned { .. }));
         let from = owner.expect("no move is open");
-        let to = (from + self.chance.random_range(1..3)) % 3;
+        let to = (from + self.rng.random_range(1..3)) % 3;
         self.moves += 1;
         self.open = Some((self.moves, from, to, self.epoch + 1));
     }
 
-    fn play(&mut self) {
-        match self.chance.random_range(0..12) {
+    fn random_step(&mut self) {
+        match self.rng.random_range(0..12) {
             0..4 => {
-                let which = self.chance.random_range(0..self.clients.count());
-                let to = self.chance.random_range(0..self.groups.len());
-                self.clients.ask(which, &mut self.groups[to], &mut self.chance);
+                let which = self.rng.random_range(0..self.clients.count());
+                let to = self.rng.random_range(0..self.groups.len());
+                self.clients.ask(which, &mut self.groups[to], &mut self.rng);
             }
             4 => {
-                let from = self.chance.random_range(0..self.groups.len());
+                let from = self.rng.random_range(0..self.groups.len());
                 self.clients.read_all(&self.groups[from]);
             }
             5 => {
-                let which = self.chance.random_range(0..self.groups.len());
+                let which = self.rng.random_range(0..self.groups.len());
                 self.former.push((which, self.groups[which].clone()));
                 let restored = Machine::restore(&self.groups[which].snapshot()).expect("our own");
                 assert_eq!(restored, self.groups[which], "a snapshot holds the whole state");
                 self.groups[which] = restored;
             }
-            6 if !self.said.is_empty() => {
-                let which = self.chance.random_range(0..self.said.len());
-                let (to, command) = self.said[which].clone();
-                self.hear(to, &command);
+            6 if !self.sent.is_empty() => {
+                let which = self.rng.random_range(0..self.sent.len());
+                let (to, command) = self.sent[which].clone();
+                self.deliver(to, &command);
             }
             _ => self.drive(),
         }
@@ -228,7 +228,7 @@ fn one_group_serves_and_writes_apply_once_despite_loss_delay_and_duplication() {
     for seed in 0..200 {
         let mut world = World::new(seed);
         for _ in 0..600 {
-            world.play();
+            world.random_step();
         }
         (adopted, refused) = (adopted + world.adopted, refused + world.refused);
     }

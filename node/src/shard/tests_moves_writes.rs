@@ -8,7 +8,7 @@ use rand_pcg::Pcg32;
 use super::moving::{Cursor, Fate, Part, Stage, Step};
 use super::tests_clients::Clients;
 use super::tests_moves::{
-    Encoded, FROM, PARCEL_BYTES, SHARD, SHARDS, TO, answer, append, apply, keys, recipient, step, steps,
+    CHUNK_BYTES, Encoded, FROM, SHARD, SHARDS, TO, answer, append, apply, keys, recipient, step, steps,
 };
 use super::*;
 use crate::kv::Op;
@@ -26,30 +26,30 @@ fn is_cut(to: &Cursor) -> [bool; 2] {
 fn concurrent_writes_migrate_with_their_cached_replies() {
     let (mut cut, mut changed) = ([0, 0], 0);
     for seed in 0..60 {
-        let mut chance = Pcg32::seed_from_u64(seed);
+        let mut rng = Pcg32::seed_from_u64(seed);
         let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
         let mut clients = Clients::new(3, 40, keys(), SHARDS);
-        let ask = |clients: &mut Clients, machine: &mut Machine, chance: &mut Pcg32| {
-            clients.ask(chance.random_range(0..clients.count()), machine, chance);
+        let ask = |clients: &mut Clients, machine: &mut Machine, rng: &mut Pcg32| {
+            clients.ask(rng.random_range(0..clients.count()), machine, rng);
         };
-        (0..200).for_each(|_| ask(&mut clients, &mut one, &mut chance));
+        (0..200).for_each(|_| ask(&mut clients, &mut one, &mut rng));
         steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
-        let bytes_max = PARCEL_BYTES * chance.random_range(1..10);
-        let freeze = chance.random_range(0..120);
+        let bytes_max = CHUNK_BYTES * rng.random_range(1..10);
+        let freeze = rng.random_range(0..120);
         for round in 0.. {
             let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { break };
             if round == freeze {
                 steps(&mut one, 1, &[Step::Freeze]);
             }
-            ask(&mut clients, &mut one, &mut chance);
-            let parcel = one.parcel(SHARD, &cursor, bytes_max).expect("it is leaving");
-            for (count, cut) in cut.iter_mut().zip(is_cut(&parcel.to)) {
+            ask(&mut clients, &mut one, &mut rng);
+            let chunk = one.chunk(SHARD, &cursor, bytes_max).expect("the shard is leaving");
+            for (count, cut) in cut.iter_mut().zip(is_cut(&chunk.to)) {
                 *count += u32::from(cut);
             }
-            changed += u32::from(matches!(parcel.to, Cursor::Changes { .. }));
-            let (bytes, seal) = (&parcel.bytes, one.seal(SHARD));
-            let is_last = one.left_to_send(SHARD, &parcel.to, 1) == Some(0);
+            changed += u32::from(matches!(chunk.to, Cursor::Changes { .. }));
+            let (bytes, seal) = (&chunk.bytes, one.seal(SHARD));
+            let is_last = one.left_to_send(SHARD, &chunk.to, 1) == Some(0);
             let last = seal.filter(|_| is_last).map(|seal| Step::Adopt { seal, bytes });
             steps(&mut two, 1, &[last.unwrap_or(Step::Parcel { bytes })]);
         }
@@ -58,7 +58,7 @@ fn concurrent_writes_migrate_with_their_cached_replies() {
         clients.ask_again(&mut two);
         steps(&mut one, 1, &[Step::ExportDone]);
         clients.ask_again(&mut one);
-        (0..50).for_each(|_| ask(&mut clients, &mut two, &mut chance));
+        (0..50).for_each(|_| ask(&mut clients, &mut two, &mut rng));
     }
     assert!(
         cut[0] > 300 && cut[1] > 1_000 && changed > 2_000,
@@ -89,11 +89,11 @@ fn the_changes_of_one_entry_are_split_across_chunks() {
     steps(&mut one, 1, &[Step::Freeze]);
     let mut parts = 0;
     while let Stage::Arriving { cursor, .. } = two.stage(SHARD) {
-        let parcel = one.parcel(SHARD, &cursor, 256 << 10).expect("it is frozen");
-        assert!(parcel.bytes.len() < FRAME_BYTES_MAX - 1_000, "{} bytes", parcel.bytes.len());
-        parts += u32::from(matches!(parcel.to, Cursor::Changes { .. }));
-        let (bytes, seal) = (&parcel.bytes, one.seal(SHARD).expect("it is frozen"));
-        let is_last = one.left_to_send(SHARD, &parcel.to, 1) == Some(0);
+        let chunk = one.chunk(SHARD, &cursor, 256 << 10).expect("the shard is frozen");
+        assert!(chunk.bytes.len() < FRAME_BYTES_MAX - 1_000, "{} bytes", chunk.bytes.len());
+        parts += u32::from(matches!(chunk.to, Cursor::Changes { .. }));
+        let (bytes, seal) = (&chunk.bytes, one.seal(SHARD).expect("the shard is frozen"));
+        let is_last = one.left_to_send(SHARD, &chunk.to, 1) == Some(0);
         steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }]);
     }
     // The history retains 4 MiB of these changes.
@@ -108,7 +108,7 @@ struct Two {
 }
 
 impl Two {
-    fn say(&mut self, to: usize, id: u64, one: Step<'_>) {
+    fn send(&mut self, to: usize, id: u64, one: Step<'_>) {
         let command = step(id, one);
         apply(&mut self.groups[to], &command);
         self.heard[to].push(command);
@@ -117,21 +117,21 @@ impl Two {
     /// Moves the shard to the other group, which will own it in this epoch.
     fn move_to(&mut self, to: usize, id: u64, epoch: u64) {
         let (from, group) = (1 - to, |place: usize| [FROM, TO][place]);
-        self.say(from, id, Step::ExportBegin { epoch: epoch - 1, to: group(to) });
-        self.say(to, id, Step::ImportBegin { epoch, from: group(from) });
-        self.say(from, id, Step::Freeze);
+        self.send(from, id, Step::ExportBegin { epoch: epoch - 1, to: group(to) });
+        self.send(to, id, Step::ImportBegin { epoch, from: group(from) });
+        self.send(from, id, Step::Freeze);
         while let Stage::Arriving { cursor, .. } = self.groups[to].stage(SHARD) {
-            let parcel = self.groups[from].parcel(SHARD, &cursor, PARCEL_BYTES).expect("it is frozen");
-            let left = self.groups[from].left_to_send(SHARD, &parcel.to, 1).expect("it is frozen");
-            let (bytes, seal) = (&parcel.bytes, self.groups[from].seal(SHARD).expect("it is frozen"));
-            self.say(to, id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } });
+            let chunk = self.groups[from].chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
+            let left = self.groups[from].left_to_send(SHARD, &chunk.to, 1).expect("the shard is frozen");
+            let (bytes, seal) = (&chunk.bytes, self.groups[from].seal(SHARD).expect("the shard is frozen"));
+            self.send(to, id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } });
         }
-        self.say(from, id, Step::ExportDone);
+        self.send(from, id, Step::ExportDone);
         assert_eq!(self.groups[to].stage(SHARD), Stage::Owned { epoch });
     }
 
     /// Replays all earlier steps, in order and individually, and checks that none has an effect.
-    fn hear_all_again(&mut self) {
+    fn replay_all(&mut self) {
         for (machine, heard) in self.groups.iter_mut().zip(&self.heard) {
             let before = (machine.digest(), machine.stage(SHARD));
             for command in heard.iter().chain(heard.iter().rev()) {
@@ -150,17 +150,17 @@ impl Two {
 /// A shard returns, and duplicates of the steps that moved it away arrive late.
 #[test]
 fn steps_of_a_finished_move_have_no_effect() {
-    let mut chance = Pcg32::seed_from_u64(1);
+    let mut rng = Pcg32::seed_from_u64(1);
     let mut clients = Clients::new(2, 10, keys(), SHARDS);
     let mut two =
         Two { groups: [Machine::new(SHARDS, [SHARD]), recipient()], heard: [Vec::new(), Vec::new()] };
     for id in 1..=4 {
         let to = usize::try_from(id % 2).expect("0 or 1");
-        (0..60).for_each(|_| clients.ask(0, &mut two.groups[1 - to], &mut chance));
+        (0..60).for_each(|_| clients.ask(0, &mut two.groups[1 - to], &mut rng));
         two.move_to(to, id, id + 1);
-        two.hear_all_again();
-        (0..60).for_each(|_| clients.ask(1, &mut two.groups[to], &mut chance));
-        two.hear_all_again();
+        two.replay_all();
+        (0..60).for_each(|_| clients.ask(1, &mut two.groups[to], &mut rng));
+        two.replay_all();
         two.groups.iter_mut().for_each(|group| clients.ask_again(group));
     }
 }
@@ -170,15 +170,16 @@ fn steps_of_a_finished_move_have_no_effect() {
 fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
     let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
     let mut clients = Clients::new(1, 40, keys(), SHARDS);
-    let mut chance = Pcg32::seed_from_u64(1);
-    (0..100).for_each(|_| clients.ask(0, &mut one, &mut chance));
+    let mut rng = Pcg32::seed_from_u64(1);
+    (0..100).for_each(|_| clients.ask(0, &mut one, &mut rng));
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }, Step::Freeze]);
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
-    let (seal, mut at, mut parts) = (one.seal(SHARD).expect("it is frozen"), Cursor::START, Vec::new());
+    let (seal, mut at, mut parts) =
+        (one.seal(SHARD).expect("the shard is frozen"), Cursor::START, Vec::new());
     loop {
-        let parcel = one.parcel(SHARD, &at, PARCEL_BYTES).expect("it is frozen");
-        at = parcel.to.clone();
-        parts.push(parcel);
+        let chunk = one.chunk(SHARD, &at, CHUNK_BYTES).expect("the shard is frozen");
+        at = chunk.to.clone();
+        parts.push(chunk);
         if one.left_to_send(SHARD, &at, 1) == Some(0) {
             break;
         }

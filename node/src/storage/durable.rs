@@ -23,9 +23,9 @@ const BLOCK: usize = 64 << 10;
 
 /// After a portion, sleep for this multiple of its write time. That leaves most of the bandwidth to the WAL,
 /// even if three nodes share a disk.
-const REST_SHARE: u32 = 8;
+const PAUSE_SHARE: u32 = 8;
 /// Cap on that sleep, which adds at most 8 s per 100 MB.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Writes a file atomically: temporary file, sync, rename, directory sync. Returns the result of `content`.
 pub(super) fn write_durably<T>(
@@ -33,11 +33,11 @@ pub(super) fn write_durably<T>(
     name: &str,
     content: impl FnOnce(&mut dyn Write) -> io::Result<T>,
 ) -> Result<T, StorageError> {
-    write_with_rests(dir, name, &|| true, content)
+    write_throttled(dir, name, &|| true, content)
 }
 
 /// Like [`write_durably`], but throttled in favour of the WAL unless `is_waiting`.
-pub(super) fn write_with_rests<T>(
+pub(super) fn write_throttled<T>(
     dir: &Path,
     name: &str,
     is_waiting: &dyn Fn() -> bool,
@@ -98,7 +98,7 @@ impl<'a> Portions<'a> {
             self.file.sync_data()?;
         }
         if !(self.is_waiting)() {
-            std::thread::sleep((begun.elapsed() * REST_SHARE).min(REST_MAX));
+            std::thread::sleep((begun.elapsed() * PAUSE_SHARE).min(PAUSE_MAX));
         }
         self.put += self.filled as u64;
         self.filled = 0;

@@ -197,14 +197,14 @@ mod tests {
         let directory = claim(dir.path(), &OURS).unwrap();
         assert_eq!(claim(dir.path(), &OURS).unwrap(), directory);
         let elsewhere = tempfile::tempdir().unwrap();
-        assert_ne!(claim(elsewhere.path(), &OURS).unwrap(), directory, "begun anew it is another");
+        assert_ne!(claim(elsewhere.path(), &OURS).unwrap(), directory, "a recreated directory has a new id");
         let other = Identity { node: NodeId(3), ..OURS };
         let error = claim(dir.path(), &other).unwrap_err();
         assert!(error.to_string().contains("belongs to cluster 0000000000c0ffee node n2, not to"), "{error}");
     }
 
     #[test]
-    fn another_layout_than_the_first_one_is_refused() {
+    fn a_changed_layout_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         claim(dir.path(), &OURS).unwrap();
         let others = [
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_apart_from_damage() {
+    fn a_newer_format_is_distinguished_from_corruption() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE), render(&OURS, DirectoryId(0xd1)).replace("format 10", "format 11"))
             .unwrap();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_full_of_something_else_is_left_alone() {
+    fn a_directory_with_unrelated_files_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("thesis.tex"), "all of it").unwrap();
         assert!(matches!(lock(dir.path()), Err(StorageError::NotOurs { .. })));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_to_come_is_told_who_was_first() {
+    fn a_locked_directory_reports_the_holder() {
         let dir = tempfile::tempdir().unwrap();
         let _held = lock(&dir.path().join("a/b")).unwrap();
         let error = lock(&dir.path().join("a/b")).unwrap_err();

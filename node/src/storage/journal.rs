@@ -186,7 +186,7 @@ impl<S: SnapshotFiles> Journal<S> {
         let has_room = unless_full(self.wal.reclaim().map_err(StorageError::from))
             .and_then(|()| Ok(self.wal.has_room()?));
         self.failed |= has_room.is_err();
-        self.tell_repaired();
+        self.log_repaired();
         has_room
     }
 
@@ -198,7 +198,7 @@ impl<S: SnapshotFiles> Journal<S> {
     }
 
     /// Logs groups whose repair is complete.
-    fn tell_repaired(&mut self) {
+    fn log_repaired(&mut self) {
         let wal = &self.wal;
         self.damaged.retain(|&group| {
             let is_whole = wal.group(u64::from(group.0)).is_none_or(|state| state.faulty.is_empty());

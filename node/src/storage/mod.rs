@@ -190,8 +190,13 @@ impl Storage {
     ///
     /// # Errors
     /// If the `peers` file cannot be read.
-    pub fn acquaintances(&self) -> Result<KnownPeers, StorageError> {
+    pub fn known_peers(&self) -> Result<KnownPeers, StorageError> {
         KnownPeers::of(&self.dir)
+    }
+
+    #[doc(hidden)]
+    pub fn acquaintances(&self) -> Result<KnownPeers, StorageError> {
+        self.known_peers()
     }
 
     /// Makes a batch durable.
@@ -288,10 +293,10 @@ mod tests {
 
     use super::*;
 
-    /// Killed on a nearly full disk, a node was refused for want of the very space that its own leftovers
-    /// took.
+    /// Regression test: a node killed on a nearly full disk could not restart, because its own leftover files
+    /// used the space.
     #[test]
-    fn what_was_never_finished_gives_its_space_back_before_a_start_asks_for_some() {
+    fn unfinished_files_are_removed_before_the_free_space_check() {
         let dir = tempfile::tempdir().unwrap();
         let layout = Layout { groups: 1, replicas: None, shards: 64, kept_changes: None };
         let identity = Identity { cluster: ClusterId(0xc0ffee), node: NodeId(1), layout };
@@ -303,7 +308,7 @@ mod tests {
         let unfinished =
             ["snapshots/g1-9-1.snap.tmp", "wal/0000000000000009.tmp"].map(|name| dir.path().join(name));
         unfinished.iter().for_each(|path| fs::write(path, "half of it").unwrap());
-        // No disk has so much: what is gone then went before it was measured.
+        // The space check must fail, so any file that is gone afterwards was removed before the check.
         assert!(matches!(open(u64::MAX), Err(StorageError::NoSpace { .. })));
         assert!(unfinished.iter().all(|path| !path.exists()));
     }

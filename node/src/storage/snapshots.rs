@@ -21,7 +21,7 @@ use nix::errno::Errno;
 use ordeal_client::wire::{GroupId, decode, encode};
 use ordeal_wal::media::{unlink, unlink_at_once};
 
-use super::durable::{create_dir_durably, sync_dir, write_with_rests};
+use super::durable::{create_dir_durably, sync_dir, write_throttled};
 use super::error::io_error;
 use super::{StorageError, check_space};
 use crate::raft::{LogId, Snapshot};
@@ -116,7 +116,7 @@ impl Snapshots {
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<u64, StorageError> {
         let membership = encode(&head.membership);
-        write_with_rests(&self.dir, &name(group, head.last), is_waiting, |to| {
+        write_throttled(&self.dir, &name(group, head.last), is_waiting, |to| {
             let mut summed = Summed { to, sum: Hasher::new(), bytes: 0, files: self };
             summed.write_all(&header(group, head.last, &membership))?;
             summed.write_all(&membership)?;
@@ -280,7 +280,7 @@ fn header(group: GroupId, last: LogId, membership: &[u8]) -> [u8; HEADER_BYTES] 
     header[8..12].copy_from_slice(&group.0.to_le_bytes());
     header[12..20].copy_from_slice(&last.index.to_le_bytes());
     header[20..28].copy_from_slice(&last.term.to_le_bytes());
-    let members = u32::try_from(membership.len()).expect("a membership of a few members is small");
+    let members = u32::try_from(membership.len()).expect("an encoded membership is small");
     header[MEMBERS_AT..].copy_from_slice(&members.to_le_bytes());
     header
 }
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_comes_back_and_any_damage_to_it_is_noticed() {
+    fn a_snapshot_round_trips_and_any_corruption_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().join("snapshots")).unwrap();
         snapshots.write(GroupId(1), &example()).unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_one_comes_back_whatever_its_length() {
+    fn large_snapshots_of_any_length_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         for (index, bytes) in (1..).zip([PORTION - 40, PORTION, PORTION + 1, 3 * PORTION + 7]) {
@@ -334,10 +334,10 @@ mod tests {
         }
     }
 
-    /// A node that was told to stop wrote its snapshot to the end, seconds after another one had begun in its
-    /// directory.
+    /// Regression test: a stopping node kept writing its snapshot for seconds after another process had
+    /// started in its directory.
     #[test]
-    fn who_stops_gives_up_what_is_half_written() {
+    fn shutdown_abandons_a_partial_snapshot() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         let ours = snapshots.clone();
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_kept_goes() {
+    fn snapshots_that_are_not_kept_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         snapshots.write(GroupId(1), &example()).unwrap();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_one_is_put_aside_until_there_is_another() {
+    fn a_damaged_snapshot_is_set_aside_until_it_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         let (group, last) = (GroupId(1), example().last);
@@ -372,7 +372,7 @@ mod tests {
             snapshots.keep_only(&[], &[(group, last)]).unwrap();
             assert!(dir.path().join("g1-42-5.snap.damaged").exists());
         }
-        // Of the same entry: under its name a file is intact.
+        // Write a snapshot of the same entry. The file under the regular name is intact again.
         snapshots.write(group, &example()).unwrap();
         snapshots.remove_before(group, last).unwrap();
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|item| item.unwrap().file_name()).collect();
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn older_ones_of_the_same_group_go_and_nothing_else() {
+    fn only_older_snapshots_of_the_same_group_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         for name in ["g1-9-5.snap", "g1-41-5.snap", "g11-41-5.snap", "g1-41-5.snap.tmp", "g1-43-5.snap"] {

@@ -35,7 +35,7 @@ fn dialled(listener: &TcpListener, us: u32) -> Wire {
 
 /// Reads until the node closes the connection. It may first send many messages, because it is also
 /// campaigning.
-fn until_left(wire: &mut Wire, mut note: impl FnMut(&Message)) {
+fn until_disconnected(wire: &mut Wire, mut note: impl FnMut(&Message)) {
     let started = Instant::now();
     while let Some(message) = wire.receive() {
         note(&message);
@@ -80,7 +80,7 @@ fn a_silent_peer_is_redialled() {
         let mut deaf = dialled(&peer, 2);
         deaf.send(&welcome(2));
         let mut pings = 0;
-        until_left(&mut deaf, |message| pings += usize::from(message.kind == Kind::Ping));
+        until_disconnected(&mut deaf, |message| pings += usize::from(message.kind == Kind::Ping));
         pings
     });
     assert_eq!(
@@ -106,7 +106,7 @@ fn a_silent_peer_is_redialled() {
         (0..20).find_map(|_| eight_pongs(dialled(&peer, 2))).expect("a responsive peer stays connected");
     let chatter = FrameBuilder::single(Kind::Welcome, GroupId(0), &());
     alive.send(&chatter);
-    until_left(&mut alive, |_| {});
+    until_disconnected(&mut alive, |_| {});
 }
 
 #[test]
@@ -211,14 +211,14 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
         raft::Message::RequestVote { term: 9, last: raft::LogId::ZERO, pre: false, handed_over: false },
     )];
     from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &smuggled));
-    until_left(&mut from_leader, |_| {});
+    until_disconnected(&mut from_leader, |_| {});
 }
 
 /// A restarted node is dialled as soon as it connects, so that replies to its vote requests reach it.
 #[test]
 fn an_inbound_peer_is_dialled_back_immediately() {
     // The minimum backoff before a closed link is redialled.
-    const REST_MIN: Duration = Duration::from_millis(50);
+    const BACKOFF_MIN: Duration = Duration::from_millis(50);
     let dir = tempfile::tempdir().unwrap();
     let mut plan = cluster(dir.path(), 2);
     let (_, peer) = plan.pop().unwrap();
@@ -236,7 +236,7 @@ fn an_inbound_peer_is_dialled_back_immediately() {
             Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout: LAYOUT },
         ));
         to_peer = dialled(&peer, 2);
-        closed.elapsed() < REST_MIN
+        closed.elapsed() < BACKOFF_MIN
     });
     assert!(soon, "all twenty attempts waited for the backoff");
 }

@@ -44,12 +44,12 @@ fn counting_relay(to: SocketAddr) -> (SocketAddr, Arc<Tally>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let tally = Arc::new(Tally { counts: Mutex::new((Instant::now(), Counts::new())), more: Condvar::new() });
-    let told = Arc::clone(&tally);
+    let shared = Arc::clone(&tally);
     std::thread::spawn(move || {
         for here in listener.incoming().map_while(Result::ok) {
             let Ok(there) = TcpStream::connect(to) else { continue };
             let (back, forth) = (there.try_clone().unwrap(), here.try_clone().unwrap());
-            let tally = Arc::clone(&told);
+            let tally = Arc::clone(&shared);
             std::thread::spawn(move || {
                 pass_on(here, there, |kind| tally.note(kind));
             });
@@ -73,7 +73,7 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, mut note: impl FnMut(Kind)) {
     let _gone = to.shutdown(std::net::Shutdown::Both);
 }
 
-fn all_rest(nodes: &mut [Wire]) -> bool {
+fn all_quiesced(nodes: &mut [Wire]) -> bool {
     nodes.iter_mut().all(|node| match node.request(RequestBody::Status) {
         Reply::Status(status) => status.groups.iter().all(|group| group.at_rest),
         other => panic!("expected a status: {other:?}"),
@@ -88,7 +88,7 @@ const TRIES: usize = 10;
 
 /// Runs two nodes with `groups` quiesced groups. Returns the duration and the message counts for each
 /// direction.
-fn said_at_rest(groups: u32) -> [(Duration, Counts); 2] {
+fn quiesced_traffic(groups: u32) -> [(Duration, Counts); 2] {
     let dir = tempfile::tempdir().unwrap();
     let plan = cluster(dir.path(), 2);
     let addresses: Vec<SocketAddr> =
@@ -104,13 +104,15 @@ fn said_at_rest(groups: u32) -> [(Duration, Counts); 2] {
     let mut wires: Vec<Wire> = addresses.iter().map(|&address| Wire::client(address)).collect();
     for _ in 0..TRIES {
         let started = Instant::now();
-        while !all_rest(&mut wires) {
+        while !all_quiesced(&mut wires) {
             assert!(started.elapsed() < PATIENCE, "the groups never quiesced");
         }
         tallies.iter().for_each(|tally| tally.begin());
-        let said = [0, 1].map(|node| tallies[node].await_beats(BEATS));
-        if all_rest(&mut wires) && said.iter().all(|(_, counts)| counts.keys().all(|&kind| is_quiet(kind))) {
-            return said;
+        let traffic = [0, 1].map(|node| tallies[node].await_beats(BEATS));
+        if all_quiesced(&mut wires)
+            && traffic.iter().all(|(_, counts)| counts.keys().all(|&kind| is_quiet(kind)))
+        {
+            return traffic;
         }
     }
     panic!("{groups} groups: quiesced groups sent messages in all {TRIES} attempts");
@@ -123,10 +125,10 @@ fn is_quiet(kind: Kind) -> bool {
 #[test]
 fn sixteen_quiesced_groups_send_no_more_than_one() {
     for groups in [1, 16] {
-        for (time, said) in said_at_rest(groups) {
+        for (time, traffic) in quiesced_traffic(groups) {
             // One heartbeat per 50 ms. A busy machine may add delayed ones, but far fewer than sixteen times
             // as many.
-            let (beats, due) = (said[&Kind::Beat], 2 * time.as_millis() / 50 + 3);
+            let (beats, due) = (traffic[&Kind::Beat], 2 * time.as_millis() / 50 + 3);
             assert!(u128::from(beats) <= due, "{groups} groups: {beats} heartbeats in {time:?}");
         }
     }

@@ -38,7 +38,7 @@ fn after_writes(count: u64) -> Stopped {
         assert!(matches!(leader.put(session, number, "k", value(number).as_bytes()), Reply::Written { .. }));
     }
     // Wait until every node has every entry.
-    all_level(&addresses);
+    await_convergence(&addresses);
     nodes.iter_mut().for_each(Running::stop);
     Stopped { dir, configs, addresses }
 }
@@ -81,7 +81,7 @@ fn status(address: SocketAddr) -> GroupStatus {
 }
 
 /// Waits until all nodes have applied the same entries and have none lost. Returns their digest.
-fn all_level(addresses: &[SocketAddr]) -> u64 {
+fn await_convergence(addresses: &[SocketAddr]) -> u64 {
     let started = Instant::now();
     loop {
         let all: Vec<GroupStatus> = addresses.iter().map(|&address| status(address)).collect();
@@ -111,7 +111,7 @@ fn a_node_repairs_corrupt_entries_from_its_peers() {
     }
     let nodes = stopped.start();
     serves(&stopped.addresses, 40);
-    all_level(&stopped.addresses);
+    await_convergence(&stopped.addresses);
     drop(nodes);
     // The repaired entries are durable, so they need not be fetched again.
     let alone = &stopped.configs[1];
@@ -133,7 +133,7 @@ fn different_losses_on_each_node_are_all_repaired() {
     }
     let nodes = stopped.start();
     serves(&stopped.addresses, 40);
-    all_level(&stopped.addresses);
+    await_convergence(&stopped.addresses);
     drop(nodes);
 }
 
@@ -144,7 +144,7 @@ fn an_entry_lost_on_every_node_is_not_discarded() {
     let stopped = after_writes(10);
     let before: Vec<u64> = {
         let nodes = stopped.start();
-        all_level(&stopped.addresses);
+        await_convergence(&stopped.addresses);
         let before = stopped.addresses.iter().map(|&address| status(address).last).collect();
         drop(nodes);
         before

@@ -39,7 +39,7 @@ pub struct Begun {
 #[must_use = "pass it to `Wal::end`"]
 pub struct Synced {
     sequence: u64,
-    said: io::Result<()>,
+    result: io::Result<()>,
 }
 
 impl Begun {
@@ -47,12 +47,12 @@ impl Begun {
     pub fn sync(self) -> Synced {
         let sync = || self.syncer.sync(self.offset, self.bytes);
         let skip = mutant("wal-acknowledged-before-sync") && self.sequence % 2 == 1;
-        let said = match if skip { Ok(()) } else { sync() } {
+        let result = match if skip { Ok(()) } else { sync() } {
             Err(_) if mutant("wal-sync-error-retried") => sync(),
             Err(_) if mutant("sync-error-ignored") => Ok(()),
-            said => said,
+            result => result,
         };
-        Synced { sequence: self.sequence, said }
+        Synced { sequence: self.sequence, result }
     }
 }
 
@@ -107,11 +107,11 @@ impl Wal {
     ///
     /// # Panics
     /// If an earlier commit has not ended.
-    pub fn end(&mut self, Synced { sequence, said }: Synced) -> Result<(), WalError> {
+    pub fn end(&mut self, Synced { sequence, result }: Synced) -> Result<(), WalError> {
         self.check_poison()?;
         assert_eq!(sequence, self.next - self.under_way, "commits end in the order in which they began");
-        let said = said.map_err(|error| self.failed("sync", error));
-        self.poison_on_error(said)?;
+        let result = result.map_err(|error| self.failed("sync", error));
+        self.poison_on_error(result)?;
         self.under_way -= 1;
         let freed = self.free_before(self.oldest);
         self.poison_on_error(freed)?;
@@ -166,7 +166,7 @@ impl Wal {
         let (sequence, offset, durable) = (self.next, self.end, self.next - 1 - self.under_way);
         let durable = if mutant("wal-proved-too-early") { sequence - 1 } else { durable };
         if self.under_way == 0 || mutant("wal-freed-too-early") {
-            self.oldest_told();
+            self.advance_oldest();
         }
         let written = self.write_frame(batch, bytes, durable);
         self.poison_on_error(written)?;

@@ -243,7 +243,7 @@ impl Wal {
     }
 
     /// Advances the oldest live segment for the next frame or header. All commits must be durable.
-    fn oldest_told(&mut self) {
+    fn advance_oldest(&mut self) {
         self.oldest = self.oldest_needed().max(self.oldest);
     }
 

@@ -22,9 +22,9 @@ impl Wal {
     /// As [`Wal::commit`], except for lack of space.
     pub fn has_room(&mut self) -> Result<bool, WalError> {
         self.check_poison()?;
-        self.look_at_spare()?;
+        self.check_spare()?;
         self.prepare_ahead();
-        self.look_at_spare()?;
+        self.check_spare()?;
         Ok(!self.short)
     }
 
@@ -59,7 +59,7 @@ impl Wal {
             let bytes = frame_bytes(batch.directory.len(), batch.payload.len(), Mirror::Apart);
             self.write_frame(&mut batch, bytes, proven)?;
         }
-        self.oldest_told();
+        self.advance_oldest();
         self.current.oldest = self.oldest;
         self.current.durable = self.next - 1;
         let header = self.current.encode();
@@ -117,7 +117,7 @@ impl Wal {
     }
 
     /// Checks the preallocation, and tries a smaller segment if it did not fit.
-    fn look_at_spare(&mut self) -> Result<(), WalError> {
+    fn check_spare(&mut self) -> Result<(), WalError> {
         if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::UnderWay) {
             self.spare = Some(spare.settled());
         }

@@ -17,9 +17,9 @@ const STEP_BYTES: u64 = 1 << 20;
 
 /// After a step, sleep for this multiple of its duration. Three nodes then use under half of a shared disk's
 /// time.
-const REST_SHARE: u32 = 7;
+const PAUSE_SHARE: u32 = 7;
 /// Cap on that sleep.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Throttling stops when more files than this are waiting, which bounds the unfreed space.
 const WAITING_MAX: usize = 32;
@@ -81,7 +81,7 @@ fn shrink(file: &File) -> io::Result<()> {
 
 /// The sleep after a step.
 fn rest(step: Duration, waiting: usize) -> Duration {
-    if waiting > WAITING_MAX { Duration::ZERO } else { (step * REST_SHARE).min(REST_MAX) }
+    if waiting > WAITING_MAX { Duration::ZERO } else { (step * PAUSE_SHARE).min(PAUSE_MAX) }
 }
 
 #[cfg(test)]
@@ -109,8 +109,8 @@ mod tests {
     #[test]
     fn freeing_is_throttled_unless_the_backlog_is_large() {
         let step = Duration::from_millis(1);
-        assert_eq!(rest(step, WAITING_MAX), step * REST_SHARE);
-        assert_eq!(rest(step * 10, 1), REST_MAX);
+        assert_eq!(rest(step, WAITING_MAX), step * PAUSE_SHARE);
+        assert_eq!(rest(step * 10, 1), PAUSE_MAX);
         assert_eq!(rest(step, WAITING_MAX + 1), Duration::ZERO);
     }
 

@@ -21,14 +21,14 @@ fn watch(key: &str, behind: Option<Mark>) -> RequestBody {
 type Made = (Mark, Option<Vec<u8>>);
 
 /// Returns the reported changes and the mark to resume from.
-fn told(replies: &[Reply]) -> (Vec<Made>, Mark) {
+fn changes_of(replies: &[Reply]) -> (Vec<Made>, Mark) {
     let [Reply::Changes { changes, upto }] = replies else { panic!("no changes: {replies:?}") };
-    let told = |change: &Change| (change.mark, change.value.clone());
-    (changes.iter().map(told).collect(), *upto)
+    let changes_of = |change: &Change| (change.mark, change.value.clone());
+    (changes.iter().map(changes_of).collect(), *upto)
 }
 
 fn now(rig: &mut Rig, at: NodeId, key: &str) -> Mark {
-    let (changes, upto) = told(&rig.call(at, watch(key, None)));
+    let (changes, upto) = changes_of(&rig.call(at, watch(key, None)));
     assert!(changes.is_empty(), "no earlier change is reported");
     upto
 }
@@ -54,7 +54,7 @@ fn a_watcher_sees_a_change_once_it_commits_and_not_before() {
     rig.engines.get_mut(&N1).expect("a node").handle(durable);
     rig.settle();
     let mark = made(&rig.replies_to(writing)[0]);
-    assert_eq!(told(&rig.replies_to(watching)), (vec![(mark, Some(b"x".to_vec()))], mark));
+    assert_eq!(changes_of(&rig.replies_to(watching)), (vec![(mark, Some(b"x".to_vec()))], mark));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn an_idle_watch_gets_a_progress_reply_after_a_second() {
     (0..98).for_each(|_| rig.tick());
     assert!(rig.replies_to(watching).is_empty(), "no change matches the watch");
     (0..3).for_each(|_| rig.tick());
-    let (changes, upto) = told(&rig.replies_to(watching));
+    let (changes, upto) = changes_of(&rig.replies_to(watching));
     assert!(changes.is_empty() && upto >= mark && mark > behind, "{upto} is after {mark}");
 }
 
@@ -94,7 +94,7 @@ fn a_watcher_resumes_at_the_next_leader() {
     let (session, start) = (rig.session(at, "a"), now(&mut rig, at, "a"));
     let writes = (1..=5).map(|sequence| made(&rig.call(at, append(session, sequence, "a", "x"))[0]));
     let marks: Vec<Mark> = writes.collect();
-    let (changes, upto) = told(&rig.call(at, watch("a", Some(start))));
+    let (changes, upto) = changes_of(&rig.call(at, watch("a", Some(start))));
     assert_eq!((changes.len(), upto), (5, marks[4]));
     let waiting = rig.ask(at, CLIENT, watch("a", Some(upto)));
     rig.isolated.insert(at);
@@ -104,7 +104,7 @@ fn a_watcher_resumes_at_the_next_leader() {
     let refused = rig.replies_to(waiting);
     assert!(matches!(refused[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{refused:?}");
     let mark = made(&rig.call(next, append(session, 6, "a", "y"))[0]);
-    let (changes, _) = told(&rig.call(next, watch("a", Some(marks[2]))));
+    let (changes, _) = changes_of(&rig.call(next, watch("a", Some(marks[2]))));
     let xs = |count: usize, tail: &str| Some(format!("{}{tail}", "x".repeat(count)).into_bytes());
     assert_eq!(changes, [(marks[3], xs(4, "")), (marks[4], xs(5, "")), (mark, xs(5, "y"))]);
 }
@@ -122,7 +122,7 @@ fn a_restart_from_a_snapshot_and_a_log_loses_no_change() {
     rig.engines.insert(N1, started(settings, rig.recovered(N1)));
     rig.elect();
     assert!(rig.engines[&N1].status(0, 0).groups[1].first > 20, "most of the log is gone");
-    let (changes, _) = told(&rig.call(N1, watch("a", Some(start))));
+    let (changes, _) = changes_of(&rig.call(N1, watch("a", Some(start))));
     assert_eq!(changes.iter().map(|(mark, _)| *mark).collect::<Vec<_>>(), marks);
 }
 
@@ -141,7 +141,7 @@ fn a_watcher_is_redirected_to_the_new_owner_and_resumes_there() {
     let (key, session, at) = of_first_group(&mut rig);
     let start = now(&mut rig, at, &key);
     let first: Vec<Mark> = (1..=3).map(|sequence| made(&write(&mut rig, session, sequence, &key))).collect();
-    let (changes, upto) = told(&rig.call(at, watch(&key, Some(start))));
+    let (changes, upto) = changes_of(&rig.call(at, watch(&key, Some(start))));
     assert_eq!((changes.len(), upto >= first[2]), (3, true));
     let waiting = rig.ask(at, CLIENT, watch(&key, Some(upto)));
     rig.settle();
@@ -157,7 +157,7 @@ fn a_watcher_is_redirected_to_the_new_owner_and_resumes_there() {
         let expected: Vec<Mark> = first.iter().copied().chain([last]).skip(skipped).collect();
         let id = rig.ask(to, CLIENT, watch(&key, Some(behind)));
         (0..101).for_each(|_| rig.tick());
-        let (changes, _) = told(&rig.replies_to(id));
+        let (changes, _) = changes_of(&rig.replies_to(id));
         assert_eq!(changes.iter().map(|(mark, _)| *mark).collect::<Vec<_>>(), expected, "behind {behind}");
     }
 }
@@ -187,7 +187,7 @@ fn a_frozen_shard_reports_no_changes_until_it_has_a_new_owner() {
     };
     assert!(replies.len() == 1 && refusal(&replies[0]), "{replies:?}");
     let to = leader(&rig, G2).expect("a leader");
-    assert_eq!(told(&rig.call(to, watch(&key, Some(start)))).0.len(), 1);
+    assert_eq!(changes_of(&rig.call(to, watch(&key, Some(start)))).0.len(), 1);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_late_watcher_learns_the_oldest_retained_position() {
     loop {
         let id = rig.ask(N1, CLIENT, watch("a", Some(behind)));
         (0..101).for_each(|_| rig.tick());
-        let (changes, upto) = told(&rig.replies_to(id));
+        let (changes, upto) = changes_of(&rig.replies_to(id));
         if changes.is_empty() {
             break;
         }

@@ -124,8 +124,8 @@ fn a_follower_without_a_leader_rejects_new_and_pending_reads() {
     rig.settle();
     assert_eq!(rig.replies_to(waiting), []);
     (0..50).for_each(|_| rig.tick());
-    let told = rig.replies_to(waiting);
-    assert!(matches!(told[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{told:?}");
+    let reported = rig.replies_to(waiting);
+    assert!(matches!(reported[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{reported:?}");
     let refused = Reply::Refused(RefusalReason::NotLeader { group: GroupId(1), leader: None });
     assert_eq!(rig.call(other, read("a", ReadLevel::Follower)), [refused]);
 }
@@ -240,10 +240,10 @@ fn waiting_requests_are_bounded_per_client_and_in_total() {
         rig.settle();
         assert_eq!(rig.replies_to(one_more), [BUSY], "client {client}");
     }
-    let stranger = ClientKey(clients as u64);
-    let refused = rig.ask(leader, stranger, open());
+    let extra_client = ClientKey(clients as u64);
+    let refused = rig.ask(leader, extra_client, open());
     rig.engines.get_mut(&leader).expect("a node").handle(Input::ClientGone(ClientKey(0)));
-    let taken = rig.ask(leader, stranger, open());
+    let taken = rig.ask(leader, extra_client, open());
     rig.settle();
     assert_eq!(rig.replies_to(refused), [BUSY]);
     assert_eq!(rig.replies_to(taken), [], "a disconnect frees the client's slots");

@@ -96,8 +96,8 @@ fn a_group_is_created_on_its_nodes_and_receives_shards() {
             membership.voters().iter().copied().collect::<Vec<_>>(),
             [4, 5, 6].map(NodeId)[..if id.0 > 3 { 3 } else { 0 }]
         );
-        let told = engine.welcome().groups;
-        assert!(told.contains(&(G3, [4, 5, 6].map(NodeId).to_vec())), "{id}: {told:?}");
+        let reported = engine.welcome().groups;
+        assert!(reported.contains(&(G3, [4, 5, 6].map(NodeId).to_vec())), "{id}: {reported:?}");
     }
     let share = newest(&rig).owners.iter().filter(|owner| owner.group == G3).count();
     assert_eq!(share, 2, "of four");
@@ -260,7 +260,7 @@ fn an_invalid_request_creates_no_group() {
     assert_eq!(ask(1, creation(3, [4, 5, 7])), unfit("n7 is not a member of the cluster"));
     let members = [(N4, "n4.test:4000".to_owned())].into();
     assert_eq!(ask(2, AdminChange::Join([(G3, members)].into())), unfit("g3 has never existed"));
-    let refused = |objection| Reply::Decided(Decision::Refused(objection));
+    let refused = |reason| Reply::Decided(Decision::Refused(reason));
     assert_eq!(ask(3, creation(1, [4, 5, 6])), refused(RejectReason::GroupThere { group: G1 }));
     let AdminChange::Create { groups, mut directories } = creation(3, [4, 5, 6]) else {
         panic!("made above")

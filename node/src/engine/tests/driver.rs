@@ -248,7 +248,7 @@ fn one_is_late(groups: u32) -> (Rig, NodeId, NodeId) {
         .groups
         .iter()
         .skip(1)
-        .map(|group| group.leader.expect("somebody leads"))
+        .map(|group| group.leader.expect("a leader exists"))
         .collect();
     let follows = |node: &NodeId| !leaders.contains(node);
     let late = (1..=3).map(NodeId).find(follows).expect("at most two of the three nodes lead");
@@ -275,7 +275,7 @@ fn other_groups_write_while_a_received_snapshot_is_stored() {
     let job = job.clone();
 
     let status = |rig: &Rig, node, group: usize| rig.engines[&node].status(0, 0).groups[group].clone();
-    let second = status(&rig, late, 2).leader.expect("somebody leads");
+    let second = status(&rig, late, 2).leader.expect("a leader exists");
     let session = rig.session(second, &other);
     rig.call(second, append(session, 1, &other, "y"));
     (0..10).for_each(|_| rig.tick());

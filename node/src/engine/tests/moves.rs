@@ -61,7 +61,7 @@ pub(super) fn newest(rig: &Rig) -> Configuration {
 
 /// Sends an admin command to the controller's leader.
 pub(super) fn admin(rig: &mut Rig, id: u64, base: u64, change: AdminChange) -> Decision {
-    let at = leader(rig, CONTROLLER).expect("somebody leads");
+    let at = leader(rig, CONTROLLER).expect("a leader exists");
     match &rig.call(at, RequestBody::Admin { id: CommandId(id), base, change })[..] {
         [Reply::Decided(decision)] => decision.clone(),
         other => panic!("no decision: {other:?}"),
@@ -180,12 +180,12 @@ fn the_old_owner_redirects_to_the_new_one() {
     // Every node routes to the group with the latest epoch, whichever replicas it hosts.
     for id in (1..=3).map(NodeId) {
         let reply = rig.call(id, RequestBody::OpenSession { shard: moved });
-        let told = match &reply[..] {
+        let reported = match &reply[..] {
             [Reply::SessionOpened(_)] => to,
             [Reply::Refused(RefusalReason::NotLeader { group, .. })] => *group,
             other => panic!("{other:?}"),
         };
-        assert_eq!(told, to, "{id}");
+        assert_eq!(reported, to, "{id}");
     }
 }
 
@@ -200,11 +200,11 @@ fn a_node_that_knows_only_an_older_owner_reports_the_epoch() {
     until(&mut rig, |rig| rig.engines.values().all(|engine| engine.configuration().moves.is_empty()));
     until(&mut rig, |rig| owner(rig, moved).0 == to);
     let leads = leader(&rig, to).expect("a leader");
-    let news = [Reply::Refused(RefusalReason::Moved { shard: moved, epoch: epoch + 1, group: to })];
+    let redirect = [Reply::Refused(RefusalReason::Moved { shard: moved, epoch: epoch + 1, group: to })];
     for id in (1..=3).map(NodeId).filter(|id| *id != leads) {
         rig.epoch = epoch;
-        assert_eq!(rig.call(id, read("a", ReadLevel::Linearizable)), news, "{id}");
-        assert_eq!(rig.call(id, RequestBody::OpenSession { shard: moved }), news, "{id}");
+        assert_eq!(rig.call(id, read("a", ReadLevel::Linearizable)), redirect, "{id}");
+        assert_eq!(rig.call(id, RequestBody::OpenSession { shard: moved }), redirect, "{id}");
         rig.epoch = epoch + 1;
         let known = rig.call(id, RequestBody::OpenSession { shard: moved });
         let [Reply::Refused(RefusalReason::NotLeader { group, leader: Some((hint, _)) })] = &known[..] else {
@@ -279,8 +279,8 @@ fn configurations_are_queried_by_number_and_watched() {
     let to = if from == G1 { G2 } else { G1 };
     admin(&mut rig, 1, base, AdminChange::Move { shard: ShardId(0), to });
     until(&mut rig, |rig| rig.engines[&at].configuration().number > base);
-    let told = rig.replies_to(watching);
-    assert!(matches!(&told[..], [Reply::Configuration(next)] if next.number > base), "{told:?}");
+    let reported = rig.replies_to(watching);
+    assert!(matches!(&reported[..], [Reply::Configuration(next)] if next.number > base), "{reported:?}");
 
     until(&mut rig, |rig| newest(rig).moves.is_empty());
     let number = newest(&rig).number;
@@ -305,8 +305,8 @@ fn an_idle_configuration_watch_is_answered_after_a_second() {
     let base = newest(&rig).number;
     let watching = rig.ask(NodeId(1), CLIENT, RequestBody::Watch { after: base });
     (0..100).for_each(|_| rig.tick());
-    let told = rig.replies_to(watching);
-    assert!(matches!(&told[..], [Reply::Configuration(same)] if same.number == base), "{told:?}");
+    let reported = rig.replies_to(watching);
+    assert!(matches!(&reported[..], [Reply::Configuration(same)] if same.number == base), "{reported:?}");
 }
 
 #[test]

@@ -13,19 +13,19 @@ const N1: NodeId = NodeId(1);
 fn a_node_sends_one_heartbeat_for_all_quiesced_groups() {
     let mut rig = Rig::new(3, 4);
     (0..300).for_each(|_| rig.tick());
-    assert!(rig.rests(), "idle groups quiesce");
-    let mut said: BTreeMap<NodeId, usize> = BTreeMap::new();
+    assert!(rig.is_quiesced(), "idle groups quiesce");
+    let mut heartbeats: BTreeMap<NodeId, usize> = BTreeMap::new();
     for _ in 0..100 {
         for (from, output) in rig.tick_and_listen() {
             assert!(matches!(output, Output::Beat { .. }), "{output:?}");
-            *said.entry(from).or_default() += 1;
+            *heartbeats.entry(from).or_default() += 1;
         }
     }
     // Heartbeats flow between each leader and its two followers, so no node has more than two peers to send
     // to.
-    assert!(said.values().all(|&beats| beats <= 2 * 100 / 5), "{said:?}");
-    assert!(said.values().sum::<usize>() >= 4 * 100 / 5, "{said:?}");
-    assert!(rig.rests());
+    assert!(heartbeats.values().all(|&beats| beats <= 2 * 100 / 5), "{heartbeats:?}");
+    assert!(heartbeats.values().sum::<usize>() >= 4 * 100 / 5, "{heartbeats:?}");
+    assert!(rig.is_quiesced());
 }
 
 /// A restart replays every entry after the snapshot.
@@ -42,7 +42,7 @@ fn a_quiesced_group_takes_a_snapshot_sooner() {
         let snapshot = |rig: &Rig| rig.engines[&N1].status(0, 0).groups[1].snapshot;
         assert_eq!(snapshot(&rig), 0, "well below the thresholds for a busy group");
         (0..200).for_each(|_| rig.tick());
-        assert!(rig.rests());
+        assert!(rig.is_quiesced());
         assert_eq!(snapshot(&rig) > 0, taken, "{bytes} bytes after the snapshot");
     }
 }

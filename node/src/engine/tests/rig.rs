@@ -87,7 +87,7 @@ impl Rig {
                 return id;
             }
         }
-        panic!("nobody leads");
+        panic!("no leader was elected");
     }
 
     pub(super) fn tick(&mut self) {
@@ -110,7 +110,7 @@ impl Rig {
     }
 
     /// Whether every group is quiesced on every node.
-    pub(super) fn rests(&self) -> bool {
+    pub(super) fn is_quiesced(&self) -> bool {
         let groups = self.engines.values().flat_map(|engine| engine.status(0, 0).groups);
         groups.into_iter().all(|group| group.at_rest)
     }

@@ -62,7 +62,7 @@ pub(super) struct Disk {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// The last ticket reported to the loop.
-    told: BatchTicket,
+    reported: BatchTicket,
 }
 
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl Disk {
             lacks_space: AtomicBool::new(false),
         });
         let store = Arc::new(Mutex::new(Some(store)));
-        let mut disk = Disk { shared, threads: Vec::new(), told: BatchTicket(0) };
+        let mut disk = Disk { shared, threads: Vec::new(), reported: BatchTicket(0) };
         for number in 0..THREADS {
             let (shared, store, waker) = (Arc::clone(&disk.shared), Arc::clone(&store), Arc::clone(waker));
             let worker = Worker { number, shared, store, waker };
@@ -134,10 +134,10 @@ impl Disk {
     ///
     /// # Errors
     /// The fatal error that ended a thread.
-    pub(super) fn news(&mut self) -> Result<Option<BatchTicket>, ServerError> {
+    pub(super) fn poll_result(&mut self) -> Result<Option<BatchTicket>, ServerError> {
         let durable = BatchTicket(self.shared.durable.load(Ordering::Acquire));
-        if durable > self.told {
-            self.told = durable;
+        if durable > self.reported {
+            self.reported = durable;
             return Ok(Some(durable));
         }
         let mut queue = self.shared.queue();

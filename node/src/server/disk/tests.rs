@@ -40,8 +40,8 @@ impl Gate {
     }
 }
 
-fn answered(said: Result<bool, std::sync::mpsc::RecvError>) -> Result<(), StorageError> {
-    if said == Ok(true) {
+fn answered(result: Result<bool, std::sync::mpsc::RecvError>) -> Result<(), StorageError> {
+    if result == Ok(true) {
         return Ok(());
     }
     let source = io::Error::from_raw_os_error(5);
@@ -61,19 +61,19 @@ impl Store for Gate {
     }
 
     /// Takes long enough for the disk to count as slow.
-    fn sync(Pending(number, said): Pending) -> (u64, Result<(), StorageError>) {
+    fn sync(Pending(number, result): Pending) -> (u64, Result<(), StorageError>) {
         let begun = Instant::now();
-        let said = answered(said.recv());
+        let result = answered(result.recv());
         while begun.elapsed() < 2 * SLOW_SYNC {
             std::thread::yield_now();
         }
-        (number, said)
+        (number, result)
     }
 
-    fn end(&mut self, (number, said): (u64, Result<(), StorageError>)) -> Result<(), StorageError> {
+    fn end(&mut self, (number, result): (u64, Result<(), StorageError>)) -> Result<(), StorageError> {
         self.ended += 1;
         assert_eq!(number, self.ended, "syncs end in the order in which they began");
-        said
+        result
     }
 
     fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError> {
@@ -153,10 +153,10 @@ impl Rig {
     }
 
     /// Waits for a result as the event loop does.
-    fn news(&mut self) -> Result<BatchTicket, ServerError> {
+    fn poll_result(&mut self) -> Result<BatchTicket, ServerError> {
         let mut events = Events::with_capacity(8);
         loop {
-            if let Some(ticket) = self.disk.news()? {
+            if let Some(ticket) = self.disk.poll_result()? {
                 return Ok(ticket);
             }
             self.poll.poll(&mut events, Some(Duration::from_secs(60))).unwrap();
@@ -169,7 +169,7 @@ impl Rig {
         for ticket in 1..=2 {
             self.write(ticket, 10);
             self.taken(&[ticket]).send(true).unwrap();
-            assert_eq!(self.news().unwrap(), BatchTicket(ticket));
+            assert_eq!(self.poll_result().unwrap(), BatchTicket(ticket));
         }
     }
 }
@@ -183,11 +183,11 @@ fn batches_queued_during_a_sync_share_the_next_one() {
         let first = rig.taken(&[1]);
         rig.write(2, 10);
         rig.write(3, 10);
-        assert!(rig.disk.news().unwrap().is_none(), "nothing is durable before its sync returned");
+        assert!(rig.disk.poll_result().unwrap().is_none(), "nothing is durable before its sync returned");
         first.send(true).unwrap();
-        assert_eq!(rig.news().unwrap(), BatchTicket(1));
+        assert_eq!(rig.poll_result().unwrap(), BatchTicket(1));
         rig.taken(&[2, 3]).send(true).unwrap();
-        assert_eq!(rig.news().unwrap(), BatchTicket(3));
+        assert_eq!(rig.poll_result().unwrap(), BatchTicket(3));
         assert_eq!(rig.disk.log_disk_bytes(), 42);
     }
 }
@@ -217,7 +217,7 @@ fn durability_is_reported_before_space_is_reclaimed() {
         let _tidying = Tidying::begin(&rig.tidying);
         rig.write(1, 10);
         rig.taken(&[1]).send(true).unwrap();
-        assert_eq!(rig.news().unwrap(), BatchTicket(1));
+        assert_eq!(rig.poll_result().unwrap(), BatchTicket(1));
     }
 }
 
@@ -231,11 +231,14 @@ fn a_second_sync_overlaps_a_slow_one_and_is_reported_after_it() {
     let fourth = rig.taken(&[4]);
     rig.write(5, 10);
     fourth.send(true).unwrap();
-    assert!(rig.disk.news().unwrap().is_none(), "a later batch is reported together with the earlier one");
+    assert!(
+        rig.disk.poll_result().unwrap().is_none(),
+        "a later batch is reported together with the earlier one"
+    );
     third.send(true).unwrap();
-    while rig.news().unwrap() < BatchTicket(4) {}
+    while rig.poll_result().unwrap() < BatchTicket(4) {}
     rig.taken(&[5]).send(true).unwrap();
-    assert_eq!(rig.news().unwrap(), BatchTicket(5));
+    assert_eq!(rig.poll_result().unwrap(), BatchTicket(5));
 }
 
 #[test]
@@ -248,7 +251,7 @@ fn an_exclusive_write_waits_for_the_preceding_slow_sync() {
     rig.write(4, 10);
     third.send(true).unwrap();
     rig.taken(&[4]).send(true).unwrap();
-    while rig.news().unwrap() < BatchTicket(4) {}
+    while rig.poll_result().unwrap() < BatchTicket(4) {}
 }
 
 #[test]
@@ -257,7 +260,7 @@ fn an_idle_disk_marks_its_last_frame_once() {
     for ticket in 1..=2 {
         rig.write(ticket, 10);
         rig.taken(&[ticket]).send(true).unwrap();
-        assert_eq!(rig.news().unwrap(), BatchTicket(ticket));
+        assert_eq!(rig.poll_result().unwrap(), BatchTicket(ticket));
         let marks = || rig.marks.load(Ordering::Relaxed) as u64;
         while marks() < ticket {
             std::thread::yield_now();
@@ -290,7 +293,7 @@ fn a_failed_sync_stops_the_threads_and_is_not_retried() {
         rig.write(4, 10);
         let fourth = slow.then(|| rig.taken(&[4]));
         third.send(false).unwrap();
-        let error = rig.news().unwrap_err();
+        let error = rig.poll_result().unwrap_err();
         assert!(error.to_string().starts_with("sync data/1: "), "{error}");
         fourth.into_iter().for_each(|fourth| fourth.send(true).unwrap());
         assert!(rig.given.recv().is_err(), "the store was dropped without another call");
@@ -308,7 +311,7 @@ fn a_full_disk_and_its_recovery_are_both_reported() {
             ticket += 1;
             rig.write(ticket, 10);
             rig.taken(&[ticket]).send(true).unwrap();
-            assert_eq!(rig.news().unwrap(), BatchTicket(ticket));
+            assert_eq!(rig.poll_result().unwrap(), BatchTicket(ticket));
         }
         // Free space is detected without a write.
         let mut events = Events::with_capacity(8);
@@ -333,6 +336,6 @@ fn a_stalled_disk_has_a_bounded_queue() {
     first.send(true).unwrap();
     let others: Vec<u64> = (2..=count).collect();
     rig.taken(&others).send(true).unwrap();
-    while rig.news().unwrap() < BatchTicket(count) {}
+    while rig.poll_result().unwrap() < BatchTicket(count) {}
     assert!(!rig.disk.is_full(), "durable batches leave the queue");
 }

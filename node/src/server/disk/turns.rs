@@ -26,7 +26,7 @@ pub(super) struct Turns {
 
 impl Turns {
     /// Time until a sync may start, or `None` if one must end first.
-    pub(super) fn rest(&self, now: Instant) -> Option<Duration> {
+    pub(super) fn delay(&self, now: Instant) -> Option<Duration> {
         match self.syncing_since {
             _ if self.under_way() == 0 => Some(Duration::ZERO),
             Some(since) if self.are_open() => Some((self.usual() / 2).saturating_sub(now - since)),
@@ -90,12 +90,12 @@ mod tests {
     fn after(took: [Duration; 2], begun: Instant) -> Turns {
         let mut turns = Turns::default();
         for took in took {
-            assert_eq!(turns.rest(begun), Some(Duration::ZERO), "nothing is held back");
+            assert_eq!(turns.delay(begun), Some(Duration::ZERO), "nothing is held back");
             turns.begin();
             turns.end(Some(took));
         }
         turns.begin();
-        assert_eq!(turns.rest(begun), None, "the write has not reached the disk yet");
+        assert_eq!(turns.delay(begun), None, "the write has not reached the disk yet");
         turns.note_syncing(begun);
         turns
     }
@@ -104,22 +104,22 @@ mod tests {
     fn a_second_sync_starts_halfway_through_a_slow_one() {
         let now = Instant::now();
         let mut turns = after([4 * MS, 6 * MS], now);
-        assert_eq!(turns.rest(now + MS), Some(MS));
-        assert_eq!(turns.rest(now + 3 * MS), Some(Duration::ZERO));
+        assert_eq!(turns.delay(now + MS), Some(MS));
+        assert_eq!(turns.delay(now + 3 * MS), Some(Duration::ZERO));
         let second = turns.begin();
         turns.note_syncing(now + 3 * MS);
-        assert_eq!(turns.rest(now + 9 * MS), None, "at most two syncs overlap");
+        assert_eq!(turns.delay(now + 9 * MS), None, "at most two syncs overlap");
         assert!(!turns.is_first(second));
         turns.end(None);
         assert!(turns.is_first(second));
-        assert_eq!(turns.rest(now + 5 * MS), Some(Duration::ZERO), "and so on");
+        assert_eq!(turns.delay(now + 5 * MS), Some(Duration::ZERO), "and so on");
     }
 
     #[test]
     fn a_fast_sync_is_not_overlapped_even_after_a_slow_one() {
         let now = Instant::now();
         for took in [[MS / 5, MS / 4], [90 * MS, MS / 4], [MS / 4, 90 * MS]] {
-            assert_eq!(after(took, now).rest(now + 50 * MS), None, "{took:?}");
+            assert_eq!(after(took, now).delay(now + 50 * MS), None, "{took:?}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mio::Waker;
 
-use super::super::limits::{DISK_FULL_REST, DISK_IDLE};
+use super::super::limits::{DISK_FULL_BACKOFF, DISK_IDLE};
 use super::{Queue, Shared, Store, weight};
 use crate::engine::Batch;
 use crate::storage::StorageError;
@@ -64,16 +64,16 @@ impl<S: Store> Worker<S> {
     fn next(&self) -> Option<Work> {
         let mut queue = self.shared.queue();
         while !queue.closing {
-            let rest = if queue.waiting.is_empty() {
+            let delay = if queue.waiting.is_empty() {
                 self.patience(&queue)
             } else {
-                queue.turns.rest(Instant::now())
+                queue.turns.delay(Instant::now())
             };
             let turn = queue.turns.next();
-            let mut is_over = rest == Some(Duration::ZERO);
+            let mut is_over = delay == Some(Duration::ZERO);
             if !is_over {
                 queue.idle[self.number] = true;
-                (queue, is_over) = self.wait(queue, rest);
+                (queue, is_over) = self.wait(queue, delay);
                 queue.idle[self.number] = false;
             }
             // Unless the other thread has started a commit since.
@@ -91,7 +91,7 @@ impl<S: Store> Worker<S> {
         match queue.is_marked {
             _ if queue.turns.under_way() > 0 => None,
             false => Some(DISK_IDLE),
-            true => Some(DISK_FULL_REST).filter(|_| lacks_space),
+            true => Some(DISK_FULL_BACKOFF).filter(|_| lacks_space),
         }
     }
 
@@ -99,13 +99,13 @@ impl<S: Store> Worker<S> {
     fn wait<'a>(
         &self,
         queue: MutexGuard<'a, Queue>,
-        rest: Option<Duration>,
+        delay: Option<Duration>,
     ) -> (MutexGuard<'a, Queue>, bool) {
         let bell = &self.shared.bells[self.number];
-        let Some(rest) = rest else {
+        let Some(delay) = delay else {
             return (bell.wait(queue).unwrap_or_else(PoisonError::into_inner), false);
         };
-        let (queue, waited) = bell.wait_timeout(queue, rest).unwrap_or_else(PoisonError::into_inner);
+        let (queue, waited) = bell.wait_timeout(queue, delay).unwrap_or_else(PoisonError::into_inner);
         (queue, waited.timed_out())
     }
 
@@ -145,7 +145,7 @@ impl<S: Store> Worker<S> {
             match done {
                 Err(Undone::Full) => {
                     self.note_space(false);
-                    if self.wait(self.shared.queue(), Some(DISK_FULL_REST)).0.closing {
+                    if self.wait(self.shared.queue(), Some(DISK_FULL_BACKOFF)).0.closing {
                         return Err(Undone::Over);
                     }
                 }
