@@ -1,11 +1,11 @@
-//! Several groups: how many writes three nodes take with one, two and four of them.
+//! Write throughput of three nodes with one, two and four groups.
 
 use std::time::Instant;
 
 use super::nodes::Cluster;
 
 const CONNECTIONS: usize = 4;
-const AT_A_TIME: usize = 1_000;
+const IN_FLIGHT: usize = 1_000;
 const WRITES: u64 = 200_000;
 const BYTES: usize = 100;
 const FLAGS: [&[&str]; 3] = [
@@ -19,13 +19,13 @@ pub fn groups() {
     for flags in FLAGS {
         let cluster = Cluster::start(flags);
         let key = |number: u64| format!("key-{number}").into_bytes();
-        cluster.put_many(CONNECTIONS, AT_A_TIME, WRITES / 10, key, BYTES);
+        cluster.put_many(CONNECTIONS, IN_FLIGHT, WRITES / 10, key, BYTES);
         let started = Instant::now();
-        cluster.put_many(CONNECTIONS, AT_A_TIME, WRITES, key, BYTES);
+        cluster.put_many(CONNECTIONS, IN_FLIGHT, WRITES, key, BYTES);
         let rate = WRITES as f64 / started.elapsed().as_secs_f64();
         let ratio = rate / *of_one.get_or_insert(rate);
         println!(
-            "{} groups: {rate:.0} writes a second, {ratio:.2} of those of one ({})",
+            "{} groups: {rate:.0} writes/s, {ratio:.2} times that of one group ({})",
             flags[1],
             cluster.cpu()
         );

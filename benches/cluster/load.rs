@@ -1,4 +1,4 @@
-//! Writes that go on while something else happens to the cluster.
+//! Background write load.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -6,29 +6,30 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::WriteOp;
 use ordeal_client::{ClientConfig, Operation, Pipeline};
 
-/// Writes under way, at most, where they are offered: what a second's stall leaves of the fastest load.
+/// The most pending writes of an open-loop load: one second's worth at the highest rate.
 const OFFERED_MAX: usize = 5_000;
-/// Of a value.
+/// The size of a value.
 const BYTES: usize = 100;
 
-/// What is asked for.
+/// The kind of load.
 #[derive(Clone, Copy)]
 pub enum Load {
-    /// So many writes a second, whether they are answered or not, up to a bound.
+    /// Open loop: this many writes per second regardless of replies, up to `OFFERED_MAX` pending.
     Offered(u32),
-    /// So many at a time.
+    /// Closed loop: this many concurrent writes.
     Full(usize),
 }
 
 impl Load {
     pub fn name(self) -> String {
         match self {
-            Load::Offered(rate) => format!("offered {rate} a second"),
-            Load::Full(at_a_time) => format!("{at_a_time} at a time"),
+            Load::Offered(rate) => format!("{rate} writes/s offered"),
+            Load::Full(concurrency) => format!("{concurrency} concurrent writes"),
         }
     }
 
-    /// Writes to these keys, by the number of the write, until it is told to stop; gives when each was answered, in order.
+    /// Writes until it is stopped, deriving each key from the write's number. Returns the reply times in
+    /// order.
     pub fn write(
         self,
         config: ClientConfig,
@@ -37,28 +38,28 @@ impl Load {
     ) -> Vec<Instant> {
         let mut pipeline = Pipeline::new(config, 1).expect("a client");
         let (mut answers, since, mut begun) = (Vec::new(), Instant::now(), 0);
-        while !stop.load(Ordering::Relaxed) || pipeline.under_way() > 0 {
-            while !stop.load(Ordering::Relaxed) && self.wants(begun, since, pipeline.under_way()) {
+        while !stop.load(Ordering::Relaxed) || pipeline.pending() > 0 {
+            while !stop.load(Ordering::Relaxed) && self.wants(begun, since, pipeline.pending()) {
                 let operation = Operation::Write { key: key(begun), op: WriteOp::Put(vec![7; BYTES]) };
                 pipeline.submit(begun, operation).expect("room");
                 begun += 1;
             }
             pipeline.turn(Duration::from_micros(500)).expect("sockets");
             while let Some(done) = pipeline.done() {
-                done.outcome.expect("a write that no client sees fail");
+                done.outcome.expect("no write fails");
                 answers.push(Instant::now());
             }
         }
         answers
     }
 
-    /// Whether one more is to be asked for, after so many since then.
-    fn wants(self, begun: u64, since: Instant, under_way: usize) -> bool {
+    /// Whether another write is due, given that `begun` writes have started since `since`.
+    fn wants(self, begun: u64, since: Instant, pending: usize) -> bool {
         match self {
             Load::Offered(rate) => {
-                under_way < OFFERED_MAX && (begun as f64) < since.elapsed().as_secs_f64() * f64::from(rate)
+                pending < OFFERED_MAX && (begun as f64) < since.elapsed().as_secs_f64() * f64::from(rate)
             }
-            Load::Full(at_a_time) => under_way < at_a_time,
+            Load::Full(concurrency) => pending < concurrency,
         }
     }
 }

@@ -1,5 +1,6 @@
-//! A shard moves back and forth between two groups while it is written to a thousand times a second: for how long no write of it is
-//! answered, and that none fails. Beside it the longest silence when nothing moves, of the same writer on the same machine.
+//! Migrates a shard back and forth between two groups under 1,000 writes per second. Measures the longest gap
+//! between replies and checks that no write fails. The baseline is the same writer's longest gap without a
+//! migration.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,19 +13,19 @@ use super::nodes::Cluster;
 use super::{PATIENCE, summary};
 
 const SHARDS: u32 = 2;
-/// Sizes of the shard, and how often it moves in each.
-const WORLDS: [(u64, usize); 3] = [(1, 200), (10, 60), (100, 40)];
+/// Shard sizes in MB, each with its number of migrations.
+const CASES: [(u64, usize); 3] = [(1, 200), (10, 60), (100, 40)];
 const FILL_BYTES: usize = 10_000;
-/// Writes a second.
+/// The write load.
 const LOAD: Load = Load::Offered(1_000);
-/// Keys that are written to again and again.
+/// The number of keys that are overwritten in turn.
 const KEYS: u64 = 500;
-/// Between two moves, so that the one is over before the next.
+/// The pause between migrations, so that they do not overlap.
 const REST: Duration = Duration::from_millis(50);
 
-/// In shards of these sizes, in MB; without any, of all.
+/// Runs the cases with these shard sizes in MB, or all if none are given.
 pub fn moves(sizes: &[u64]) {
-    for (megabytes, rounds) in WORLDS.into_iter().filter(|(size, _)| sizes.is_empty() || sizes.contains(size))
+    for (megabytes, rounds) in CASES.into_iter().filter(|(size, _)| sizes.is_empty() || sizes.contains(size))
     {
         let cluster = Cluster::start(&["--groups", "2", "--shards", "2"]);
         let mut administrator = cluster.client();
@@ -40,7 +41,7 @@ pub fn moves(sizes: &[u64]) {
                 std::thread::park_timeout(rest);
                 let (from, to) = one_move(&mut administrator);
                 windows.push((from, to));
-                // As long without one, to compare.
+                // An equally long period without a migration, as the baseline.
                 rest = 2 * REST + (to - from);
             }
             stop.store(true, Ordering::Relaxed);
@@ -62,33 +63,35 @@ pub fn moves(sizes: &[u64]) {
         let [copying, quiet] = [&windows, &calm]
             .map(|windows| windows.iter().flat_map(|&(from, to)| pieces(from, to)).collect::<Vec<_>>());
         println!("{megabytes} MB, {rounds} moves, {} writes, none failed", answers.len());
-        println!("  the move takes            {}", summary(&took));
-        println!("  silence, handed over      {}  (promised: p50 10 ms, p99 50 ms)", silences(&ends));
-        println!("  as long while copied      {}", silences(&copying));
-        println!("  as long without a move    {}", silences(&quiet));
-        println!("  silence, the whole move   {}", silences(&moves));
-        println!("  as long without a move    {}", silences(&calm));
+        println!("  migration time            {}", summary(&took));
+        println!("  longest gap at handover   {}  (target: p50 10 ms, p99 50 ms)", silences(&ends));
+        println!("  same window, copying      {}", silences(&copying));
+        println!("  same window, baseline     {}", silences(&quiet));
+        println!("  longest gap in migration  {}", silences(&moves));
+        println!("  same window, baseline     {}", silences(&calm));
     }
 }
 
-/// Of that time those that last as long as it takes to hand a shard over, with what is around it.
+/// Splits a period into windows as long as the one measured around a handover.
 fn pieces(from: Instant, to: Instant) -> impl Iterator<Item = (Instant, Instant)> {
     let ends = std::iter::successors(Some(from), |at| Some(*at + 2 * REST));
     ends.map(|at| (at, at + 2 * REST)).take_while(move |piece| piece.1 <= to)
 }
 
-/// A key of the first shard.
+/// Returns a key of the first shard.
 fn key(number: u64) -> Vec<u8> {
     format!("{{{}}}{number}", tag(ShardId(0), SHARDS)).into_bytes()
 }
 
-/// What keeps keys in a shard, of so many.
+/// Returns a tag that maps keys to `shard` in a cluster of `shards` shards.
 pub fn tag(shard: ShardId, shards: u32) -> String {
     let mut tags = (0..).map(|number: u32| number.to_string());
-    tags.find(|tag| shard_of(format!("{{{tag}}}").as_bytes(), shards) == shard).expect("one hashes there")
+    tags.find(|tag| shard_of(format!("{{{tag}}}").as_bytes(), shards) == shard)
+        .expect("some tag hashes to the shard")
 }
 
-/// Moves the first shard to the other group: from the command until the controller says that it is there.
+/// Migrates the first shard to the other group. Returns the times of the command and of the controller's
+/// confirmation.
 pub fn one_move(administrator: &mut Client) -> (Instant, Instant) {
     let mut now = administrator.configuration(None).expect("a configuration");
     let owner = now.owner(ShardId(0)).expect("the shard");

@@ -12,15 +12,15 @@ use ordeal_client::{CONTROLLER, Client, ClientConfig, Operation, Pipeline, statu
 use super::PATIENCE;
 
 pub const NODES: usize = 3;
-/// A group that rests has at most so many entries behind its snapshot.
+/// The most log entries after the snapshot of a quiesced group.
 const REST_ENTRIES: u64 = 100_000;
 
-/// Three processes, killed with this.
+/// Three node processes, killed on drop.
 pub struct Cluster {
     pub dir: tempfile::TempDir,
     addresses: Vec<SocketAddr>,
     pub nodes: Vec<Child>,
-    /// More of each node.
+    /// Extra flags for each node.
     flags: &'static [&'static str],
 }
 
@@ -64,7 +64,7 @@ impl Cluster {
         Client::new(config).expect("a client")
     }
 
-    /// Puts so many keys with values of so many bytes, over so many connections to each node and so many at a time.
+    /// Writes many keys through a pipeline.
     pub fn put_many(
         &self,
         connections: usize,
@@ -73,7 +73,7 @@ impl Cluster {
         key: impl Fn(u64) -> Vec<u8>,
         bytes: usize,
     ) {
-        // A busy machine may hold an election on the way: the figure is about what comes afterwards.
+        // A long deadline tolerates elections on a busy machine.
         let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(self.endpoints()) };
         let mut pipeline = Pipeline::new(config, connections).expect("a client");
         let (mut begun, mut ended) = (0, 0);
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all follow one leader and have applied what it has.
+    /// Waits until all nodes follow one leader and have caught up with it.
     pub fn settled(&self) -> usize {
         let started = Instant::now();
         loop {
@@ -107,12 +107,12 @@ impl Cluster {
             if let Some(leader) = leader.filter(|&leader| groups.len() == NODES && level(leader)) {
                 return leader;
             }
-            assert!(started.elapsed() < PATIENCE, "no leader whom all follow");
+            assert!(started.elapsed() < PATIENCE, "the nodes do not agree on a leader");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }
 
-    /// Waits until nothing happens any more, and what is behind the snapshots is little.
+    /// Waits until the cluster is quiesced and few entries follow the snapshots.
     pub fn rested(&self) {
         let started = Instant::now();
         let rests = |address: &SocketAddr| {
@@ -121,7 +121,7 @@ impl Cluster {
             group.is_some_and(|group| group.at_rest && group.applied < group.snapshot + REST_ENTRIES)
         };
         while !self.addresses.iter().all(rests) {
-            assert!(started.elapsed() < PATIENCE, "the group never rests");
+            assert!(started.elapsed() < PATIENCE, "the group does not quiesce");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }
@@ -130,12 +130,12 @@ impl Cluster {
         self.nodes.iter_mut().for_each(|node| drop(node.kill().and_then(|()| node.wait())));
     }
 
-    /// CPU time of each node since it started: of a busy machine it says more than the clock.
+    /// Returns each node's CPU time since its start. On a busy machine it is more reliable than wall time.
     pub fn cpu(&self) -> String {
         self.nodes.iter().map(cpu_of).collect::<Vec<_>>().join(", ")
     }
 
-    /// Memory and disk of the first node.
+    /// Returns the memory and disk usage of the first node.
     pub fn footprint(&self) -> String {
         let of = std::fs::read_to_string(format!("/proc/{}/status", self.nodes[0].id())).unwrap_or_default();
         let memory = of.lines().find(|line| line.starts_with("VmRSS")).unwrap_or("VmRSS unknown").to_owned();
@@ -150,10 +150,10 @@ impl Drop for Cluster {
     }
 }
 
-/// User and system time of a process, from /proc, where they are counted in hundredths of a second.
+/// Returns the user and system time of a process. /proc counts them in hundredths of a second.
 pub fn cpu_of(node: &Child) -> String {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.id())).unwrap_or_default();
-    // Behind the name, which ends with the last bracket: state is the first word, user and system time the 12th and 13th.
+    // The name ends at the last parenthesis. User and system time are the 12th and 13th fields after it.
     let words = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
     let hundredths: u64 = words.take(2).filter_map(|word| word.parse::<u64>().ok()).sum();
     format!("{:.2} s of CPU", Duration::from_millis(hundredths * 10).as_secs_f64())

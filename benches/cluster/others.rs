@@ -1,5 +1,5 @@
-//! How many writes of the other shards are answered while one of 100 MB moves, beside a time in which nothing does: of a steady stream,
-//! and of as many as the nodes take.
+//! Write throughput of the other shards while a 100 MB shard migrates, compared with a period without a
+//! migration. Measured under a fixed rate and at saturation.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,12 +12,13 @@ use super::load::Load;
 use super::moves::{one_move, tag};
 use super::nodes::Cluster;
 
-/// Moves of the large shard, each beside a time without one.
+/// The number of migrations, each paired with a baseline period.
 const ROUNDS: usize = 6;
 const SHARDS: u32 = 4;
 const FILL: (u64, usize) = (10_000, 10_000);
 const CALM: Duration = Duration::from_secs(10);
-/// What a move leaves to do, the snapshot of its new owners above all, is counted as part of it: it is over by then.
+/// The time after a migration that still counts towards it. It covers the remaining work, mainly the
+/// recipient's snapshot.
 const AFTERWARDS: Duration = Duration::from_secs(8);
 
 const LOADS: [Load; 2] = [Load::Offered(5_000), Load::Full(64)];
@@ -26,15 +27,15 @@ pub fn others() {
     LOADS.into_iter().for_each(beside);
 }
 
-/// Rates of the other shards, while one moves and while none does, in turns.
-fn beside(load: Load) {
+/// Measures the other shards' throughput, alternately with and without a migration.
+fn measure(load: Load) {
     let cluster = Cluster::start(&["--groups", "2", "--shards", "4"]);
     let mut administrator = cluster.client();
     let tags: Vec<String> = (0..SHARDS).map(|shard| tag(ShardId(shard), SHARDS)).collect();
     let (entries, bytes) = FILL;
     cluster.put_many(1, 64, entries, |number| format!("{{{}}}{number}", tags[0]).into_bytes(), bytes);
     let key = |number: u64| {
-        let turn = usize::try_from(number).expect("a bench ends") % (tags.len() - 1);
+        let turn = usize::try_from(number).expect("the number fits a usize") % (tags.len() - 1);
         format!("{{{}}}{}", tags[1 + turn], number % 1_000).into_bytes()
     };
     let stop = AtomicBool::new(false);
@@ -58,13 +59,13 @@ fn beside(load: Load) {
         let within = answers.partition_point(|at| *at < to) - answers.partition_point(|at| *at < from);
         within as f64 / (to - from).as_secs_f64()
     };
-    println!("other shards, {}, while one of 100 MB moves and just after", load.name());
+    println!("other shards, {}, during and just after a 100 MB migration", load.name());
     let mut sums = [0.0; 2];
     for [calm, moving] in windows {
-        let [before, meanwhile] = [calm, moving].map(rate);
-        sums = [sums[0] + before, sums[1] + meanwhile];
-        let (took, ratio) = (moving.1 - moving.0, meanwhile / before);
-        println!("  {before:.0} writes a second, then {meanwhile:.0} for {took:.1?}: {ratio:.2}");
+        let [before, during] = [calm, moving].map(rate);
+        sums = [sums[0] + before, sums[1] + during];
+        let (took, ratio) = (moving.1 - moving.0, during / before);
+        println!("  {before:.0} writes/s, then {during:.0} for {took:.1?}: {ratio:.2}");
     }
-    println!("  all together {:.2}  (promised: 0.95)", sums[1] / sums[0]);
+    println!("  overall {:.2}  (target: 0.95)", sums[1] / sums[0]);
 }

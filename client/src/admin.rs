@@ -75,7 +75,7 @@ impl Client {
             if let Some(node) = done(&mut body, node, &reply) {
                 break Ok(node);
             }
-            retry.note(node, "under way");
+            retry.note(node, "in progress");
             retry.may_be_received = true;
             if let Err(stop) = self.caller.pause(&mut retry) {
                 break Err(stop);

@@ -162,7 +162,7 @@ impl Client {
     /// shards.
     pub fn txn(&mut self, txn: &Txn) -> Result<TxnAnswer, ClientError> {
         let op = WriteOp::Txn(txn.to_bytes()?);
-        let key = txn.keys().next().expect("one that is made to bytes names a key");
+        let key = txn.keys().next().expect("an encodable transaction has a key");
         match self.write(key, &op)? {
             (node, Reply::Txn { succeeded, made, results }) => {
                 Ok(TxnAnswer { succeeded, made, results, node })
@@ -262,7 +262,7 @@ impl Client {
             };
             self.sessions.insert(shard, Session { id, sequence: 1 });
         }
-        let session = self.sessions.get_mut(&shard).expect("there, or opened just now");
+        let session = self.sessions.get_mut(&shard).expect("the session is open");
         let sequence = session.sequence;
         session.sequence += 1;
         Ok((session.id, sequence))
@@ -282,7 +282,7 @@ pub fn status(address: &str, timeout: Duration) -> Result<NodeStatus, ClientErro
     match link.call(&request, GroupId(0), timeout.saturating_sub(started.elapsed()), started + timeout) {
         Ok(answer) => match answer.reply {
             Reply::Status(status) => Ok(*status),
-            reply => Err(failed(LinkError::Protocol(format!("{reply:?} where a status was expected")))),
+            reply => Err(failed(LinkError::Protocol(format!("expected a status, got {reply:?}")))),
         },
         Err(CallError::NotSent(reason) | CallError::Lost(reason)) => Err(failed(reason)),
     }

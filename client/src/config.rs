@@ -72,12 +72,13 @@ impl ClientConfig {
             check_address(address)?;
         }
         if self.deadline.is_zero() || self.attempt_timeout.is_zero() {
-            return wrong("a deadline of 0 leaves no time for anything".to_owned());
+            return wrong("the deadline must be greater than 0".to_owned());
         }
         match self.prefer {
-            Some(Prefer::Endpoint(index)) if index >= self.endpoints.len() => {
-                wrong(format!("endpoint {index} is preferred, there are {}", self.endpoints.len()))
-            }
+            Some(Prefer::Endpoint(index)) if index >= self.endpoints.len() => wrong(format!(
+                "preferred endpoint {index} is out of range: there are {} endpoints",
+                self.endpoints.len()
+            )),
             _ => Ok(()),
         }
     }
@@ -118,7 +119,7 @@ mod tests {
             "localhost:70000",
             "a:b",
         ] {
-            assert!(!check(&[wrong]), "`{wrong}` was taken");
+            assert!(!check(&[wrong]), "`{wrong}` was accepted");
         }
         assert!(!check(&[]));
     }

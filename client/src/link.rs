@@ -121,7 +121,7 @@ impl Link {
                 Kind::Reply => {}
                 Kind::Refused => return Err(LinkError::Refused(decode::<HandshakeRefusal>(&message.body)?)),
                 Kind::Ping | Kind::Pong => continue,
-                other => return Err(LinkError::Protocol(format!("{other:?} where a reply was expected"))),
+                other => return Err(LinkError::Protocol(format!("expected a reply, got {other:?}"))),
             }
             let answer: Answer = decode(&message.body)?;
             if answer.node != self.node {
@@ -204,7 +204,7 @@ pub(crate) fn welcome_of(kind: Kind, body: &[u8]) -> Result<Welcome, LinkError> 
     match kind {
         Kind::Welcome => Ok(decode(body)?),
         Kind::Refused => Err(LinkError::Refused(decode(body)?)),
-        other => Err(LinkError::Protocol(format!("{other:?} where a welcome was expected"))),
+        other => Err(LinkError::Protocol(format!("expected a welcome, got {other:?}"))),
     }
 }
 
@@ -256,14 +256,14 @@ mod tests {
 
     use super::*;
 
-    /// We were stopped until the time was over.
+    /// The client may have been paused past its deadline.
     #[test]
-    fn an_answer_that_has_come_is_taken_however_late_it_is() {
+    fn a_reply_that_has_arrived_is_accepted_after_the_deadline() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut node, _) = listener.accept().unwrap();
         node.write_all(&FrameBuilder::single(Kind::Pong, GroupId(0), &())).unwrap();
-        assert_eq!(stream.peek(&mut [0]).unwrap(), 1, "it has come");
+        assert_eq!(stream.peek(&mut [0]).unwrap(), 1, "the reply has arrived");
         let mut link = Link {
             address: String::new(),
             node: NodeId(1),

@@ -13,10 +13,10 @@ pub struct History {
     pub operations: Vec<Operation>,
 }
 
-/// An event that cannot follow those before it.
+/// An event that is inconsistent with earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
-    /// Ids of calls must grow.
+    /// Call ids must increase.
     #[error("call {op} comes after call {last}: ids of calls must ascend")]
     IdNotAscending {
         /// The call.
@@ -24,7 +24,7 @@ pub enum HistoryError {
         /// The call before it.
         last: OpId,
     },
-    /// A client has one operation open at a time.
+    /// A client may have only one pending operation.
     #[error("{client} calls {op} while its call {open} has not returned")]
     ClientBusy {
         /// The client.
@@ -34,10 +34,10 @@ pub enum HistoryError {
         /// The client's pending operation.
         open: OpId,
     },
-    /// Nothing to return from.
+    /// A return has no matching call.
     #[error("return of {0}, which was never called")]
     ReturnWithoutCall(OpId),
-    /// One call, one return.
+    /// A call returns twice.
     #[error("second return of {0}")]
     SecondReturn(OpId),
     /// The clock of a client went backwards.
@@ -61,44 +61,44 @@ pub enum HistoryError {
         key: Arc<str>,
     },
     /// A tag has both transactions and single-key operations, which would be checked separately.
-    #[error("{op} on {key:?}: a key whose tag has transactions is asked for by transactions alone")]
+    #[error("{op} on {key:?}: a tag cannot have both transactions and single-key operations")]
     Mixed {
-        /// The call that is not of the kind of those before it.
+        /// The call whose kind differs from that of the tag's earlier calls.
         op: OpId,
         /// Its key.
         key: Arc<str>,
     },
-    /// For example a value as the answer to a write.
-    #[error("the answer to {0} is not of the kind that its call asks for")]
+    /// A reply does not match its call, such as a value in reply to a write.
+    #[error("the result of {0} does not match its call")]
     AnswerDoesNotFit(OpId),
 }
 
 impl History {
-    /// The operations of each key, in the order of their ids; keys ascend.
+    /// Groups the operations by key, each group in id order.
     #[must_use]
     pub fn by_key(&self) -> BTreeMap<Arc<str>, Vec<&Operation>> {
         let mut keys: BTreeMap<Arc<str>, Vec<&Operation>> = BTreeMap::new();
-        // Runs of operations on one key cost one look.
+        // Consecutive operations on one key need only one lookup.
         for run in self.operations.chunk_by(|one, other| one.key == other.key) {
             keys.entry(Arc::clone(&run[0].key)).or_default().extend(run);
         }
         keys
     }
 
-    /// The operation of this id.
+    /// Returns the operation with this id.
     #[must_use]
     pub fn operation(&self, id: OpId) -> Option<&Operation> {
         match self.operations.binary_search_by_key(&id, |operation| operation.id) {
             Ok(at) => Some(&self.operations[at]),
-            // Histories made by hand need not be sorted.
+            // A history that was constructed directly may be unsorted.
             Err(_) => self.operations.iter().find(|operation| operation.id == id),
         }
     }
 
-    /// Builds a history of events in the order in which they were recorded.
+    /// Builds a history from events, in the order in which they were recorded.
     ///
     /// # Errors
-    /// [`HistoryError`] of the first event that cannot follow those before it.
+    /// The [`HistoryError`] of the first inconsistent event.
     pub fn from_events(events: impl IntoIterator<Item = Event>) -> Result<Self, HistoryError> {
         let mut builder = HistoryBuilder::default();
         for event in events {
@@ -116,21 +116,21 @@ pub struct HistoryBuilder {
     tags: Tags,
 }
 
-/// What a client was last seen at.
+/// The latest state of a client.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     last_ns: u64,
     pub(crate) open: Option<OpId>,
 }
 
-/// Which tags have transactions, and which have keys of their own: none has both.
+/// The tags that have transactions, and those that have single-key operations. No tag may have both.
 #[derive(Debug, Default)]
 pub(crate) struct Tags {
     has_txns: FastMap<Arc<str>, bool>,
 }
 
 impl Tags {
-    /// Takes a call in.
+    /// Validates and records a call.
     pub(crate) fn admit(&mut self, op: OpId, key: &Arc<str>, call: &Call) -> Result<(), HistoryError> {
         let is_txn = matches!(call, Call::Txn(_));
         let Some(tag) = tag_of(key) else {
@@ -150,14 +150,14 @@ impl Tags {
     }
 }
 
-/// The tag that a key begins with, in its braces: what stands under it may be tied by transactions.
+/// Returns the key's leading tag, with its braces. Transactions may span the keys of one tag.
 pub(crate) fn tag_of(key: &str) -> Option<&str> {
     let end = key.strip_prefix('{')?.find('}')?;
     Some(&key[..end + 2])
 }
 
 impl HistoryBuilder {
-    /// Makes room for so many operations, if there is any: to grow is to move them all.
+    /// Reserves capacity if memory allows, because growing moves all operations.
     pub(crate) fn reserve(&mut self, operations: usize) {
         let _ = self.operations.try_reserve_exact(operations);
     }
@@ -165,7 +165,7 @@ impl HistoryBuilder {
     /// Adds the next event.
     ///
     /// # Errors
-    /// [`HistoryError`] when it cannot follow those before it; it is not added then.
+    /// [`HistoryError`] if the event is inconsistent with earlier ones. It is then not added.
     pub fn push(&mut self, event: Event) -> Result<(), HistoryError> {
         match event {
             Event::Invoke { op, client, key, call, time_ns } => {
@@ -212,7 +212,7 @@ impl HistoryBuilder {
         }
     }
 
-    /// Where an operation stands: mostly no id was left out, and so where its id says.
+    /// Returns the index of an operation. Ids are usually consecutive, so that no search is needed.
     fn place(&self, op: OpId) -> Option<usize> {
         let first = self.operations.first()?.id;
         let guess = usize::try_from(op.0.checked_sub(first.0)?).ok()?;
@@ -222,7 +222,7 @@ impl HistoryBuilder {
         }
     }
 
-    /// The history so far.
+    /// Returns the history.
     #[must_use]
     pub fn finish(self) -> History {
         History { operations: self.operations }

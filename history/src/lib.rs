@@ -1,4 +1,5 @@
-//! Histories of client operations, and the checkers that decide whether a correct system could have produced them.
+//! Histories of client operations, and the checkers that decide whether a correct system could have
+//! produced them.
 //!
 //! Data flows one way: [`formats`] parse a file into typed operations ([`operation`], [`history`]), [`mod@check`]
 //! compares them with one of the [`models`] and extracts a counterexample, and [`display`] puts it into words.
@@ -15,8 +16,10 @@ pub mod models;
 pub mod operation;
 pub mod recorder;
 
-pub use check::explain::frontier::{Blocked, Impasse, impasse};
-pub use check::guarantees::{Kept, Promise, PromiseReport, Promises, Staleness, Tally, promises};
+pub use check::explain::frontier::{Blocked, Frontier, frontier};
+pub use check::guarantees::{
+    Guarantee, GuaranteeReport, GuaranteeStatus, Guarantees, Staleness, Tally, check_guarantees,
+};
 pub use check::report::{Anomaly, AnomalyKind, Counts, KeyReport, Report, Verdict};
 pub use check::witness::{Certificate, KeyEntry};
 pub use check::{Budget, Progress, check, check_until, verdict};
@@ -29,9 +32,11 @@ pub use operation::{
 pub use recorder::tap::{Tap, TapOverflow};
 pub use recorder::{RecordError, Recorder};
 
-// Module paths of earlier releases.
+// Names and module paths of earlier releases.
 #[doc(hidden)]
 pub use {
+    check::explain::frontier::{Impasse, impasse},
+    check::guarantees::{Kept, Promise, PromiseReport, Promises, promises},
     check::{objects, online, report, spill as parts},
     display::txn as txn_words,
     formats::jsonl as file,

@@ -9,11 +9,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::models::{Txn, TxnRet};
 
-/// An operation: unique in a history, ascending by invocation. Prints `#17`.
+/// An operation id, unique in a history and ascending by invocation. Displays as `#17`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId(pub u64);
 
-/// A logical client thread: it has one operation open at a time. Prints `c4`.
+/// A logical client thread, which has at most one pending operation. Displays as `c4`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId(pub u32);
 
@@ -34,12 +34,12 @@ impl fmt::Display for ClientId {
     }
 }
 
-/// A value: text, cheap to clone. Serialised as a string.
+/// A text value that is cheap to clone. Serialized as a string.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Value(pub Arc<str>);
 
 impl Value {
-    /// The text.
+    /// Returns the text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -78,10 +78,11 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// The version of a key as a server names it. Versions of one key grow strictly. Prints and serialises as `1.42`.
+/// A server-assigned version of a key. Versions of one key strictly increase. Displayed and serialized as
+/// `1.42`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// How often the key has changed its owner.
+    /// The number of times that the key has changed owner.
     pub epoch: u64,
     /// Position in the owner's order of writes.
     pub index: u64,
@@ -148,23 +149,24 @@ impl fmt::Debug for Value {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Call {
-    /// Read the value. Answered by [`Answer::Value`].
+    /// Reads the value. Returns [`Answer::Value`].
     Read,
-    /// Set the value. Answered by [`Answer::Done`].
+    /// Sets the value. Returns [`Answer::Done`].
     Write(Value),
-    /// Add text to the end of the value; an absent one counts as empty. Answered by [`Answer::Done`].
+    /// Appends text to the value; an absent key counts as empty. Returns [`Answer::Done`].
     Append(Value),
-    /// Set the value if the present one is as expected. Answered by [`Answer::CasDone`] or a `CasFailed…`.
+    /// Sets the value if the current one is as expected. Returns [`Answer::CasDone`], [`Answer::CasFailed`]
+    /// or [`Answer::CasFailedAbsent`].
     Cas {
-        /// The value that must be there; `None`: the key must be absent.
+        /// The expected value, or `None` if the key must be absent.
         expected: Option<Value>,
         /// The value to set.
         new: Value,
     },
-    /// Remove the key if it exists. Answered by [`Answer::Done`].
+    /// Removes the key if it exists. Returns [`Answer::Done`].
     Delete,
     /// An atomic, guarded transaction. The operation's key is a tag that prefixes the transaction's keys:
-    /// under `{b3}`, `a0` is the key `{b3}a0`. Answered by [`Answer::Txn`].
+    /// under `{b3}`, `a0` is the key `{b3}a0`. Returns [`Answer::Txn`].
     Txn(Box<KeyTxn>),
 }
 
@@ -194,7 +196,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Whether an answer of this kind can be given to that call at all.
+    /// Whether this kind of reply matches the call.
     #[must_use]
     pub fn fits(&self, call: &Call) -> bool {
         match call {
@@ -247,14 +249,14 @@ impl Deref for Claim {
     }
 }
 
-/// The versions that a server claimed; all `None` where it claims none.
+/// The versions that a server reported; all `None` if it reported none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Versions {
-    /// The version that this write made.
+    /// The version that this write created.
     pub made: Option<Version>,
-    /// The version that this write replaced; `None` beside a `made`: the key was absent.
+    /// The version that this write replaced. If `made` is set, `None` means that the key was absent.
     pub replaced: Option<Version>,
-    /// The version that this read, or failed compare-and-set, saw; `None`: the key was absent.
+    /// The version that a read or a failed compare-and-set observed, or `None` if the key was absent.
     pub seen: Option<Version>,
 }
 
@@ -266,18 +268,18 @@ impl Versions {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was answered.
+    /// It completed with a reply.
     Ok(Answer, Claim),
-    /// It had no effect and never will, for this reason.
+    /// It had no effect and never will. Holds the reason.
     Failed(String),
-    /// It may have had an effect, or may yet have one at any later time, for this reason.
+    /// It may have taken effect, or may do so at any later time. Holds the reason.
     Unknown(String),
 }
 
 /// One operation of one client on one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Its id.
+    /// The id.
     pub id: OpId,
     /// The client.
     pub client: ClientId,
@@ -285,16 +287,16 @@ pub struct Operation {
     pub key: Arc<str>,
     /// The request.
     pub call: Call,
-    /// When it was called, in nanoseconds since the start of the recording.
+    /// The time of the invocation, in nanoseconds since the start of the recording.
     pub invoked_ns: u64,
     /// The time and outcome of its return. `None` is treated like [`Outcome::Unknown`].
     pub returned: Option<(u64, Outcome)>,
-    /// The node that answered, where known, e.g. `n3`.
+    /// The node that replied, if known, such as `n3`.
     pub node: Option<Arc<str>>,
 }
 
 impl Operation {
-    /// The answer, if there was one.
+    /// Returns the reply, if there was one.
     #[must_use]
     pub fn answer(&self) -> Option<&Answer> {
         match &self.returned {
@@ -303,7 +305,7 @@ impl Operation {
         }
     }
 
-    /// When the answer came, if one came.
+    /// Returns the time of the reply, if there was one.
     #[must_use]
     pub fn answered_ns(&self) -> Option<u64> {
         match &self.returned {
@@ -312,7 +314,7 @@ impl Operation {
         }
     }
 
-    /// The versions claimed with the answer.
+    /// Returns the versions reported with the reply.
     #[must_use]
     pub fn claim(&self) -> Option<&Claim> {
         match &self.returned {
@@ -334,10 +336,10 @@ impl Operation {
     }
 }
 
-/// One end of an operation, as a recorder notes it.
+/// A recorded invocation or completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A client calls.
+    /// A client invokes an operation.
     Invoke {
         /// The operation that begins.
         op: OpId,
@@ -347,18 +349,18 @@ pub enum Event {
         key: Arc<str>,
         /// The request.
         call: Call,
-        /// When, in nanoseconds since the start of the recording.
+        /// The time, in nanoseconds since the start of the recording.
         time_ns: u64,
     },
     /// An operation returns.
     Return {
         /// The operation that ends.
         op: OpId,
-        /// When, in nanoseconds since the start of the recording.
+        /// The time, in nanoseconds since the start of the recording.
         time_ns: u64,
         /// The outcome.
         outcome: Outcome,
-        /// The node that answered, where known.
+        /// The node that replied, if known.
         node: Option<Arc<str>>,
     },
 }

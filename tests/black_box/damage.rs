@@ -1,5 +1,5 @@
-//! The disk of a node loses something while the node is dead: real processes, real files. What the others can send back they do;
-//! a node that may have forgotten a promise does not start, and says in commands to paste how it is replaced.
+//! Disk corruption on a stopped node, with real processes and files. Peers repair what they can. A node that
+//! may have lost a vote or an acknowledged entry refuses to start, and prints the commands that replace it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,26 +12,26 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-/// Entries start at blocks, and so do heads of frames.
+/// The alignment of entries and frame headers.
 const BLOCK: usize = 4096;
 
 fn value(number: usize) -> String {
     format!("value {number:04} of many, long enough to be found")
 }
 
-/// Three nodes with so many values.
-struct World {
+/// A three-node cluster with stored values.
+struct Fixture {
     cluster: Cluster,
     ports: [u16; 3],
     flags: Vec<String>,
 }
 
-impl World {
-    fn with_values(count: usize) -> World {
-        World::with(count, &[])
+impl Fixture {
+    fn with_values(count: usize) -> Fixture {
+        Fixture::with(count, &[])
     }
 
-    fn with(count: usize, more: &[&str]) -> World {
+    fn with(count: usize, more: &[&str]) -> Fixture {
         let dir = tempfile::tempdir().expect("a directory");
         let ports: [u16; 3] = ports();
         let flags: Vec<String> = (1..=3)
@@ -40,10 +40,11 @@ impl World {
             .collect();
         let nodes = (1..=3).map(|id| (id, start(dir.path(), id, ports[id - 1], &flags))).collect();
         let endpoints: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let world = World { cluster: Cluster { nodes, endpoints: endpoints.join(","), dir }, ports, flags };
-        world.put(0..count);
-        world.is_level(&["n1", "n2", "n3"]);
-        world
+        let fixture =
+            Fixture { cluster: Cluster { nodes, endpoints: endpoints.join(","), dir }, ports, flags };
+        fixture.put(0..count);
+        fixture.wait_until_converged(&["n1", "n2", "n3"]);
+        fixture
     }
 
     fn put(&self, numbers: std::ops::Range<usize>) {
@@ -67,20 +68,20 @@ impl World {
         self.cluster.dir.path().join(id.to_string())
     }
 
-    /// Waits until these nodes answer and have the same.
-    fn is_level(&self, nodes: &[&str]) {
+    /// Waits until these nodes respond and have the same state.
+    fn wait_until_converged(&self, nodes: &[&str]) {
         let status = || self.cluster.kv(&["status", "--json"]).stdout;
         // Two groups, and the controller.
-        soon("all are level", || are_level(&status(), nodes.len(), 3));
+        soon("all nodes converge", || are_level(&status(), nodes.len(), 3));
     }
 
-    /// Waits until the log of a node ends with a frame that only says that the one before it is durable.
-    fn proves_all_durable(&self, id: usize) {
+    /// Waits until a node's log ends with a frame that only marks the previous one as durable.
+    fn wait_until_marked_durable(&self, id: usize) {
         let mut look = ordeal(["node", "inspect", "wal", "--json", "--last", "1"]);
         let look = look.arg(self.dir_of(id));
-        soon("the log is at rest", || {
-            let told = super::done(look).exits(0).stdout;
-            told.lines().last().map(json).is_some_and(|line| line["runs"] == Value::Array(vec![]))
+        soon("the log is idle", || {
+            let log = super::done(look).exits(0).stdout;
+            log.lines().last().map(json).is_some_and(|line| line["runs"] == Value::Array(vec![]))
         });
     }
 
@@ -89,7 +90,7 @@ impl World {
     }
 }
 
-/// The segments of a node's log, with what is in them.
+/// Returns the paths and contents of a node's log segments.
 fn segments(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all: Vec<_> = (fs::read_dir(dir.join("wal")).expect("the log").flatten())
         .map(|entry| entry.path())
@@ -100,7 +101,7 @@ fn segments(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     all
 }
 
-fn places_of(bytes: &[u8], words: &str) -> Vec<usize> {
+fn offsets_of(bytes: &[u8], words: &str) -> Vec<usize> {
     let first = words.as_bytes()[0];
     let starts = bytes.iter().enumerate().filter(|&(_, &byte)| byte == first).map(|(at, _)| at);
     starts.filter(|&at| bytes[at..].starts_with(words.as_bytes())).collect()
@@ -110,7 +111,7 @@ fn places_of(bytes: &[u8], words: &str) -> Vec<usize> {
 fn flip(dir: &Path, words: &str) {
     let mut flipped = 0;
     for (path, mut bytes) in segments(dir) {
-        let places = places_of(&bytes, words);
+        let places = offsets_of(&bytes, words);
         places.iter().for_each(|&at| bytes[at] ^= 1);
         flipped += places.len();
         fs::write(path, bytes).expect("a segment to write to");
@@ -121,7 +122,8 @@ fn flip(dir: &Path, words: &str) {
 /// Wipes all blocks from the one that holds the first of two values to the one that holds the second.
 fn wipe(dir: &Path, first: &str, last: &str) {
     for (path, mut bytes) in segments(dir) {
-        if let (Some(&from), Some(&to)) = (places_of(&bytes, first).first(), places_of(&bytes, last).first())
+        if let (Some(&from), Some(&to)) =
+            (offsets_of(&bytes, first).first(), offsets_of(&bytes, last).first())
         {
             bytes[from / BLOCK * BLOCK..(to / BLOCK + 1) * BLOCK].fill(0);
             fs::write(path, bytes).expect("a segment to write to");
@@ -132,36 +134,36 @@ fn wipe(dir: &Path, first: &str, last: &str) {
 }
 
 #[test]
-fn what_the_disk_of_a_dead_node_lost_comes_back_from_the_others() {
-    let mut world = World::with_values(40);
-    world.kill(2);
-    world.put(40..45);
+fn corrupt_entries_are_repaired_from_peers() {
+    let mut fixture = Fixture::with_values(40);
+    fixture.kill(2);
+    fixture.put(40..45);
     for number in [3, 17, 18, 31] {
-        flip(&world.dir_of(2), &value(number));
+        flip(&fixture.dir_of(2), &value(number));
     }
-    world.start(2);
-    world.is_level(&["n1", "n2", "n3"]);
-    let told = world.log_of(2);
-    assert!(told.contains("entries of the log are damaged, to be fetched from other members"), "{told}");
-    let alone = format!("127.0.0.1:{}", world.ports[1]);
+    fixture.start(2);
+    fixture.wait_until_converged(&["n1", "n2", "n3"]);
+    let log = fixture.log_of(2);
+    assert!(log.contains("entries of the log are damaged, to be fetched from other members"), "{log}");
+    let alone = format!("127.0.0.1:{}", fixture.ports[1]);
     for number in [3, 17, 18, 31, 44] {
         let key = format!("key {number}");
         let words = ["kv", "get", &key, "--read-level", "stale", "--endpoints", &alone];
         assert_eq!(super::done(&mut ordeal(words)).exits(0).stdout, format!("{}\n", value(number)));
     }
-    // And they are on its disk again: the next start finds nothing missing, by itself.
-    world.kill(1);
-    world.kill(3);
-    world.kill(2);
-    world.start(2);
-    let again = world.log_of(2);
+    // The repair is durable: the next start finds no damage.
+    fixture.kill(1);
+    fixture.kill(3);
+    fixture.kill(2);
+    fixture.start(2);
+    let again = fixture.log_of(2);
     assert!(!again.contains("are damaged"), "{again}");
 }
 
-/// A cluster's processes, also those that a shell has left in the background; none outlives its test.
-struct AllOf<'a>(&'a Path);
+/// Kills a cluster's processes on drop, including those that a shell left in the background.
+struct ProcessGuard<'a>(&'a Path);
 
-impl Drop for AllOf<'_> {
+impl Drop for ProcessGuard<'_> {
     fn drop(&mut self) {
         for (pid, _) in processes_of(self.0) {
             // It may be gone already.
@@ -171,15 +173,16 @@ impl Drop for AllOf<'_> {
     }
 }
 
-/// Starts a node that must refuse for this reason, at once or as soon as it has met the others, and gives the commands of its hint.
-fn refused(world: &World, id: usize, reason: &str) -> String {
+/// Starts a node that must exit for this reason, at once or after contacting its peers. Returns the commands
+/// in its hint.
+fn refused(fixture: &Fixture, id: usize, reason: &str) -> String {
     let mut command = ordeal(["node", "start", "--cluster", "00c0ffee00c0ffee", "--sync", "never"]);
-    command.args(["--id", &format!("n{id}"), "--listen", &format!("127.0.0.1:{}", world.ports[id - 1])]);
-    command.args(["--groups", "2", "--dir"]).arg(world.dir_of(id)).args(&world.flags);
+    command.args(["--id", &format!("n{id}"), "--listen", &format!("127.0.0.1:{}", fixture.ports[id - 1])]);
+    command.args(["--groups", "2", "--dir"]).arg(fixture.dir_of(id)).args(&fixture.flags);
     let piped = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut node = piped.spawn().expect("the binary starts");
     soon("it refuses", || node.try_wait().expect("a child").is_some());
-    let end = node.wait_with_output().expect("its words");
+    let end = node.wait_with_output().expect("its output");
     let stderr = String::from_utf8_lossy(&end.stderr).into_owned();
     let done = Done { code: end.status.code(), stdout: String::new(), stderr }.exits(13).explains(reason);
     let (_, hint) = done.stderr.split_once("hint: ").expect("a hint");
@@ -188,11 +191,11 @@ fn refused(world: &World, id: usize, reason: &str) -> String {
     commands.to_owned()
 }
 
-/// Runs lines as a person pastes them, in a shell that knows `ordeal`.
-fn paste(world: &World, commands: &str) {
+/// Runs commands in a shell that has `ordeal` on its path.
+fn paste(fixture: &Fixture, commands: &str) {
     let path = std::env::var("PATH").unwrap_or_default();
     let bin = Path::new(ORDEAL).parent().expect("a directory");
-    let log = fs::File::create(world.cluster.dir.path().join("shell.log")).expect("a log");
+    let log = fs::File::create(fixture.cluster.dir.path().join("shell.log")).expect("a log");
     let status = std::process::Command::new("sh")
         .args(["-e", "-c", commands])
         .env("PATH", format!("{}:{path}", bin.display()))
@@ -200,108 +203,109 @@ fn paste(world: &World, commands: &str) {
         .stdout(log.try_clone().expect("the log"))
         .stderr(log)
         .status();
-    let told = fs::read_to_string(world.cluster.dir.path().join("shell.log")).expect("the log");
-    assert!(status.expect("a shell").success(), "{commands}\n{told}");
+    let log = fs::read_to_string(fixture.cluster.dir.path().join("shell.log")).expect("the log");
+    assert!(status.expect("a shell").success(), "{commands}\n{log}");
 }
 
-/// n2, which is dead, refuses to start; the commands that it tells are pasted; and then everything is there and goes on.
-fn is_replaced(world: &mut World, reason: &str, values: usize) {
-    let dir = world.cluster.dir.path().to_owned();
-    let _all = AllOf(&dir);
-    let commands = refused(world, 2, reason);
-    paste(world, &commands);
-    assert_eq!(world.cluster.listed("voters"), [r#"["n1","n3","n5"]"#; 3], "{commands}");
-    world.put(values..values + 5);
-    world.is_level(&["n1", "n3", "n5"]);
-    // The new one counts: with it and one of the others everything goes on.
-    world.kill(1);
-    world.put(values + 5..values + 10);
+/// Asserts that the stopped n2 refuses to start, runs the commands that it prints, and checks that the
+/// cluster serves all values.
+fn assert_replaced(fixture: &mut Fixture, reason: &str, values: usize) {
+    let dir = fixture.cluster.dir.path().to_owned();
+    let _all = ProcessGuard(&dir);
+    let commands = refused(fixture, 2, reason);
+    paste(fixture, &commands);
+    assert_eq!(fixture.cluster.listed("voters"), [r#"["n1","n3","n5"]"#; 3], "{commands}");
+    fixture.put(values..values + 5);
+    fixture.wait_until_converged(&["n1", "n3", "n5"]);
+    // The new node is a voter: it forms a majority with one other node.
+    fixture.kill(1);
+    fixture.put(values + 5..values + 10);
     for number in [0, 5, values - 1, values + 9] {
-        let read = world.cluster.kv(&["get", &format!("key {number}"), "--timeout", "20s"]).exits(0);
+        let read = fixture.cluster.kv(&["get", &format!("key {number}"), "--timeout", "20s"]).exits(0);
         assert_eq!(read.stdout, format!("{}\n", value(number)));
     }
 }
 
 #[test]
-fn a_node_that_may_have_forgotten_a_vote_is_replaced_by_the_commands_that_it_tells() {
-    // Nobody is elected meanwhile: that would tell the votes again.
-    let mut world = World::with(30, &["--election-timeout", "2000ms"]);
-    world.proves_all_durable(2);
-    world.kill(2);
-    // Several frames at once, up to the last: a vote may have been among them, and nothing behind them tells.
-    wipe(&world.dir_of(2), &value(5), &value(29));
-    is_replaced(&mut world, "may have forgotten a vote", 30);
+fn a_node_that_may_have_lost_a_vote_prints_working_replacement_commands() {
+    // Avoid elections, which would write the votes again.
+    let mut fixture = Fixture::with(30, &["--election-timeout", "2000ms"]);
+    fixture.wait_until_marked_durable(2);
+    fixture.kill(2);
+    // Wipe several frames, including the last. They may have held a vote, and no later frame repeats it.
+    wipe(&fixture.dir_of(2), &value(5), &value(29));
+    assert_replaced(&mut fixture, "may have forgotten a vote", 30);
 }
 
 #[test]
-fn a_node_that_lost_entries_of_an_unknown_term_is_replaced_by_the_commands_that_it_tells() {
-    let mut world = World::with_values(20);
-    // Behind the hole each group's term and vote are told again.
+fn a_node_that_lost_entries_of_an_unknown_term_prints_working_replacement_commands() {
+    let mut fixture = Fixture::with_values(20);
+    // Elections write each group's term and vote again, after the range to be wiped.
     for leader in ["n1", "n3"] {
-        world.cluster.kv(&["transfer", "--to", leader]).exits(0);
+        fixture.cluster.kv(&["transfer", "--to", leader]).exits(0);
     }
-    world.put(20..30);
-    world.is_level(&["n1", "n2", "n3"]);
-    world.kill(2);
-    wipe(&world.dir_of(2), &value(5), &value(15));
-    is_replaced(&mut world, "of an unknown term", 30);
+    fixture.put(20..30);
+    fixture.wait_until_converged(&["n1", "n2", "n3"]);
+    fixture.kill(2);
+    wipe(&fixture.dir_of(2), &value(5), &value(15));
+    assert_replaced(&mut fixture, "of an unknown term", 30);
 }
 
 #[test]
-fn a_damaged_snapshot_comes_back_from_the_others() {
-    let mut world = World::with(30, &["--snapshot-entries", "5"]);
-    world.kill(2);
-    let files = fs::read_dir(world.dir_of(2).join("snapshots")).expect("snapshots").flatten();
-    // The log names one of each group; another may have been on its way.
+fn a_corrupt_snapshot_is_repaired_from_peers() {
+    let mut fixture = Fixture::with(30, &["--snapshot-entries", "5"]);
+    fixture.kill(2);
+    let files = fs::read_dir(fixture.dir_of(2).join("snapshots")).expect("snapshots").flatten();
+    // The log refers to one snapshot per group, but a newer one may have been in progress.
     for path in files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|end| end == "snap"))
     {
         let mut bytes = fs::read(&path).expect("a snapshot");
         bytes[100] ^= 1;
         fs::write(&path, bytes).expect("a file to write to");
     }
-    world.put(30..35);
-    world.start(2);
-    world.is_level(&["n1", "n2", "n3"]);
-    let kept = || fs::read_dir(world.dir_of(2).join("snapshots")).expect("snapshots").flatten();
-    soon("what was damaged goes", || {
+    fixture.put(30..35);
+    fixture.start(2);
+    fixture.wait_until_converged(&["n1", "n2", "n3"]);
+    let kept = || fs::read_dir(fixture.dir_of(2).join("snapshots")).expect("snapshots").flatten();
+    soon("the corrupt snapshots are removed", || {
         kept().all(|file| file.path().extension().is_none_or(|end| end != "damaged"))
     });
-    let told = world.log_of(2);
-    assert!(told.contains("a damaged snapshot, to be fetched from another member"), "{told}");
-    // And without one of the others it serves.
-    world.kill(1);
-    world.put(35..40);
+    let log = fixture.log_of(2);
+    assert!(log.contains("a damaged snapshot, to be fetched from another member"), "{log}");
+    // The repaired node forms a majority with one other node.
+    fixture.kill(1);
+    fixture.put(35..40);
     for number in [0, 17, 39] {
-        let read = world.cluster.kv(&["get", &format!("key {number}"), "--timeout", "20s"]).exits(0);
+        let read = fixture.cluster.kv(&["get", &format!("key {number}"), "--timeout", "20s"]).exits(0);
         assert_eq!(read.stdout, format!("{}\n", value(number)));
     }
 }
 
-/// Whoever starts nodes again may find a new disk where the old one was. To its flags the node is as new as on the first day.
+/// A node may restart on an empty disk. Its flags cannot distinguish that from its first start.
 #[test]
-fn a_node_that_comes_back_without_its_data_is_not_listened_to_and_tells_how_it_is_replaced() {
-    let mut world = World::with_values(30);
-    world.kill(2);
-    fs::remove_dir_all(world.dir_of(2)).expect("its directory");
+fn a_node_that_lost_its_data_is_rejected_and_prints_replacement_commands() {
+    let mut fixture = Fixture::with_values(30);
+    fixture.kill(2);
+    fs::remove_dir_all(fixture.dir_of(2)).expect("its directory");
     let reason = "knows this node with another data directory";
-    is_replaced(&mut world, reason, 30);
-    // No flag of the next one says that there is an n5 now.
-    fs::remove_dir_all(world.dir_of(3)).expect("its directory");
-    world.start(1);
-    let commands = refused(&world, 3, reason);
+    assert_replaced(&mut fixture, reason, 30);
+    // The next node's flags do not mention that n5 now exists.
+    fs::remove_dir_all(fixture.dir_of(3)).expect("its directory");
+    fixture.start(1);
+    let commands = refused(&fixture, 3, reason);
     assert!(commands.contains("node start --join --id n8 "), "{commands}");
 }
 
-/// Two that remember nothing could elect one of them, and answer that nothing was ever written.
+/// Two empty nodes could otherwise elect a leader and report all keys as absent.
 #[test]
-fn where_most_have_lost_their_data_they_begin_no_new_cluster() {
-    let mut world = World::with_values(5);
+fn a_majority_that_lost_its_data_does_not_bootstrap_a_new_cluster() {
+    let mut fixture = Fixture::with_values(5);
     for id in [2, 3] {
-        world.kill(id);
-        fs::remove_dir_all(world.dir_of(id)).expect("its directory");
+        fixture.kill(id);
+        fs::remove_dir_all(fixture.dir_of(id)).expect("its directory");
     }
-    world.start(2);
-    refused(&world, 3, "knows this node with another data directory");
-    world.kill(2);
-    refused(&world, 2, "knows this node with another data directory");
+    fixture.start(2);
+    refused(&fixture, 3, "knows this node with another data directory");
+    fixture.kill(2);
+    refused(&fixture, 2, "knows this node with another data directory");
 }

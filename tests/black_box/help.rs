@@ -1,4 +1,4 @@
-//! Every `--help` has two examples, and each example is at least no usage error.
+//! Every `--help` has two examples, and none of them is a usage error.
 
 use super::{done, ordeal};
 
@@ -13,7 +13,7 @@ fn every_help_has_two_examples_that_work() {
             .stdout;
         let children = subcommands(&help);
         for example in examples(&help, &path) {
-            works(&example, dir.path());
+            assert_accepted(&example, dir.path());
         }
         open.extend(children.into_iter().map(|child| [path.clone(), vec![child]].concat()));
         seen += 1;
@@ -30,8 +30,8 @@ fn subcommands(help: &str) -> Vec<String> {
 
 fn examples(help: &str, path: &[String]) -> Vec<String> {
     let long = help.lines().find(|line| line.trim().starts_with("ordeal") && line.chars().count() > 80);
-    assert_eq!(long, None, "`ordeal {}`: most terminals break it, and it cannot be pasted", path.join(" "));
-    // A line that ends with a backslash goes on in the next, as in a shell.
+    assert_eq!(long, None, "`ordeal {}`: a long line wraps in most terminals", path.join(" "));
+    // A trailing backslash continues the line, as in a shell.
     let help = help.replace("\\\n", " ");
     let lines = help.lines().skip_while(|line| *line != "Examples:").skip(1).map(str::trim);
     let examples: Vec<String> = lines.filter(|line| line.starts_with("ordeal")).map(str::to_owned).collect();
@@ -39,9 +39,9 @@ fn examples(help: &str, path: &[String]) -> Vec<String> {
     examples
 }
 
-/// Runs it where there is nothing to find: any outcome but a usage error. What would stay in the foreground, or take long,
-/// is run by other tests; here it only has to parse.
-fn works(example: &str, dir: &std::path::Path) {
+/// Runs an example in an empty directory, and accepts any outcome but a usage error. Long-running commands
+/// are only parsed here; other tests run them.
+fn assert_accepted(example: &str, dir: &std::path::Path) {
     let mut words = shell_words(example);
     assert_eq!(words.remove(0), "ordeal", "{example}");
     let stays = words.first().is_some_and(|word| word == "mutants")
@@ -55,7 +55,7 @@ fn works(example: &str, dir: &std::path::Path) {
     {
         words.push("--dry-run".to_owned());
     } else if words.first().is_some_and(|word| word == "kv") && !words.contains(&"--timeout".to_owned()) {
-        // Nobody is there to answer.
+        // No cluster is running.
         words.extend(["--timeout".to_owned(), "100ms".to_owned()]);
     }
     if words.iter().any(|word| word == "--watch") {
@@ -65,21 +65,21 @@ fn works(example: &str, dir: &std::path::Path) {
     command.current_dir(dir).env("ORDEAL_ENDPOINTS", "127.0.0.1:9").stdin(std::process::Stdio::null());
     let result = done(&mut command);
     let is_usage = result.code == Some(2) && result.stderr.contains("Usage:");
-    assert!(!is_usage, "`{example}` is no command:\n{}", result.stderr);
+    assert!(!is_usage, "`{example}` is not a valid command:\n{}", result.stderr);
     assert!(!result.stderr.contains("panicked"), "`{example}`:\n{}", result.stderr);
 }
 
-/// Splits as a shell does, as far as quotes, comments and redirections go.
+/// Splits a line like a shell, handling quotes, comments and redirections.
 fn shell_words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quote = None;
-    for letter in line.chars() {
-        match (quote, letter) {
-            (None, '"' | '\'') => quote = Some(letter),
-            (Some(open), _) if open == letter => quote = None,
+    for character in line.chars() {
+        match (quote, character) {
+            (None, '"' | '\'') => quote = Some(character),
+            (Some(open), _) if open == character => quote = None,
             (None, ' ') => words.push(String::new()),
             (None, '#' | '>') if words.last().is_some_and(String::is_empty) => break,
-            (_, letter) => words.last_mut().expect("one word at least").push(letter),
+            (_, character) => words.last_mut().expect("one word at least").push(character),
         }
     }
     words.retain(|word| !word.is_empty());

@@ -1,4 +1,4 @@
-//! What people do with histories: several files judged at once, some keys of them, things that are no keys, tables.
+//! History commands: checking several files, selecting keys and models, and showing tables.
 
 use std::io::Write;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::{Done, Guarded, done, ordeal, soon};
 
 pub(super) const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
 
-/// Two keys; a read of `k2` answers this.
+/// Returns a history of two keys, in which a read of `k2` returns `answer`.
 pub(super) fn history(answer: &str) -> String {
     let mut text = HEADER.to_owned();
     let mut op = |op: u64, client: u32, key: &str, call: &str, ok: &str| {
@@ -82,7 +82,7 @@ fn several_files_have_a_line_each_and_the_worst_exit_code() {
 }
 
 #[test]
-fn some_keys_are_judged_and_a_missing_one_has_neighbours() {
+fn selected_keys_are_checked_and_a_missing_key_gets_suggestions() {
     let files = Files::new();
     files.ordeal("check bad.jsonl").exits(10);
     assert!(files.ordeal("check bad.jsonl --key k1").exits(0).stdout.contains("2 operations on 1 key "));
@@ -93,7 +93,7 @@ fn some_keys_are_judged_and_a_missing_one_has_neighbours() {
 }
 
 #[test]
-fn a_model_is_what_the_operations_must_fit() {
+fn operations_must_match_the_model() {
     let files = Files::new();
     files.ordeal("check good.jsonl --model register").exits(0);
     files.ordeal("check good.jsonl --model append").exits(3).explains("operation #1");
@@ -134,7 +134,7 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
     let transfer = op("transfer", "{:from 0, :to 1, :amount 4}", "nil");
     check("bank=10,0", &two(transfer, op("read", "nil", "{0 6, 1 4}")), 0);
     check("bank=10,0", &two(transfer, op("read", "nil", "{0 6, 1 5}")), 10);
-    // A crash may have happened, a failure has not.
+    // An `:info` operation may have taken effect, but a failed one has not.
     let crash = [(1, "invoke", "enqueue", "3"), (1, "info", "enqueue", "3")];
     check("queue", &[crash.as_slice(), &op("dequeue", "nil", "3")].concat(), 0);
     let failure = [(1, "invoke", "enqueue", "3"), (1, "fail", "enqueue", "3")];
@@ -168,9 +168,9 @@ fn operations_are_shown_as_a_table() {
     files.ordeal("show good.jsonl --failing --key k1").exits(2);
 }
 
-/// A history that can be read once only is judged like any other.
+/// A pipe can be read only once.
 #[test]
-fn what_comes_through_a_pipe_is_judged() {
+fn a_history_is_checked_from_a_pipe() {
     let history =
         "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 1}\n";
     for name in ["-", "/dev/stdin"] {
@@ -183,9 +183,9 @@ fn what_comes_through_a_pipe_is_judged() {
     }
 }
 
-/// A gigabyte that is half converted stayed as a hidden file for ever.
+/// The hidden temporary file, which can be very large, must be removed.
 #[test]
-fn who_interrupts_a_conversion_finds_no_half_of_it() {
+fn an_interrupted_conversion_leaves_no_partial_file() {
     let files = Files::new();
     let dir = files.0.path();
     let pipe = dir.join("nobody-reads");

@@ -1,4 +1,4 @@
-//! `ordeal node inspect wal`: on the log of a running node, of a stopped one, and of one that is damaged.
+//! `ordeal node inspect wal` on the logs of running, stopped and damaged nodes.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -7,14 +7,14 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::by_hand::ByHand;
+use super::by_hand::ManualCluster;
 use super::{Done, done, ordeal};
 
 fn inspect(dir: &Path, words: &[&str]) -> Done {
     done(ordeal(["node", "inspect", "wal"]).arg(dir).args(words))
 }
 
-/// The lines of `--json` that are of a kind.
+/// Returns the `--json` lines of one kind.
 fn lines(result: &Done, what: &str) -> Vec<Value> {
     let lines =
         result.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON"));
@@ -29,8 +29,8 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// What lies in a directory, byte for byte.
-fn picture(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+/// Returns the path and contents of every file under a directory.
+fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut open = vec![dir.to_owned()];
     let mut files = Vec::new();
     while let Some(dir) = open.pop() {
@@ -48,10 +48,10 @@ fn picture(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn the_log_of_a_running_cluster_and_what_is_left_of_it() {
-    let cluster = ByHand::up("proxy");
+fn the_log_is_inspected_while_running_and_after_shutdown() {
+    let cluster = ManualCluster::up("proxy");
     cluster.kv(&["put", "greeting", "hello"]).exits(0);
-    cluster.is_level();
+    cluster.wait_until_converged();
     let mut bench =
         ordeal(["kv", "bench", "--clients", "8", "--reads", "0", "--time", "2s", "--warm-up", "0s"]);
     let busy = bench.env("ORDEAL_ENDPOINTS", cluster.endpoints()).stdout(Stdio::null()).spawn();
@@ -68,10 +68,10 @@ fn the_log_of_a_running_cluster_and_what_is_left_of_it() {
     }
     assert!(busy.0.wait().expect("it ends").success());
     cluster.kv(&["cas", "greeting", "good bye", "--expect", "hello"]).exits(0);
-    cluster.is_level();
+    cluster.wait_until_converged();
     let dir = cluster.down();
     let dirs: Vec<PathBuf> = dirs.into_iter().filter(|path| path.starts_with(dir.path())).collect();
-    let before = picture(&dirs[0]);
+    let before = contents(&dirs[0]);
     let wrote = "compare \"greeting\" with \"hello\" and set \"good bye\" in s";
     for dir in &dirs {
         let text = inspect(&dir.join("wal"), &["--last", "40"]).exits(0).stdout;
@@ -81,18 +81,18 @@ fn the_log_of_a_running_cluster_and_what_is_left_of_it() {
         }
     }
     assert_eq!(lines(&inspect(&dirs[0], &["--group", "g1", "--json"]).exits(0), "group").len(), 1);
-    assert!(picture(&dirs[0]) == before, "nothing is written");
+    assert!(contents(&dirs[0]) == before, "nothing is written");
     inspect(&dirs[0], &["--group", "g77"]).exits(3).explains("g77");
 }
 
 #[test]
-fn a_damaged_log_is_told_and_left_as_it_is() {
-    let cluster = ByHand::up("proxy");
+fn a_damaged_log_is_reported_and_left_unchanged() {
+    let cluster = ManualCluster::up("proxy");
     for number in 0..20 {
         cluster.kv(&["put", &format!("key{number}"), "a value that can be found again"]).exits(0);
     }
     let data = cluster.dir().join("n1/data");
-    cluster.is_level();
+    cluster.wait_until_converged();
     let dir = cluster.down();
     let path = segments(&data).pop().expect("a segment");
     let whole = fs::read(&path).expect("a segment");
@@ -105,7 +105,7 @@ fn a_damaged_log_is_told_and_left_as_it_is() {
         fs::write(&path, bytes).expect("write");
     };
     damage(at, b"kez3");
-    let before = picture(&data);
+    let before = contents(&data);
     let found = inspect(&data, &["--json", "--last", "100"]).exits(10);
     let told = &lines(&found, "damage")[0];
     assert_eq!((&told["loss"], &told["group"]), (&"entry".into(), &1.into()), "{told}");
@@ -117,9 +117,9 @@ fn a_damaged_log_is_told_and_left_as_it_is() {
     assert!(matches!(&faults[..], [one] if one["index"] == index), "{faults:?}");
     let text = inspect(&data, &[]).exits(10).stdout;
     assert!(text.contains(&format!("checksum of entry: entry {index} of g1 is lost")), "{text}");
-    assert!(picture(&data) == before, "nothing is written");
+    assert!(contents(&data) == before, "nothing is written");
 
-    // A second copy of a frame's head, at the frame's end: only --verify reads it.
+    // Only --verify reads the copy of the header at the end of a frame.
     let number = |value: &Value| usize::try_from(value.as_u64().expect("a number")).expect("within a file");
     let end_of = |frame: &Value| {
         let (offset, end) = (number(&frame["offset"]), number(&frame["offset"]) + number(&frame["bytes"]));
@@ -131,7 +131,7 @@ fn a_damaged_log_is_told_and_left_as_it_is() {
     let found = inspect(&data, &["--verify"]).exits(10);
     assert!(found.stdout.contains("its second copy cannot be read"), "{}", found.stdout);
 
-    // The header of the newest segment, both copies: nobody can say what it held.
+    // Without both copies of its header, the contents of the newest segment are unknown.
     damage(0, &[0; 8192]);
     inspect(&data, &[]).exits(10).explains("header");
     damage(0, &whole[..1]);
@@ -140,12 +140,12 @@ fn a_damaged_log_is_told_and_left_as_it_is() {
 }
 
 #[test]
-fn what_is_no_log_is_said() {
+fn a_missing_or_unsupported_log_is_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
     inspect(dir.path(), &[]).exits(3).explains("no log");
     inspect(&dir.path().join("missing"), &[]).exits(3).explains("missing");
     inspect(dir.path(), &["--group", "1"]).exits(2);
-    // A build to come: its header is whole, and its version another.
+    // A future format: an intact header with another version.
     let mut header = [0; 128];
     header[..8].copy_from_slice(b"ORDWAL\r\n");
     header[8] = 99;
@@ -156,7 +156,7 @@ fn what_is_no_log_is_said() {
 }
 
 #[test]
-fn whoever_reads_only_the_first_line_is_no_error() {
+fn a_closed_pipe_is_not_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = ordeal(["node", "start", "--id", "n1", "--cluster", "00000000000000aa"]);
     node.args(["--listen", "127.0.0.1:0", "--member", "n1=127.0.0.1:7101", "--dir"]).arg(dir.path());

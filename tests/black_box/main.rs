@@ -1,6 +1,6 @@
-//! The binary from outside, as a stranger meets it: real runs, bad input, a cluster by hand, and nothing left behind.
+//! Black-box tests of the binary: real runs, bad input, manual clusters and cleanup.
 //!
-//! What needs namespaces, root or an ordinary user is skipped where that is not to be had, and says so.
+//! A test that needs namespaces, root or an ordinary user is skipped, with a message, if that is unavailable.
 
 mod access;
 mod bad_input;
@@ -41,7 +41,7 @@ use shards::json;
 /// The program under test.
 const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 
-/// A command without what the caller's shell may have set.
+/// Returns an `ordeal` command that ignores the caller's `ORDEAL_*` settings.
 fn ordeal<S: AsRef<OsStr>>(words: impl IntoIterator<Item = S>) -> Command {
     let mut command = Command::new(ORDEAL);
     command.args(words);
@@ -51,7 +51,7 @@ fn ordeal<S: AsRef<OsStr>>(words: impl IntoIterator<Item = S>) -> Command {
     command
 }
 
-/// What a command did, for checks that show all of it when they fail.
+/// The result of a command. Its assertions print the output when they fail.
 struct Done {
     code: Option<i32>,
     stdout: String,
@@ -71,14 +71,14 @@ impl Done {
         self
     }
 
-    /// Among other things.
+    /// Asserts that stderr contains `words`.
     #[track_caller]
     fn says(self, words: &str) -> Done {
         assert!(self.stderr.contains(words), "`{}` does not say `{words}`", self.stderr);
         self
     }
 
-    /// One line that names the thing, and one with a hint.
+    /// Asserts that stderr has a hint and exactly one error line, which contains `names`.
     #[track_caller]
     fn explains(self, names: &str) -> Done {
         let errors: Vec<&str> = self.stderr.lines().filter(|line| line.starts_with("error: ")).collect();
@@ -90,18 +90,18 @@ impl Done {
     }
 }
 
-/// A child that does not outlive its test, however that ends.
+/// A child process that is killed on drop.
 struct Guarded(Child);
 
 impl Drop for Guarded {
     fn drop(&mut self) {
-        // It may have ended, and been waited for, already.
+        // It may already have exited and been reaped.
         let _gone = self.0.kill();
         let _reaped = self.0.wait();
     }
 }
 
-/// Waits for something that happens soon, by looking.
+/// Polls until a condition holds, for at most 30 s.
 fn soon(what: &str, mut so: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !so() {
@@ -110,8 +110,8 @@ fn soon(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// Whether, by what `kv status --json` told, so many nodes lack nothing and have applied the same, with equal digests, in each of so
-/// many groups.
+/// Whether the output of `kv status --json` shows that, in each of `groups` groups, `nodes` nodes have no
+/// lost entries and have the same applied index and digest.
 fn are_level(status: &str, nodes: usize, groups: usize) -> bool {
     let mut states: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in status.lines().map(json) {
@@ -127,7 +127,7 @@ fn are_level(status: &str, nodes: usize, groups: usize) -> bool {
     states.len() == groups && states.values().all(level)
 }
 
-/// Processes whose command line names `marker`, a path that only they know.
+/// Returns the processes whose command line contains `marker`, a path unique to the test.
 fn processes_of(marker: &Path) -> Vec<(i32, String)> {
     let marker = marker.display().to_string();
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();

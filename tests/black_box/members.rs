@@ -1,4 +1,4 @@
-//! Members come and go: real nodes, real processes, and every acknowledged key is still there.
+//! Membership changes on real nodes preserve every acknowledged write.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,14 +12,14 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use super::{Done, Guarded, done, ordeal, soon};
 
-/// Ports that are free, and that nobody is given who asks the system for any (those are above): they are used later, and again after
-/// a restart.
+/// Returns free ports below the ephemeral range, so that they stay free until they are bound and across
+/// restarts.
 pub(super) fn ports<const N: usize>() -> [u16; N] {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let begin = std::process::id() % 1_000 * 10;
     let next = || 20_000 + u16::try_from(begin).expect("below 10,000") + NEXT.fetch_add(1, Ordering::Relaxed);
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::array::from_fn(|_| std::iter::repeat_with(next).find(is_free).expect("it goes on"))
+    std::array::from_fn(|_| std::iter::repeat_with(next).find(is_free).expect("a free port"))
 }
 
 pub(super) fn start(dir: &Path, id: usize, port: u16, flags: &[String]) -> Guarded {
@@ -47,7 +47,7 @@ impl Cluster {
         done(ordeal(["kv"]).args(words).env("ORDEAL_ENDPOINTS", &self.endpoints))
     }
 
-    /// The value of a field of each group, by `member list --json`.
+    /// Returns a field of each group in `member list --json`.
     pub(super) fn listed(&self, field: &str) -> Vec<String> {
         let text = self.kv(&["member", "list", "--json"]).exits(0).stdout;
         let lines = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
@@ -61,7 +61,7 @@ impl Cluster {
     }
 }
 
-/// Three nodes with two groups; n4 joins, whoever leads g1 is removed and stopped, and again; what was written stays.
+/// In a three-node cluster with two groups, n4 joins, and the leader of g1 is repeatedly removed and stopped.
 #[test]
 fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -85,7 +85,7 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
         let words = ["kv", "get", "key 19", "--read-level", "stale", "--endpoints", &newcomer];
         done(&mut ordeal(words)).stdout == "19\n"
     });
-    // Whoever follows the cluster from the newcomer alone finds all of it.
+    // A client that knows only the new node discovers the whole cluster.
     let through = done(&mut ordeal(["kv", "get", "key 0", "--endpoints", &newcomer]));
     assert_eq!(through.exits(0).stdout, "0\n");
 
@@ -107,7 +107,7 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     }
     assert_eq!(cluster.listed("voters"), [r#"["n3","n4"]"#; 3]);
 
-    // A restart keeps what the log says, whatever the flags say.
+    // After a restart, the membership in the log overrides the flags.
     for id in [3, 4] {
         drop(cluster.nodes.remove(&id));
     }
@@ -127,7 +127,7 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
 }
 
 #[test]
-fn clients_that_take_all_they_get_of_few_descriptors_lock_no_member_out() {
+fn clients_cannot_exhaust_the_descriptors_that_peers_need() {
     let dir = tempfile::tempdir().expect("a directory");
     let ports: [u16; 2] = ports();
     let member = |id: usize| ["--member".to_owned(), format!("n{id}=127.0.0.1:{}", ports[id - 1])];
@@ -135,8 +135,8 @@ fn clients_that_take_all_they_get_of_few_descriptors_lock_no_member_out() {
     let first = start(dir.path(), 1, ports[0], &members);
     let few = Rlimit { current: Some(80), maximum: Some(80) };
     prlimit(Some(Pid::from_child(&first.0)), Resource::Nofile, few).expect("a lower limit");
-    let clients: Vec<TcpStream> = (0..80).filter_map(|_| welcomed(ports[0])).collect();
-    assert!((10..80).contains(&clients.len()), "{} are welcome", clients.len());
+    let clients: Vec<TcpStream> = (0..80).filter_map(|_| try_connect(ports[0])).collect();
+    assert!((10..80).contains(&clients.len()), "{} were accepted", clients.len());
 
     let _second = start(dir.path(), 2, ports[1], &members);
     soon("the two commit something", || {
@@ -146,8 +146,8 @@ fn clients_that_take_all_they_get_of_few_descriptors_lock_no_member_out() {
     });
 }
 
-/// The connection of a client, if it is let in.
-fn welcomed(port: u16) -> Option<TcpStream> {
+/// Connects as a client. Returns `None` if the node refuses.
+fn try_connect(port: u16) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     let (mut writer, mut reader, mut bytes) = (FrameWriter::new(), FrameReader::new(), [0; 4096]);
     assert!(writer.push(Kind::Hello, GroupId(0), &Hello::new(None, Role::Client), bytes.len()));

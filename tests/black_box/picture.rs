@@ -148,7 +148,7 @@ fn the_counterexample_is_drawn_and_explained() {
     }
     let (colours, most) = browser.colours(&page);
     assert!(colours > 100, "{colours} colours: lines and letters have more");
-    assert!((0.2..0.97).contains(&most), "{most} of the picture is one colour");
+    assert!((0.2..0.97).contains(&most), "{most} of the screenshot is one colour");
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_hundred_thousand_operations_load() {
 }
 
 #[test]
-fn reports_of_files_refuse_what_they_must() {
+fn reports_refuse_bad_input_and_existing_output() {
     let dir = tempfile::tempdir().expect("a directory");
     let here = |line: &str| done(ordeal(line.split_whitespace()).current_dir(dir.path()));
     std::fs::write(dir.path().join("good.jsonl"), history("{\"value\":\"c\"}")).expect("write a history");

@@ -1,9 +1,9 @@
-//! Groups on some nodes only, and shards that move between them: real processes, real sockets, and the commands of a person.
+//! Shard migrations between groups that each run on a subset of the nodes, through the `kv` commands.
 
 use super::members::{Cluster, ports, start};
 use super::{done, ordeal, soon};
 
-/// Six nodes, two groups of three that share none.
+/// Starts six nodes in two disjoint groups of three.
 fn cluster() -> Cluster {
     Six::with_groups(2).cluster
 }
@@ -16,7 +16,7 @@ pub(super) struct Six {
 }
 
 impl Six {
-    /// With so many groups of three.
+    /// Starts the nodes with `groups` groups of three.
     pub(super) fn with_groups(groups: usize) -> Six {
         let dir = tempfile::tempdir().expect("a directory");
         let ports: [u16; 6] = ports();
@@ -24,14 +24,14 @@ impl Six {
         let nodes = (1..=6).map(|id| (id, start(dir.path(), id, ports[id - 1], &flags))).collect();
         let endpoints: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let cluster = Cluster { nodes, endpoints: endpoints.join(","), dir };
-        soon("the groups said who they are", || {
+        soon("the groups register with the controller", || {
             let listed = cluster.kv(&["groups", "list"]).stdout;
             listed.contains("n1=") && (groups == 1 || listed.contains("n6="))
         });
         Six { cluster, ports, flags }
     }
 
-    /// SIGKILL, to all of them at once, and a start of each.
+    /// Kills the nodes simultaneously with SIGKILL and restarts them.
     pub(super) fn die_and_start(&mut self, nodes: &[usize]) {
         for node in nodes {
             drop(self.cluster.nodes.remove(node));
@@ -42,13 +42,13 @@ impl Six {
         }
     }
 
-    /// Starts those that are dead.
+    /// Restarts the stopped nodes.
     pub(super) fn start_the_dead(&mut self) {
         let dead: Vec<usize> = (1..=6).filter(|id| !self.cluster.nodes.contains_key(id)).collect();
         self.die_and_start(&dead);
     }
 
-    /// How many shards each group owns.
+    /// Returns the number of shards that each group owns.
     fn shares(&self) -> Vec<(String, u64)> {
         let listed = self.cluster.kv(&["groups", "list", "--json", "--timeout", "20s"]).exits(0).stdout;
         let share =
@@ -74,7 +74,7 @@ pub(super) fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text.trim()).expect("one line of JSON")
 }
 
-/// Everything moves out of a group and back; all keys are there at every step, from whichever node they are asked.
+/// All shards migrate out of a group and back. At every step, all keys are readable through any node.
 #[test]
 fn a_group_leaves_and_joins_again_and_every_key_is_still_there() {
     let cluster = cluster();
@@ -97,7 +97,7 @@ fn a_group_leaves_and_joins_again_and_every_key_is_still_there() {
     let listed = cluster.kv(&["groups", "list", "--json"]).exits(0).stdout;
     assert!(listed.lines().map(json).all(|group| group["shards"] == 4), "{listed}");
     all_there(&cluster);
-    // All numbers can be asked for, for ever.
+    // Old configurations stay available.
     let first = json(&cluster.kv(&["shards", "show", "--number", "1", "--json"]).exits(0).stdout);
     assert_eq!((&first["number"], &first["owners"][1]["group"]), (&1.into(), &"g2".into()));
     let moved = cluster.kv(&["shards", "move", "s0", "g2"]).exits(0).stdout;
@@ -107,9 +107,9 @@ fn a_group_leaves_and_joins_again_and_every_key_is_still_there() {
     assert_eq!(through.exits(0).stdout, "7\n");
 }
 
-/// On nodes that hold no data so far, which all die while it is made, and again afterwards.
+/// The group is created on nodes without data, which are all killed during its creation and again afterwards.
 #[test]
-fn a_group_that_was_never_there_is_made_and_every_key_is_still_there() {
+fn a_new_group_is_created_and_every_key_is_still_there() {
     let mut six = Six::with_groups(1);
     for number in 0..24 {
         six.cluster.kv(&["put", &format!("key {number}"), &number.to_string(), "--timeout", "20s"]).exits(0);
@@ -137,7 +137,8 @@ fn a_group_that_was_never_there_is_made_and_every_key_is_still_there() {
     assert!(six.cluster.kv(&["status"]).exits(0).stdout.contains("g3"));
     let wal = done(ordeal(["node", "inspect", "wal", "--group", "g3"]).arg(six.cluster.dir.path().join("5")));
     assert!(wal.exits(0).stdout.contains("g3"));
-    // It leaves and comes back as any other does; two more are made in one step, one of them where others are.
+    // It leaves and rejoins like any other. Then two groups are created at once, one on nodes that already
+    // host groups.
     six.cluster.kv(&["groups", "leave", "g3"]).exits(0);
     six.cluster.kv(&["groups", "join", "g3=n1,n2,n3"]).exits(5).explains("g3 existed before");
     six.cluster.kv(&["groups", "join", "g3"]).exits(0);
@@ -148,7 +149,7 @@ fn a_group_that_was_never_there_is_made_and_every_key_is_still_there() {
 }
 
 #[test]
-fn a_group_that_makes_no_sense_is_not_made() {
+fn an_invalid_group_is_not_created() {
     let mut six = Six::with_groups(1);
     let before = six.number();
     let many: Vec<String> = (2..=65).map(|group| format!("g{group}=n4")).collect();
@@ -180,7 +181,7 @@ fn a_group_that_makes_no_sense_is_not_made() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_changes_are_refused_and_have_no_effect() {
     let mut cluster = cluster();
     let number = |cluster: &Cluster| {
         json(&cluster.kv(&["shards", "show", "--json"]).exits(0).stdout)["number"].to_string()
@@ -189,7 +190,7 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
     for (words, names) in [
         (&["shards", "move", "s0", "g9"][..], "there is no g9"),
         (&["shards", "move", "s8", "g1"], "there is no s8, the last one is s7"),
-        (&["shards", "cancel", "s0"], "no move of s0 is under way"),
+        (&["shards", "cancel", "s0"], "no migration of s0 is in progress"),
         (&["shards", "show", "--number", "99"], "there is no such configuration"),
         (&["groups", "leave", "g1", "g2"], "no group would be left to own the shards"),
         (&["groups", "leave", "g7"], "there is no g7"),
@@ -202,7 +203,7 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
     let txn = cluster.kv(&[&["txn", "--timeout", "60s"], &keys[..]].concat()).exits(5);
     txn.explains("a transaction has one shard");
     assert_eq!(number(&cluster), before);
-    // A group comes back only when all its members answer.
+    // A group can rejoin only if all its members respond.
     cluster.kv(&["groups", "leave", "g2", "--timeout", "30s"]).exits(0);
     drop(cluster.nodes.remove(&6));
     cluster.kv(&["groups", "join", "g2"]).exits(5).explains("n6 at 127.0.0.1:");

@@ -1,4 +1,4 @@
-//! `ordeal kv watch` beside real processes: leaders that are killed, shards that move, and every change is told once, in order.
+//! `ordeal kv watch` delivers every change once and in order, across leader kills and shard migrations.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{ChildStdout, Stdio};
@@ -11,11 +11,11 @@ use super::members::Cluster;
 use super::shards::{Six, json};
 use super::{Guarded, ordeal};
 
-/// A watch under way, which has begun: whatever is written from now on is told.
+/// An established watch, which reports every later write.
 struct Watch {
     child: Guarded,
     lines: Lines<BufReader<ChildStdout>>,
-    /// As the first line says.
+    /// The start position, from the first line of output.
     from: String,
 }
 
@@ -30,12 +30,12 @@ impl Watch {
         Watch { child, lines, from: first["from"].as_str().expect("a place").to_owned() }
     }
 
-    /// The next changes.
+    /// Returns the next `count` changes.
     fn take(&mut self, count: usize) -> Vec<Value> {
         self.lines.by_ref().take(count).map(|line| json(&line.expect("a line"))).collect()
     }
 
-    /// Interrupts it; says what it told since, and where to go on.
+    /// Interrupts the watch. Returns the remaining changes and the resume position.
     fn end(mut self) -> (Vec<Value>, String) {
         let pid = Pid::from_raw(i32::try_from(self.child.0.id()).expect("a pid"));
         kill(pid, Signal::SIGINT).expect("it runs");
@@ -47,19 +47,19 @@ impl Watch {
     }
 }
 
-/// Writes a number to a key, and gives what a watcher must be told of it: key, value, version.
+/// Writes a number to a key, and returns the key, value and version that a watch must report.
 fn put(cluster: &Cluster, key: &str, number: usize) -> [String; 3] {
     let value = number.to_string();
     let done = json(&cluster.kv(&["put", key, &value, "--json", "--timeout", "20s"]).exits(0).stdout);
     [key.to_owned(), value, done["made"].as_str().expect("a version").to_owned()]
 }
 
-fn told(changes: &[Value]) -> Vec<[String; 3]> {
+fn reported(changes: &[Value]) -> Vec<[String; 3]> {
     let text = |change: &Value, field: &str| change[field].as_str().unwrap_or_default().to_owned();
     changes.iter().map(|change| ["key", "value", "version"].map(|field| text(change, field))).collect()
 }
 
-/// The leader of the group that owns the key's shard, and the other group.
+/// Returns the leader of the group that owns the shard, and the other group.
 fn owner_of(cluster: &Cluster, shard: &str) -> (usize, &'static str) {
     let shown = json(&cluster.kv(&["shards", "show", "--json"]).exits(0).stdout);
     let number: usize = shard[1..].parse().expect("a shard");
@@ -71,14 +71,14 @@ fn owner_of(cluster: &Cluster, shard: &str) -> (usize, &'static str) {
 }
 
 #[test]
-fn every_change_is_told_once_and_in_order_whoever_dies_and_wherever_the_shard_goes() {
+fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
     let mut six = Six::with_groups(2);
     let mut tagged = Watch::begin(&six.cluster, &["--prefix", "{t}"]);
     let mut all = Watch::begin(&six.cluster, &["--prefix", ""]);
     assert!(!tagged.from.contains('=') && all.from.starts_with("s0="), "one shard, and all of them");
     let mut expected = vec![put(&six.cluster, "{t}a", 0)];
     let first = tagged.take(1);
-    assert_eq!(told(&first), expected);
+    assert_eq!(reported(&first), expected);
     let shard = first[0]["shard"].as_str().expect("a shard").to_owned();
     for round in 0..3 {
         let (leader, other) = owner_of(&six.cluster, &shard);
@@ -97,20 +97,20 @@ fn every_change_is_told_once_and_in_order_whoever_dies_and_wherever_the_shard_go
         six.start_the_dead();
     }
     let changes = tagged.take(expected.len() - 1);
-    assert_eq!(told(&changes), expected[1..]);
+    assert_eq!(reported(&changes), expected[1..]);
     let (more, place) = tagged.end();
-    assert!(more.is_empty(), "told twice: {more:?}");
+    assert!(more.is_empty(), "delivered twice: {more:?}");
     let everything = all.take(expected.len() + 3);
     let (more, _) = all.end();
-    assert!(more.is_empty(), "told twice: {more:?}");
+    assert!(more.is_empty(), "delivered twice: {more:?}");
     let of_tag =
         everything.iter().filter(|change| change["shard"] == shard.as_str()).cloned().collect::<Vec<_>>();
-    assert_eq!(told(&of_tag), expected, "within its shard each is in order");
+    assert_eq!(reported(&of_tag), expected, "changes are ordered within a shard");
 
-    // Others go on where one was, at any change, and where it ended.
+    // A new watch can resume from any change, and from the final position.
     let from = changes[40]["from"].as_str().expect("a place");
     let mut later = Watch::begin(&six.cluster, &["--prefix", "{t}", "--from", from]);
-    assert_eq!(told(&later.take(expected.len() - 42)), expected[42..]);
+    assert_eq!(reported(&later.take(expected.len() - 42)), expected[42..]);
     let mut last = Watch::begin(&six.cluster, &["{t}a", "--from", &place]);
     six.cluster.kv(&["delete", "{t}b", "--timeout", "20s"]).exits(0);
     six.cluster.kv(&["delete", "{t}a", "--timeout", "20s"]).exits(0);
@@ -119,7 +119,7 @@ fn every_change_is_told_once_and_in_order_whoever_dies_and_wherever_the_shard_go
 }
 
 #[test]
-fn what_cannot_be_watched_is_told_why() {
+fn invalid_watches_are_refused_with_a_reason() {
     let six = Six::with_groups(1);
     let kv = |words: &[&str]| six.cluster.kv(&[&["watch"], words].concat());
     kv(&["--prefix", "a", "--from", "1.42"]).exits(2).explains("the keys span 8");
@@ -128,7 +128,7 @@ fn what_cannot_be_watched_is_told_why() {
     kv(&["a", "--prefix", "a"]).exits(2);
     kv(&[]).exits(2);
     kv(&[&"k".repeat(5_000)]).exits(5).says("key or prefix of 5000 bytes");
-    // What is not kept any more.
+    // Changes that are no longer retained.
     let value = "x".repeat(100_000);
     for _ in 0..50 {
         six.cluster.kv(&["put", "a", &value, "--timeout", "20s"]).exits(0);

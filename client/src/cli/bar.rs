@@ -11,7 +11,7 @@ const WORD_TIMEOUT: Duration = Duration::from_millis(200);
 /// The bar's width in characters.
 const WIDTH: usize = 24;
 
-/// Such as `[######------------------]  25 %  1 of 4 shards are there, s7: 12 of 4000 keys`.
+/// Returns a line such as `[######------------------]  25 %  1 of 4 shards migrated, s7: 12 of 4000 keys`.
 pub(super) fn bar(now: &Configuration, concerned: &BTreeSet<ShardId>, all: usize) -> String {
     let moving: Vec<ShardId> = concerned.iter().copied().filter(|of| now.moves.contains_key(of)).collect();
     let there = all.saturating_sub(moving.len());
@@ -21,7 +21,7 @@ pub(super) fn bar(now: &Configuration, concerned: &BTreeSet<ShardId>, all: usize
     let share = (there as f64 + shares.sum::<f64>()) / all.max(1) as f64;
     let keys = moving.iter().zip(parts).find(|(_, (_, of))| *of > 0);
     let keys = keys.map(|(shard, (keys, of))| format!(", {shard}: {keys} of {of} keys")).unwrap_or_default();
-    format!("{}  {there} of {all} shards are there{keys}", drawn(share))
+    format!("{}  {there} of {all} shards migrated{keys}", drawn(share))
 }
 
 /// A replica's report on a shard: its stage and key count.
@@ -49,7 +49,7 @@ fn copied(words: &[Word], shard: ShardId) -> (u64, u64) {
     (most(|stage| stage == MoveStage::Arriving).min(there), there)
 }
 
-/// A share from 0 to 1 as a bar.
+/// Draws a fraction from 0 to 1 as a bar.
 fn drawn(share: f64) -> String {
     let share = share.clamp(0.0, 1.0);
     let full = (0..WIDTH).filter(|&at| (at as f64) < share * WIDTH as f64).count();
@@ -61,14 +61,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_is_as_full_as_its_share() {
+    fn the_bar_is_filled_in_proportion() {
         assert_eq!(drawn(0.0), "[------------------------]   0 %");
         assert_eq!(drawn(0.25), "[######------------------]  25 %");
         assert_eq!(drawn(1.5), "[########################] 100 %");
     }
 
     #[test]
-    fn what_has_arrived_is_the_most_that_a_member_says_and_never_more_than_there_is() {
+    fn progress_is_the_maximum_over_members_and_at_most_the_total() {
         let (s1, s2) = (ShardId(1), ShardId(2));
         let words = [
             (s1, MoveStage::Leaving, 40),

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_are_told_in_few_words() {
+    fn shard_lists_are_abbreviated() {
         assert_eq!(ranges(&[0, 1, 2, 3, 7, 9, 10]), "s0-s3 s7 s9-s10");
         assert_eq!(ranges(&[]), "");
     }

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_that_joins_is_named_with_its_nodes_or_without() {
+    fn a_joining_group_is_parsed_with_or_without_nodes() {
         let of = |text: &str| text.parse::<Joining>();
         let nodes = Some(BTreeSet::from([4, 5, 6].map(NodeId)));
         assert_eq!(of("g3=n6,n4,n5"), Ok(Joining { group: GroupId(3), nodes }));

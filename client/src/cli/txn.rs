@@ -19,8 +19,8 @@ Examples:
   ordeal kv txn --if 'lock version = 1.42' --then 'append lock \", me too\"' \\
     --json --endpoints 127.0.0.1:7101
 
-All keys stand in one shard: those with the same {tag} do. Exit code 1 says that a comparison did not hold, and that the
-list of --else was done.",
+All keys must be in one shard, as keys with the same {tag} are. Exit code 1 means that a comparison
+failed and the --else operations ran.",
     )
 }
 
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clauses_are_read_or_refused_with_an_example() {
+    fn comparisons_are_parsed_or_refused_with_an_example() {
         let of = |relation, with| Ok(Compare { key: b"a".to_vec(), relation, with });
         let value = |text: &str| Operand::Value(Some(text.into()));
         assert_eq!(compare("a = 1"), of(Relation::Equal, value("1")));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_read_or_refused_with_an_example() {
+    fn operations_are_parsed_or_refused_with_an_example() {
         assert_eq!(operation("get a"), Ok(TxnOp::Get { key: b"a".to_vec() }));
         let (key, value) = (b"a".to_vec(), b"x y".to_vec());
         assert_eq!(operation("put a \"x y\""), Ok(TxnOp::Put { key: key.clone(), value }));

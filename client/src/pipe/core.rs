@@ -51,7 +51,7 @@ pub(crate) struct Core {
 
 impl Core {
     pub(crate) fn new(config: ClientConfig, lanes: usize, now: Instant) -> Core {
-        assert!(lanes > 0, "without a connection nobody can be asked");
+        assert!(lanes > 0, "at least one connection is needed");
         Core {
             cluster: config.cluster,
             deadline: config.deadline,
@@ -94,7 +94,8 @@ impl Core {
         let Some(link) = self.links.get(id) else { return };
         let address = link.place.address.clone();
         if let Some(shards) = known.filter(|&shards| shards != welcome.owners.len()) {
-            let words = format!("it counts {} shards, others counted {shards}", welcome.owners.len());
+            let words =
+                format!("the node reports {} shards, but others reported {shards}", welcome.owners.len());
             return self.broken(now, id, &LinkError::Protocol(words));
         }
         self.now = now;
@@ -148,7 +149,7 @@ impl Core {
         self.now = now;
         let Some(link) = self.links.get(id) else { return };
         (link.heard, link.is_receiving) = (now, false);
-        let expected = link.node.expect("answers come after the welcome");
+        let expected = link.node.expect("replies follow the handshake");
         if answer.node != expected {
             return self.broken(now, id, &LinkError::WrongNode { found: answer.node, expected });
         }
@@ -402,7 +403,7 @@ impl Core {
             }
             Purpose::Session(shard) => {
                 let Ok((_, Reply::SessionOpened(id))) = outcome else {
-                    unreachable!("an opening ends here with its answer")
+                    unreachable!("a session request ends with its reply")
                 };
                 let Some(session) = self.sessions.get_mut(&shard) else { return };
                 session.id = Some(id);

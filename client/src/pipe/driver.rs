@@ -85,7 +85,7 @@ impl Pipeline {
         config.check()?;
         if !(1..=CONNECTIONS_MAX).contains(&connections) {
             return Err(ClientError::Config(format!(
-                "{connections} connections a node, expected 1 to {CONNECTIONS_MAX}"
+                "{connections} connections per node, expected 1 to {CONNECTIONS_MAX}"
             )));
         }
         let poll = Poll::new().map_err(|error| ClientError::Config(format!("event queue: {error}")))?;
@@ -311,7 +311,7 @@ impl Socket {
                         return Err(LinkError::Refused(decode::<HandshakeRefusal>(message.body)?));
                     }
                     (State::Open, other) => {
-                        return Err(LinkError::Protocol(format!("{other:?} where a reply was expected")));
+                        return Err(LinkError::Protocol(format!("expected a reply, got {other:?}")));
                     }
                 }
             }

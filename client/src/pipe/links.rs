@@ -79,7 +79,7 @@ impl Links {
 
     /// Marks a link as open to `node`, and returns the link that it replaces.
     pub(super) fn open(&mut self, id: LinkId, node: NodeId) -> Option<LinkId> {
-        let link = self.all.get_mut(&id).expect("a link is opened that was dialled");
+        let link = self.all.get_mut(&id).expect("only a dialled link is opened");
         link.node = Some(node);
         self.open.insert((node, link.lane), id)
     }
@@ -126,7 +126,7 @@ impl Links {
         link.unanswered += 1;
         // Encodes like a `Request`, without owning the body.
         let queued = link.writer.push(Kind::Request, group, &(request.0, epoch, body), usize::MAX);
-        assert!(queued, "there is no limit but that of the operations");
+        assert!(queued, "only the number of operations is limited");
         self.dirty.insert(id);
     }
 

@@ -228,7 +228,7 @@ impl Operation {
             RequestBody::Read { key, level } => Operation::Read { key, level },
             RequestBody::Write { key, op, .. } => Operation::Write { key, op },
             RequestBody::Changes { shard, of, behind } => Operation::Watch { shard, of, behind },
-            other => unreachable!("{other:?} is not submitted by anybody"),
+            other => unreachable!("{other:?} is never submitted"),
         }
     }
 }

@@ -27,7 +27,7 @@ impl Session {
     pub(super) fn number(&mut self) -> Option<(SessionId, u64)> {
         let id = self.id.filter(|_| self.room() > 0)?;
         self.over.push_back(false);
-        let given = u64::try_from(self.over.len()).expect("a window of them");
+        let given = u64::try_from(self.over.len()).expect("at most one window");
         Some((id, self.settled + given))
     }
 
@@ -43,7 +43,7 @@ impl Session {
 
     /// Marks a write as answered or abandoned.
     pub(super) fn settle(&mut self, sequence: u64) {
-        let place = usize::try_from(sequence - self.settled - 1).expect("a number that was given out");
+        let place = usize::try_from(sequence - self.settled - 1).expect("an issued number");
         self.over[place] = true;
         while self.over.front() == Some(&true) {
             self.over.pop_front();
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_given_out_once_and_settled_in_any_order() {
+    fn numbers_are_issued_once_and_settled_in_any_order() {
         let mut session = Session::default();
         assert_eq!(session.number(), None, "not open yet");
         session.id = Some(SessionId(7));
@@ -66,7 +66,7 @@ mod tests {
         }
         assert_eq!((session.number(), session.room()), (None, 0), "the window is full");
         session.settle(2);
-        assert_eq!((session.settled(), session.room()), (0, 0), "1 may be asked for again");
+        assert_eq!((session.settled(), session.room()), (0, 0), "1 may be retried");
         session.settle(1);
         assert_eq!((session.settled(), session.room()), (2, 2));
         assert_eq!(session.number(), Some((SessionId(7), SESSION_WINDOW_MAX + 1)));

@@ -18,12 +18,12 @@ use crate::wire::{
 
 const SHARDS: u32 = 4;
 
-/// A core, its clock, and what it has sent.
+/// A core with its virtual clock and the requests that it has sent.
 struct World {
     core: Core,
     now: Instant,
     links: BTreeMap<LinkId, (NodeId, FrameReader)>,
-    /// Requests that are not answered yet, in the order in which they were sent.
+    /// Unanswered requests, in the order in which they were sent.
     asked: Vec<(LinkId, Request)>,
     done: Vec<Done>,
 }
@@ -61,7 +61,7 @@ impl World {
         self.core.submit(self.now, token, Operation::Write { key: key.into(), op }).expect("few");
     }
 
-    /// Does what the core wants: whoever is dialled answers with a welcome; what it sends is noted.
+    /// Performs the core's effects: completes each handshake and records the requests.
     fn settle(&mut self) {
         loop {
             while let Some(effect) = self.core.effect() {
@@ -91,7 +91,7 @@ impl World {
         self.done.extend(std::iter::from_fn(|| self.core.done()));
     }
 
-    /// Answers the request at this place of `asked`.
+    /// Replies to the request at this index of `asked`.
     fn answer(&mut self, at: usize, reply: Reply) {
         let (link, request) = self.asked.remove(at);
         self.say(link, request.id, reply);
@@ -116,7 +116,7 @@ impl World {
         self.settle();
     }
 
-    /// Session and sequence of the writes under way.
+    /// Returns the session, sequence number and settled number of each pending write.
     fn writes(&self) -> Vec<(u64, u64, u64)> {
         let number = |body: &RequestBody| match body {
             RequestBody::Write { session, sequence, settled, .. } => Some((session.0, *sequence, *settled)),
@@ -125,7 +125,7 @@ impl World {
         self.asked.iter().filter_map(|(_, request)| number(&request.body)).collect()
     }
 
-    /// The outcome with this token, taken out.
+    /// Removes and returns the outcome with this token.
     fn outcome(&mut self, token: u64) -> Result<(NodeId, Reply), ClientError> {
         let at = self.done.iter().position(|done| done.token == token);
         self.done.remove(at.unwrap_or_else(|| panic!("{token} is not done: {:?}", self.done))).outcome
@@ -140,8 +140,8 @@ fn opened(id: u64) -> Reply {
     Reply::SessionOpened(SessionId(id))
 }
 
-/// Puts 1 to `count` to one key are under way, in session 100.
-fn under_way(count: u64) -> World {
+/// Starts puts 1 to `count` on one key, in session 100.
+fn with_pending_puts(count: u64) -> World {
     let mut world = World::new(1);
     (1..=count).for_each(|token| world.put(token, "k"));
     world.settle();
@@ -151,13 +151,13 @@ fn under_way(count: u64) -> World {
 }
 
 #[test]
-fn many_writes_are_under_way_in_one_session_and_answered_in_any_order() {
-    let mut world = under_way(3);
+fn concurrent_writes_share_a_session_and_complete_in_any_order() {
+    let mut world = with_pending_puts(3);
     assert_eq!(world.writes(), [(100, 1, 0), (100, 2, 0), (100, 3, 0)]);
     world.answer(1, written(12));
     world.put(4, "k");
     world.settle();
-    assert_eq!(world.writes()[2], (100, 4, 0), "1 may be asked for again, so nothing is settled");
+    assert_eq!(world.writes()[2], (100, 4, 0), "1 may be retried, so nothing is settled");
     world.answer(0, written(11));
     world.put(5, "k");
     world.settle();
@@ -165,12 +165,12 @@ fn many_writes_are_under_way_in_one_session_and_answered_in_any_order() {
     for token in [1, 2] {
         assert_eq!(world.outcome(token).expect("answered").1, written(10 + token));
     }
-    assert_eq!((world.core.under_way(), world.done.len()), (3, 0));
+    assert_eq!((world.core.with_pending_puts(), world.done.len()), (3, 0));
 }
 
-/// The sessions that are opened for them do not count.
+/// Requests that open sessions do not count towards the limit.
 #[test]
-fn as_many_operations_as_are_allowed_are_taken_also_while_sessions_are_opened() {
+fn the_operation_limit_is_reachable_while_sessions_open() {
     let mut world = World::new(1);
     let allowed = OPERATIONS_MAX as u64 / 2;
     let read = || Operation::Read { key: b"k".to_vec(), level: ReadLevel::Linearizable };
@@ -180,16 +180,16 @@ fn as_many_operations_as_are_allowed_are_taken_also_while_sessions_are_opened() 
     world.settle();
     let at = world.asked.iter().position(|(_, request)| matches!(request.body, RequestBody::Read { .. }));
     world.answer(at.expect("the read needs no session"), Reply::Value(None));
-    assert!(world.core.submit(world.now, allowed, read()).is_ok(), "its place is free");
+    assert!(world.core.submit(world.now, allowed, read()).is_ok(), "its slot is free");
 }
 
 #[test]
 fn every_retry_carries_the_same_session_and_sequence() {
-    let mut world = under_way(2);
+    let mut world = with_pending_puts(2);
     for trouble in 0..5 {
         let mut writes = world.writes();
-        writes.sort_unstable(); // pauses differ
-        assert_eq!(writes, [(100, 1, 0), (100, 2, 0)], "before trouble {trouble}");
+        writes.sort_unstable(); // backoffs differ
+        assert_eq!(writes, [(100, 1, 0), (100, 2, 0)], "before failure {trouble}");
         match trouble {
             0 => (0..2).for_each(|_| world.answer(0, Reply::Refused(RefusalReason::Busy))),
             1 => world.break_all(),
@@ -197,7 +197,7 @@ fn every_retry_carries_the_same_session_and_sequence() {
             3 => (0..2).for_each(|_| world.answer(0, Reply::Value(None))),
             _ => world.pass(510),
         }
-        assert_eq!(world.writes(), [], "a pause comes first");
+        assert_eq!(world.writes(), [], "a backoff comes first");
         world.pass(200);
         world.pass(0);
     }
@@ -206,8 +206,8 @@ fn every_retry_carries_the_same_session_and_sequence() {
 }
 
 #[test]
-fn what_is_beyond_the_window_waits_its_turn() {
-    let mut world = under_way(SESSION_WINDOW_MAX + 2);
+fn writes_beyond_the_window_wait() {
+    let mut world = with_pending_puts(SESSION_WINDOW_MAX + 2);
     let window = usize::try_from(SESSION_WINDOW_MAX).expect("small");
     assert_eq!(world.writes().len(), window);
     world.answer(1, written(2));
@@ -218,8 +218,8 @@ fn what_is_beyond_the_window_waits_its_turn() {
 }
 
 #[test]
-fn a_late_answer_is_nobodys() {
-    let mut world = under_way(1);
+fn a_late_reply_is_ignored() {
+    let mut world = with_pending_puts(1);
     let (link, first) = world.asked[0].clone();
     world.answer(0, Reply::Refused(RefusalReason::Busy));
     world.say(link, first.id, written(66));
@@ -228,7 +228,7 @@ fn a_late_answer_is_nobodys() {
     assert!(world.done.is_empty(), "{:?}", world.done);
     world.answer(0, written(7));
     assert_eq!(world.outcome(1).expect("answered").1, written(7));
-    // Its slot belongs to the next one now.
+    // The next operation reuses its slot.
     world.put(2, "k");
     world.settle();
     world.say(link, first.id, written(66));
@@ -237,7 +237,7 @@ fn a_late_answer_is_nobodys() {
 
 #[test]
 fn hints_are_followed_at_once() {
-    let mut world = under_way(2);
+    let mut world = with_pending_puts(2);
     let asked = world.links[&world.asked[0].0].0;
     let leader = NodeId(asked.0 % 3 + 1);
     let hint = RefusalReason::NotLeader { group: GroupId(1), leader: Some((leader, address(leader.0))) };
@@ -247,8 +247,8 @@ fn hints_are_followed_at_once() {
 }
 
 #[test]
-fn a_lost_attempt_makes_it_unknown_and_a_refused_one_surely_not_done() {
-    let mut world = under_way(2);
+fn a_lost_attempt_is_unknown_and_a_refused_one_failed() {
+    let mut world = with_pending_puts(2);
     let (link, second) = world.asked[1].clone();
     world.say(link, second.id, Reply::Refused(RefusalReason::Busy));
     world.break_all();
@@ -261,11 +261,11 @@ fn a_lost_attempt_makes_it_unknown_and_a_refused_one_surely_not_done() {
     assert!(!error.may_have_happened() && error.to_string().contains("busy"), "{error}");
 }
 
-/// What the socket never got cannot have been received.
+/// A request that never reached the socket cannot have been received.
 #[test]
-fn what_was_not_handed_out_is_not_tainted_by_a_broken_link() {
-    let mut world = under_way(1);
-    world.put(2, "k"); // and the link breaks before anybody takes it out
+fn a_broken_link_does_not_make_an_unsent_write_unknown() {
+    let mut world = with_pending_puts(1);
+    world.put(2, "k"); // the link breaks before this is sent
     let link = world.asked[0].0;
     world.core.broken(world.now, link, &LinkError::Closed);
     world.settle();
@@ -278,8 +278,8 @@ fn what_was_not_handed_out_is_not_tainted_by_a_broken_link() {
 }
 
 #[test]
-fn under_a_lost_session_only_what_nobody_can_have_is_done_again_in_another() {
-    let mut world = under_way(3);
+fn after_a_session_is_lost_only_unreceived_writes_are_retried() {
+    let mut world = with_pending_puts(3);
     let lost = world.asked[0].clone();
     world.say(lost.0, lost.1.id, Reply::Unknown);
     world.pass(20);
@@ -291,7 +291,7 @@ fn under_a_lost_session_only_what_nobody_can_have_is_done_again_in_another() {
     {
         world.answer(at, gone());
     }
-    assert!(world.outcome(1).expect_err("nobody knows").may_have_happened());
+    assert!(world.outcome(1).expect_err("the outcome is unknown").may_have_happened());
     world.pass(20);
     world.answer(0, opened(200));
     assert_eq!(world.writes(), [(200, 1, 0), (200, 2, 0)]);
@@ -301,7 +301,7 @@ fn under_a_lost_session_only_what_nobody_can_have_is_done_again_in_another() {
 }
 
 #[test]
-fn a_session_that_nobody_opens_leaves_its_writes_surely_not_done() {
+fn writes_fail_definitely_if_their_session_cannot_be_opened() {
     let mut world = World::new(2);
     (1..=3).for_each(|token| world.put(token, "k"));
     world.settle();
@@ -313,23 +313,23 @@ fn a_session_that_nobody_opens_leaves_its_writes_surely_not_done() {
         let error = world.outcome(token).expect_err("no session");
         assert!(!error.may_have_happened() && error.to_string().contains("disk full"), "{error}");
     }
-    assert_eq!(world.core.under_way(), 0);
+    assert_eq!(world.core.with_pending_puts(), 0);
 }
 
 #[test]
-fn silence_of_a_link_costs_one_attempt_and_a_busy_link_is_kept() {
-    let mut world = under_way(2);
+fn a_silent_link_costs_one_attempt_and_a_busy_link_is_kept() {
+    let mut world = with_pending_puts(2);
     world.pass(100);
     world.answer(1, written(2));
     let before: BTreeSet<LinkId> = world.links.keys().copied().collect();
     world.pass(60);
     assert_eq!(world.links.keys().copied().collect::<BTreeSet<_>>(), before, "it answered in between");
     (0..4).for_each(|_| world.pass(160));
-    assert!(world.links.keys().all(|link| !before.contains(link)), "the second attempt, and nothing at all");
+    assert!(world.links.keys().all(|link| !before.contains(link)), "a link that stays silent is replaced");
 }
 
 #[test]
-fn who_receives_a_long_answer_waits_as_long_as_it_keeps_coming() {
+fn an_attempt_does_not_time_out_while_its_reply_is_arriving() {
     let mut world = World::new(1);
     let operation = Operation::Read { key: b"k".to_vec(), level: ReadLevel::Linearizable };
     world.core.submit(world.now, 1, operation).expect("the only one");
@@ -344,10 +344,11 @@ fn who_receives_a_long_answer_waits_as_long_as_it_keeps_coming() {
     assert_eq!(world.asked.len(), 2, "half a second without a byte is the end of an attempt");
 }
 
-/// Values of 64 KiB, 256 at a time: answers took a second, and each write was sent four times, so that they took four.
+/// With 256 concurrent values of 64 KiB, replies take a second. Resending the queued writes would multiply
+/// the load.
 #[test]
-fn who_waits_behind_others_is_not_sent_again() {
-    let mut world = under_way(2);
+fn a_request_queued_behind_others_is_not_resent() {
+    let mut world = with_pending_puts(2);
     for token in 3..13 {
         world.put(token, "k");
         world.settle();
@@ -361,7 +362,7 @@ fn who_waits_behind_others_is_not_sent_again() {
     assert!(world.outcome(1).is_ok() && world.outcome(2).is_ok());
 }
 
-/// A cluster of one shard group that remembers all it ever did: each write once, whatever comes how often.
+/// A model of one group that applies each write once, however often it arrives, and records what it applied.
 #[derive(Default)]
 struct Cluster {
     sessions: BTreeMap<u64, (u64, BTreeMap<u64, Reply>)>,
@@ -382,7 +383,7 @@ impl Cluster {
                     return Reply::Refused(RefusalReason::SessionUnknown);
                 };
                 *past = (*past).max(*settled);
-                assert!(*sequence - *settled <= SESSION_WINDOW_MAX, "a client keeps its window");
+                assert!(*sequence - *settled <= SESSION_WINDOW_MAX, "a client stays within its window");
                 if sequence <= past {
                     return Reply::Refused(RefusalReason::SequencePast);
                 }
@@ -395,20 +396,20 @@ impl Cluster {
                 replies.entry(*sequence).or_insert_with(effect).clone()
             }
             RequestBody::Read { .. } => Reply::Value(None),
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         }
     }
 }
 
-/// Everything at once: requests lost, answered twice, delayed; links that break; sessions that expire. What is told must
-/// be true: done is once, not done is never, unknown is at most once.
+/// Combines lost, duplicated and delayed messages, broken links and expired sessions. A successful write must
+/// be applied exactly once, a failed one never, and an unknown one at most once.
 #[test]
-fn whatever_happens_every_outcome_is_true() {
+fn outcomes_are_accurate_under_random_faults() {
     let (mut done, mut failed, mut unknown) = (0, 0, 0);
     for seed in 0..150 {
         let mut chance = Pcg32::seed_from_u64(seed);
         let (mut world, mut cluster) = (World::new(2), Cluster::default());
-        // Copies of requests that the network keeps for later.
+        // Requests that the network delays.
         let mut kept: Vec<RequestBody> = Vec::new();
         for step in 0..400 {
             if step < 200 {
@@ -418,12 +419,12 @@ fn whatever_happens_every_outcome_is_true() {
             while !world.asked.is_empty() && chance.random_bool(0.7) {
                 let at = chance.random_range(0..world.asked.len());
                 let (link, request) = world.asked.remove(at);
-                // The disk of some clusters is full in the end.
+                // For some seeds, the disk eventually fills up.
                 let refused = seed % 3 == 0 && step > 150;
                 match chance.random_range(0..100) {
                     _ if refused => world.say(link, request.id, Reply::Refused(RefusalReason::DiskFull)),
                     0..4 => world.say(link, request.id, Reply::Refused(RefusalReason::Busy)),
-                    4..6 => kept.push(request.body), // lost, or so it seems
+                    4..6 => kept.push(request.body), // delayed
                     6..10 => {
                         cluster.apply(&request.body); // the answer is lost
                     }
@@ -453,7 +454,7 @@ fn whatever_happens_every_outcome_is_true() {
             }
             world.pass(chance.random_range(0..60));
         }
-        while world.core.under_way() > 0 {
+        while world.core.with_pending_puts() > 0 {
             world.pass(20);
         }
         kept.iter().for_each(|body| drop(cluster.apply(body)));

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_print_short_and_read_back() {
+    fn marks_round_trip_through_text() {
         for (text, of) in
             [("1.42", mark(1, 42, Mark::ALL)), ("2.7+3", mark(2, 7, 3)), ("0.0", Mark::BEGINNING)]
         {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_with_a_whole_tag_is_of_one_shard() {
+    fn a_prefix_with_a_complete_tag_is_in_one_shard() {
         let of = |text: &str| Interest::Prefix(text.into()).shard(64);
         assert_eq!(of("{user7}."), Some(shard_of(b"{user7}.name", 64)));
         assert_eq!(of("a{user7}"), Some(shard_of(b"a{user7}b{c}", 64)));

@@ -27,10 +27,7 @@ pub(super) const HEAD_BYTES: usize = 8;
 /// The message type. Kinds below 16 are for the handshake, from 16 for clients, and from 32 for peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-#[expect(
-    missing_docs,
-    reason = "the names are the field's own; the raft ones stand in Figures 2 and 13 of the paper"
-)]
+#[expect(missing_docs, reason = "standard names; the Raft ones are from Figures 2 and 13 of the paper")]
 pub enum Kind {
     Hello = 1,
     Welcome = 2,
@@ -427,7 +424,7 @@ mod tests {
         for bit in 0..healthy.len() * 8 {
             let mut bytes = healthy.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            // A longer length waits for more bytes, and the checksum refuses once they are there.
+            // With a larger length the reader waits for more bytes, and the checksum fails once they arrive.
             bytes.resize(bytes.len() + (1 << 16), 0);
             match read(&bytes) {
                 Err(_) => {}
@@ -438,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_is_refused_before_it_is_read() {
+    fn an_oversized_frame_is_refused_before_it_is_read() {
         let head = [u32::try_from(FRAME_BYTES_MAX + 1).unwrap().to_le_bytes(), [0; 4]].concat();
         assert!(matches!(read(&head), Err(FrameError::TooLong { .. })));
     }
@@ -453,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_encoded_in_its_place() {
+    fn a_body_is_encoded_in_place() {
         let (mut one, mut other) = (FrameBuilder::new(), FrameBuilder::new());
         for body in [(1_u8, "one".to_owned()), (2, String::new())] {
             assert!(one.push(Kind::Request, GroupId(1), &body));

@@ -125,7 +125,7 @@ pub enum Refusal {
         ours: ClusterId,
     },
     /// Another node was meant.
-    #[error("is {ours}, and knows no such peer link")]
+    #[error("is {ours}, not the expected node")]
     Node {
         /// The node's id.
         ours: NodeId,

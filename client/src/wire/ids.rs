@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_print_short_and_read_back() {
+    fn ids_round_trip_through_text() {
         assert_eq!(NodeId(3).to_string(), "n3");
         assert_eq!("n3".parse(), Ok(NodeId(3)));
         assert_eq!("g0".parse(), Ok(GroupId(0)));

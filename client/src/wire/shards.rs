@@ -249,7 +249,7 @@ pub enum RejectReason {
         limit: u64,
     },
     /// The directories do not match the members of the new groups.
-    #[error("data directories are named for other nodes than the members of the groups")]
+    #[error("the data directories do not match the groups' members")]
     Directories,
     /// A node has two different addresses.
     #[error("{node} is at {address} for {group}, and at {elsewhere} for {other}")]
@@ -274,7 +274,7 @@ pub enum RejectReason {
         shards: u32,
     },
     /// No move of the shard is open: it has ended, or never began.
-    #[error("no move of {shard} is under way")]
+    #[error("no migration of {shard} is in progress")]
     NotMoving {
         /// The shard.
         shard: ShardId,
@@ -286,13 +286,13 @@ pub enum RejectReason {
         number: u64,
     },
     /// The configuration history has reached its size limit.
-    #[error("the configurations fill their {limit} bytes: no more changes")]
+    #[error("the configurations have reached their limit of {limit} bytes: no more changes are possible")]
     HistoryFull {
         /// The limit.
         limit: u64,
     },
     /// The shard never had such a migration.
-    #[error("{shard} never had a move {id}")]
+    #[error("{shard} has no migration {id}")]
     MoveUnknown {
         /// The shard.
         shard: ShardId,
@@ -300,7 +300,7 @@ pub enum RejectReason {
         id: MoveId,
     },
     /// The migration already ended with the other outcome.
-    #[error("move {id} has ended otherwise, in configuration {number}")]
+    #[error("migration {id} already ended with the other outcome, in configuration {number}")]
     MoveEndedOtherwise {
         /// The migration.
         id: MoveId,
@@ -308,7 +308,7 @@ pub enum RejectReason {
         number: u64,
     },
     /// Newer members of the group are known.
-    #[error("members of {group} at {at} are known")]
+    #[error("newer members of {group} are already known, as of {at}")]
     MembersOutdated {
         /// The group.
         group: GroupId,
@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_comes_back_equal_and_knows_its_owners() {
+    fn a_configuration_round_trips_and_knows_its_owners() {
         let group = GroupInfo { members: [(NodeId(1), "a:1".to_owned())].into(), at: 3, leaving: true };
         let owner = |group, epoch| Owner { group: GroupId(group), epoch };
         let open = Move { id: MoveId(7), from: GroupId(2), to: GroupId(1), epoch: 4, unwanted: false };
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn objections_name_what_they_are_about() {
+    fn rejections_name_their_subject() {
         let far = RejectReason::ShardUnknown { shard: ShardId(64), shards: 64 };
         assert_eq!(far.to_string(), "there is no s64, the last one is s63");
         let (node, group, other) = (NodeId(1), GroupId(2), GroupId(3));

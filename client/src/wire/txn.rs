@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_comes_back_equal_and_a_damaged_one_does_not() {
+    fn a_transaction_round_trips_and_a_damaged_one_is_rejected() {
         let with = Operand::Version(Some(Version { epoch: 1, index: 7 }));
         let compare = Compare { key: b"a".to_vec(), relation: Relation::Less, with };
         let txn = Txn {
@@ -282,7 +282,7 @@ mod tests {
             then: vec![put("a"), TxnOp::Get { key: b"a".to_vec() }],
             otherwise: vec![TxnOp::Append { key: b"b".to_vec(), tail: b"t".to_vec() }],
         };
-        let bytes = txn.to_bytes().expect("a good one");
+        let bytes = txn.to_bytes().expect("a valid transaction");
         assert_eq!(Txn::from_bytes(&bytes), Ok(txn));
         for cut in 0..bytes.len() {
             assert!(Txn::from_bytes(&bytes[..cut]).is_err(), "cut at {cut}");
@@ -290,18 +290,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told_why() {
+    fn invalid_transactions_are_rejected_with_a_reason() {
         assert_eq!(of(vec![]).to_bytes(), Err(TxnError::Empty));
         assert_eq!(of(vec![put("a"), put("a")]).to_bytes(), Err(TxnError::Twice { key: "a".to_owned() }));
         let both = Txn { otherwise: vec![put("a")], ..of(vec![put("a")]) };
-        assert!(both.to_bytes().is_ok(), "only one of the lists is done");
+        assert!(both.to_bytes().is_ok(), "only one branch runs");
         let many = of((0..=TXN_OPS_MAX).map(|number| put(&number.to_string())).collect());
         assert!(matches!(many.to_bytes(), Err(TxnError::TooLong { what: "operations", .. })));
         let delete = TxnOp::Delete { key: vec![7; KEY_BYTES_MAX + 1] };
         let twice = of(vec![delete.clone(), delete.clone()]);
         assert!(
             matches!(twice.to_bytes(), Err(TxnError::TooLong { what: "a key", .. })),
-            "it is not told whole"
+            "a long key is not echoed in the error"
         );
         let long = of(vec![delete]);
         assert!(matches!(long.to_bytes(), Err(TxnError::TooLong { what: "a key", .. })));

@@ -67,7 +67,7 @@ impl FrameWriter {
     /// The first `count` of the sealed bytes were sent.
     pub fn sent(&mut self, count: usize) {
         self.taken += count;
-        assert!(self.taken <= self.bytes.len(), "no more is sent than there was");
+        assert!(self.taken <= self.bytes.len(), "only buffered bytes are sent");
         if self.taken == self.bytes.len() {
             self.bytes.clear();
             self.bytes.shrink_to(BUFFER_BYTES_KEPT);
@@ -124,7 +124,7 @@ mod tests {
             .collect()
     }
 
-    /// Takes everything, some bytes at a time.
+    /// Drains the writer, `step` bytes at a time.
     fn send_all(writer: &mut FrameWriter, step: usize) -> Vec<u8> {
         let mut sent = Vec::new();
         while writer.waiting_bytes() > 0 {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_writer_takes_no_more_and_forgets_nothing() {
+    fn a_full_writer_refuses_messages_and_loses_none() {
         let mut writer = FrameWriter::new();
         let push = |writer: &mut FrameWriter, bytes: usize| {
             writer.push(Kind::Request, GroupId(1), &vec![1u8; bytes], 1_050)
@@ -146,15 +146,15 @@ mod tests {
         assert!(push(&mut writer, 600));
         assert!(!push(&mut writer, 600));
         assert!(push(&mut writer, 400));
-        // The length before the bytes takes 3 bytes.
-        assert_eq!(frames(&send_all(&mut writer, usize::MAX)), [[603, 403]], "one frame a turn");
+        // The length prefix takes 3 bytes.
+        assert_eq!(frames(&send_all(&mut writer, usize::MAX)), [[603, 403]], "one frame per flush");
         assert_eq!(writer.waiting_bytes(), 0);
         assert!(!push(&mut writer, 1_100));
         assert_eq!(writer.sealed(), b"");
     }
 
     #[test]
-    fn messages_beyond_one_frame_begin_another_however_they_are_sent() {
+    fn messages_overflow_into_a_new_frame_for_any_write_size() {
         for step in [1_000, 70_000, usize::MAX] {
             let mut writer = FrameWriter::new();
             for _ in 0..5 {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pushed_between_two_writes_goes_behind() {
+    fn messages_pushed_between_writes_keep_their_order() {
         let mut writer = FrameWriter::new();
         let mut sent = Vec::new();
         for bytes in 1..50 {

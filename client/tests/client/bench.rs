@@ -22,7 +22,7 @@ fn parsed(flags: &[&str]) -> Result<KvArgs, clap::Error> {
 
 /// Exit code, stdout and stderr.
 fn run(address: &str, flags: &[&str]) -> (Exit, String, String) {
-    // So much that nothing is asked for twice on a busy machine.
+    // A long timeout avoids retries on a busy machine.
     let patient: &[&str] = if flags.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
     let args =
         parsed(&[flags, patient, &["--endpoints", address]].concat()).unwrap_or_else(|e| panic!("{e}"));
@@ -42,7 +42,7 @@ fn count(report: &Value, side: &str, what: &str) -> u64 {
     report[side][what].as_u64().unwrap_or_else(|| panic!("{side} {what}: {report}"))
 }
 
-/// Keys read, and keys and lengths written; without the one read before the bench.
+/// The keys read, and the keys and lengths written, excluding the initial probe.
 type Seen = (Vec<String>, Vec<(String, usize)>);
 
 fn seen(node: &Fake) -> Seen {
@@ -60,7 +60,7 @@ fn seen(node: &Fake) -> Seen {
 }
 
 #[test]
-fn what_was_asked_is_what_is_counted() {
+fn counts_match_the_requests_sent() {
     let node = alone(|_| Act::Behave);
     let flags =
         ["--clients", "3", "--operations", "300", "--keys", "7", "--value-bytes", "11", "--reads", "0.25"];
@@ -70,7 +70,7 @@ fn what_was_asked_is_what_is_counted() {
     assert_eq!(count(&report, "reads", "answered"), u64::try_from(reads.len()).expect("few"));
     assert_eq!(count(&report, "writes", "answered"), u64::try_from(writes.len()).expect("few"));
     assert_eq!(reads.len() + writes.len(), 300);
-    // 75 expected, 7.5 the standard deviation.
+    // The mean is 75 and the standard deviation 7.5.
     assert!((38..=112).contains(&reads.len()), "{} of 300 are reads", reads.len());
     assert!(writes.iter().all(|(_, bytes)| *bytes == 11), "{writes:?}");
     let keys: BTreeSet<_> = reads.into_iter().chain(writes.into_iter().map(|(key, _)| key)).collect();
@@ -78,7 +78,7 @@ fn what_was_asked_is_what_is_counted() {
 }
 
 #[test]
-fn the_same_seed_asks_for_the_same() {
+fn the_same_seed_gives_the_same_requests() {
     for distribution in ["uniform", "zipf"] {
         let asked = |seed: &str| {
             let node = alone(|_| Act::Behave);
@@ -93,8 +93,8 @@ fn the_same_seed_asks_for_the_same() {
 }
 
 #[test]
-fn answered_failed_and_unknown_are_kept_apart() {
-    // A write that was hung up on is tried again; a refusal is then too late to make its fate known.
+fn successful_failed_and_unknown_operations_are_counted_separately() {
+    // A write is retried after a disconnect. If the retry is refused, the outcome stays unknown.
     let script = |number: u32, _: &_| match number % 4 {
         1 => Act::Behave,
         3 => Act::HangUp,
@@ -107,7 +107,7 @@ fn answered_failed_and_unknown_are_kept_apart() {
     let [answered, failed, unknown] =
         ["answered", "failed", "unknown"].map(|what| count(&report, "writes", what));
     assert_eq!((answered, failed, unknown), (4, 4, 3), "{report}");
-    assert!(err.contains("warning: 7 were not answered") && report["error"].is_string(), "{err}{report}");
+    assert!(err.contains("warning: 7 operations failed") && report["error"].is_string(), "{err}{report}");
     for what in ["answered", "failed", "unknown"] {
         assert_eq!(count(&report, "both", what), count(&report, "writes", what), "{what}");
         assert_eq!(count(&report, "reads", what), 0, "{what}");
@@ -136,9 +136,9 @@ fn json_is_one_object_with_a_version() {
 }
 
 #[test]
-fn what_the_warm_up_does_is_not_counted() {
+fn warm_up_operations_are_not_counted() {
     let node = alone(|_| Act::Behave);
-    // The later --warm-up would be a contradiction: `parsed` gives one already.
+    // `parsed` already passes --warm-up, and the flag cannot be repeated.
     let words =
         ["ordeal", "kv", "bench", "--warm-up", "100ms", "--operations", "5", "--clients", "1", "--json"];
     let words = [&words[..], &["--endpoints", node.address()]].concat();
@@ -148,7 +148,7 @@ fn what_the_warm_up_does_is_not_counted() {
     let report: Value = serde_json::from_slice(&out).expect("json");
     assert_eq!(count(&report, "both", "answered"), 5);
     let (reads, writes) = seen(&node);
-    assert!(reads.len() + writes.len() > 5, "nothing was asked in the warm-up");
+    assert!(reads.len() + writes.len() > 5, "the warm-up sent no requests");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn the_table_has_a_row_for_reads_for_writes_and_for_both() {
 }
 
 #[test]
-fn where_nothing_is_answered_the_exit_code_says_so() {
+fn a_run_without_any_success_fails() {
     let [empty] = seats();
     let gone = empty.address.clone();
     drop(empty);
@@ -178,7 +178,7 @@ fn where_nothing_is_answered_the_exit_code_says_so() {
     assert_eq!((exit, &report["outcome"]), (Exit::NotDone, &Value::from("not_done")));
     assert_eq!((count(&report, "writes", "failed"), count(&report, "both", "answered")), (4, 0));
     assert!(
-        err.contains("error: nothing was answered, 4 were not") && err.contains("the limit is 1"),
+        err.contains("error: no operation succeeded, 4 failed") && err.contains("the limit is 1"),
         "{err}"
     );
 }
@@ -189,28 +189,29 @@ fn all_clients_share_their_connections_and_sessions() {
     let flags = ["--clients", "20", "--depth", "5", "--operations", "2000", "--connections", "2"];
     let (exit, report, err) = json(&node, &flags);
     assert_eq!((exit, err.as_str(), count(&report, "both", "answered")), (Exit::Done, "", 2_000));
-    assert_eq!(node.connections(), 3, "two, and that of the read before all");
+    assert_eq!(node.connections(), 3, "two, plus one for the initial probe");
     let opened = node.seen().iter().filter(|body| matches!(body, RequestBody::OpenSession { .. })).count();
-    assert_eq!(opened, 4, "one a shard");
+    assert_eq!(opened, 4, "one per shard");
     let writes = node.writes();
     let distinct: BTreeSet<_> = writes.iter().collect();
     assert_eq!(distinct.len(), writes.len(), "no number is used twice");
 }
 
 #[test]
-fn a_rate_is_kept_where_there_is_room_for_it() {
+fn the_rate_is_met_if_there_is_capacity() {
     let node = alone(|_| Act::Behave);
     let flags = ["--rate", "2000", "--time", "300ms", "--clients", "8"];
     let (exit, report, _) = json(&node, &flags);
     assert_eq!(exit, Exit::Done);
-    // A busy machine may be behind.
+    // A busy machine may fall behind.
     let answered = count(&report, "both", "answered");
     assert_eq!(answered + report["never_begun"].as_u64().expect("a count"), 600, "{report}");
 }
 
-/// 10 answers, and then a cluster that stalls: each of 300 operations is accounted for, whether anybody had time for it or not.
+/// The cluster stalls after 10 replies. All 300 operations must be accounted for, including those that never
+/// started.
 #[test]
-fn what_was_due_while_all_clients_waited_is_told_as_never_begun() {
+fn operations_due_while_all_clients_wait_are_reported_as_not_started() {
     let stalling = || {
         let mut count = 0;
         alone(move |_| {
@@ -226,19 +227,19 @@ fn what_was_due_while_all_clients_waited_is_told_as_never_begun() {
     assert_eq!(begun + never_begun, 300, "{report}");
     assert!(never_begun > 200, "{report}");
     let (_, out, _) = run(stalling().address(), &flags);
-    assert!(out.contains("never begun"), "{out}");
+    assert!(out.contains("never started"), "{out}");
 }
 
 #[test]
-fn more_under_way_than_a_client_carries_is_usage() {
+fn too_many_concurrent_operations_are_a_usage_error() {
     let node = alone(|_| Act::Behave);
     let (exit, _, err) = run(node.address(), &["--clients", "10000", "--depth", "256"]);
     assert_eq!(exit, Exit::Usage);
-    assert!(err.contains("2560000 operations under way, the limit is 32768"), "{err}");
+    assert!(err.contains("2560000 concurrent operations, the limit is 32768"), "{err}");
 }
 
 #[test]
-fn a_wrong_endpoint_is_usage() {
+fn an_invalid_endpoint_is_a_usage_error() {
     let (exit, out, err) = run("nowhere", &[]);
     assert_eq!((exit, out.as_str()), (Exit::Usage, ""));
     assert!(err.contains("hint: "), "{err}");
@@ -267,7 +268,7 @@ fn flags_out_of_bounds_are_refused_and_the_bounds_are_named() {
         (&["--distribution", "normal"], "uniform"),
     ];
     for (flags, words) in wrong {
-        let error = parsed(flags).err().unwrap_or_else(|| panic!("{flags:?} was taken"));
+        let error = parsed(flags).err().unwrap_or_else(|| panic!("{flags:?} was accepted"));
         assert_eq!(error.exit_code(), 2, "{flags:?}");
         assert!(error.to_string().contains(words), "{flags:?}: {error}");
     }

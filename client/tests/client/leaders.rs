@@ -26,12 +26,12 @@ fn a_hint_is_followed_at_once_and_remembered() {
     for _ in 0..3 {
         assert_eq!(client.put(b"k", b"v").expect("answered").node, third.node());
     }
-    assert_eq!(first.seen().len(), 1, "the first one is asked once, by the opening of the session");
+    assert_eq!(first.seen().len(), 1, "the first node gets only the request that opens the session");
     assert_eq!(second.seen().len(), 0);
 }
 
 #[test]
-fn a_leader_that_nobody_named_is_remembered_too() {
+fn a_leader_found_without_a_hint_is_remembered_too() {
     let all: [_; 3] = seats();
     let members = members(&all);
     let [first, second, third] = all;
@@ -45,9 +45,9 @@ fn a_leader_that_nobody_named_is_remembered_too() {
     assert_eq!((first.seen().len(), second.seen().len()), (1, 1), "each is asked once, by the first write");
 }
 
-/// As of a member that is cut off from the others, and not from the clients.
+/// A member may be partitioned from its peers but reachable by clients.
 #[test]
-fn of_a_group_on_some_nodes_each_member_is_asked_until_one_leads() {
+fn each_member_of_a_group_is_tried_until_the_leader_is_found() {
     let all: [_; 4] = seats();
     let members = members(&all);
     let [first, second, third, _outside] = all;
@@ -65,15 +65,15 @@ fn of_a_group_on_some_nodes_each_member_is_asked_until_one_leads() {
 #[test]
 fn a_hint_is_followed_however_little_time_is_left() {
     let (first, second) = follower_and_leader();
-    // As 100 ms are to attempts of half a second, and no trouble for a busy machine.
+    // The same ratio as a 100 ms deadline with 500 ms attempts, scaled up for a busy machine.
     let (deadline, attempt_timeout) = (Duration::from_secs(12), Duration::from_secs(60));
     let config = ClientConfig { deadline, attempt_timeout, ..config(&[first.address()]) };
-    let done = Client::new(config).expect("good").put(b"k", b"v").expect("somebody said who leads");
+    let done = Client::new(config).expect("good").put(b"k", b"v").expect("the hint is followed");
     assert_eq!(done.node, second.node());
 }
 
 #[test]
-fn a_hint_leads_to_a_node_that_is_no_endpoint() {
+fn a_hint_can_name_a_node_outside_the_endpoints() {
     let all: [_; 2] = seats();
     let members = members(&all);
     let [first, second] = all;
@@ -85,16 +85,17 @@ fn a_hint_leads_to_a_node_that_is_no_endpoint() {
 }
 
 #[test]
-fn a_circle_of_hints_ends_with_the_deadline_and_is_not_run_through_in_haste() {
+fn a_hint_cycle_backs_off_and_ends_at_the_deadline() {
     let all: [_; 2] = seats();
     let members = members(&all);
     let [first, second] = all;
     let (one, other) = (members[0].clone(), members[1].clone());
     let first = first.start(&members, move |_| hint(Some((other.0, &other.1))));
     let second = second.start(&members, move |_| hint(Some((one.0, &one.1))));
-    let error = client(&[first.address(), second.address()], 800).put(b"k", b"v").expect_err("nobody leads");
+    let error =
+        client(&[first.address(), second.address()], 800).put(b"k", b"v").expect_err("there is no leader");
     let ClientError::Unavailable(tries) = &error else { panic!("{error}") };
-    // Pauses of 5 to 50 ms, 4 attempts between two of them: about 25 pauses fit.
+    // With 4 attempts between backoffs of 5 to 50 ms, about 25 backoffs fit.
     assert!((6..=160).contains(&tries.attempts), "{error}");
     assert!(!first.seen().is_empty() && !second.seen().is_empty());
 }
@@ -119,21 +120,21 @@ fn a_paused_leader_costs_one_short_attempt() {
     let [paused, follower, next] = all;
     let paused =
         paused.start(&members, on_write(|count, _| if count == 1 { Act::Behave } else { Act::Silence }));
-    // This one has not heard the paused one for a while, and names it no more.
+    // The follower has lost contact with the paused leader, and gives no hint.
     let follower = follower.start(&members, move |_| hint(None));
     let next = next.start(&members, |_| Act::Behave);
     let mut client = client(&[paused.address(), follower.address(), next.address()], LONG_MS);
     assert_eq!(client.put(b"k", b"1").expect("answered").node, paused.node());
     let start = Instant::now();
     assert_eq!(client.put(b"k", b"2").expect("answered").node, next.node());
-    assert!(start.elapsed() >= ATTEMPT_TIMEOUT * 3 / 10, "a first attempt's time was waited");
+    assert!(start.elapsed() >= ATTEMPT_TIMEOUT * 3 / 10, "the first attempt timed out");
     assert_eq!(client.put(b"k", b"3").expect("answered").node, next.node());
-    assert_eq!(paused.writes().len(), 2, "the paused one is asked once in vain");
+    assert_eq!(paused.writes().len(), 2, "the paused node gets one unanswered attempt");
     assert_eq!(next.writes(), [(101, 2), (101, 3)]);
 }
 
 #[test]
-fn a_request_that_was_lost_is_sent_again_when_somebody_heard_the_leader_since() {
+fn a_lost_request_is_resent_if_a_follower_still_hears_the_leader() {
     let all: [_; 2] = seats();
     let members = members(&all);
     let [leader, follower] = all;
@@ -145,7 +146,7 @@ fn a_request_that_was_lost_is_sent_again_when_somebody_heard_the_leader_since() 
     client.put(b"k", b"1").expect("answered");
     assert_eq!(client.put(b"k", b"2").expect("answered").node, leader.node());
     assert_eq!(leader.writes(), [(101, 1), (101, 2), (101, 2)], "the same write, once more");
-    assert_eq!(follower.writes().len(), 1, "it is asked once, for nobody rests whom others hear");
+    assert_eq!(follower.writes().len(), 1, "a leader hint ends the cooldown");
 }
 
 #[test]
@@ -161,12 +162,13 @@ fn a_leader_behind_a_forwarded_port_is_found_among_the_endpoints() {
     let third = third.start(&advertised, |_| Act::Behave);
     let mut client = client(&[first.address(), second.address(), third.address()], LONG_MS);
     assert_eq!(client.put(b"k", b"v").expect("answered").node, third.node());
-    assert!(inside.iter().all(|seat| !seat.was_visited()), "advertised addresses lead nowhere from here");
+    assert!(inside.iter().all(|seat| !seat.was_visited()), "advertised addresses are not dialled");
 }
 
-/// A name is not an address that anybody advertises, so it may be a forward; a dead one never says whose.
+/// Host names are never advertised, so one may be a forwarded port. A dead endpoint never identifies its
+/// node.
 #[test]
-fn a_dead_endpoint_among_names_hides_nobody() {
+fn a_dead_named_endpoint_does_not_hide_other_nodes() {
     let all: [_; 3] = seats();
     let members = members(&all);
     let [dead, follower, leader] = all;
@@ -181,7 +183,7 @@ fn a_dead_endpoint_among_names_hides_nobody() {
 }
 
 #[test]
-fn a_node_that_has_moved_is_found_where_it_is_now() {
+fn a_node_is_found_at_its_new_address() {
     let all: [_; 4] = seats();
     let mut members = members(&all[..3]);
     let [first, second, before, mut now] = all;
@@ -218,7 +220,7 @@ fn dial_overrides_advertised_addresses_and_hints() {
 }
 
 #[test]
-fn somebody_else_than_expected_is_not_talked_to() {
+fn a_node_with_an_unexpected_id_gets_no_requests() {
     let all: [_; 2] = seats();
     let members = members(&all);
     let [first, second] = all;
@@ -227,9 +229,9 @@ fn somebody_else_than_expected_is_not_talked_to() {
     let dial = BTreeMap::from([(NodeId(7), second.address().to_owned())]);
     let deadline = Duration::from_millis(400);
     let config = ClientConfig { dial, deadline, ..config(&[first.address()]) };
-    let error = Client::new(config).expect("good").put(b"k", b"v").expect_err("n7 is nowhere");
+    let error = Client::new(config).expect("good").put(b"k", b"v").expect_err("n7 does not exist");
     assert!(!error.may_have_happened(), "{error}");
-    assert_eq!(second.seen(), [], "n2 is not taken for n7");
+    assert_eq!(second.seen(), [], "n2 is not mistaken for n7");
 }
 
 #[test]
@@ -242,12 +244,12 @@ fn a_node_of_another_cluster_is_refused_without_delay() {
     assert!(matches!(error, ClientError::Strangers(_)), "{error}");
     assert!(!error.may_have_happened());
     assert!(error.to_string().contains("belongs to cluster 0000000000c0ffee"), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(30), "no use in waiting for it to change");
+    assert!(start.elapsed() < Duration::from_secs(30), "the error is not retried");
     assert_eq!(node.seen(), []);
 }
 
 #[test]
-fn one_stranger_among_the_endpoints_is_passed_by() {
+fn an_endpoint_of_another_cluster_is_skipped() {
     let [stranger, ours] = [alone(|_| Act::Behave), alone(|_| Act::Behave)];
     let mut client = client(&[ours.address(), stranger.address()], LONG_MS);
     client.get(b"k", ReadLevel::Linearizable).expect("the first one sets the cluster");
@@ -256,11 +258,11 @@ fn one_stranger_among_the_endpoints_is_passed_by() {
 }
 
 #[test]
-fn nobody_there_is_surely_not_done_within_the_deadline() {
+fn an_unreachable_cluster_is_a_definite_failure_within_the_deadline() {
     let [empty] = seats();
     let address = empty.address.clone();
     drop(empty);
-    let error = client(&[&address], 300).put(b"k", b"v").expect_err("nobody listens");
+    let error = client(&[&address], 300).put(b"k", b"v").expect_err("the port is closed");
     assert!(matches!(&error, ClientError::Unavailable(tries) if tries.attempts > 1), "{error}");
     assert!(error.to_string().contains("cannot connect"), "{error}");
 }

@@ -10,7 +10,7 @@ use crate::fake::{
 };
 
 #[test]
-fn a_read_brings_value_version_and_who_answered() {
+fn a_read_returns_the_value_version_and_node() {
     let mut count = 0;
     let node = alone(move |_| {
         count += 1;
@@ -49,22 +49,22 @@ fn a_read_is_tried_again_however_little_time_is_left() {
     assert_eq!(got.version, Some(version(7)));
 }
 
-/// The longest value over a line of 10 Mbit/s: twice the time of the longest attempt.
+/// The largest value over a 10 Mbit/s link takes twice the longest attempt timeout.
 #[test]
-fn an_answer_that_is_coming_is_waited_for() {
+fn an_attempt_does_not_time_out_while_its_reply_is_arriving() {
     let value = Some((vec![b'v'; VALUE_BYTES_MAX], version(7)));
     let reply = Reply::Value(value.clone());
     let node = alone(move |_| Act::Slowly(reply.clone(), Duration::from_millis(800)));
     let (key, level) = (b"k".to_vec(), ReadLevel::Linearizable);
     let brief = ClientConfig { attempt_timeout: Duration::from_millis(400), ..config(&[node.address()]) };
-    let got = Client::new(brief).expect("good").get(&key, level).expect("it kept coming");
+    let got = Client::new(brief).expect("good").get(&key, level).expect("the reply keeps arriving");
     assert!(got.value.zip(got.version) == value, "another value");
     let read = piped(&[node.address()], 5_000, Operation::Read { key, level });
-    assert!(read.expect("it kept coming").1 == Reply::Value(value), "another value");
+    assert!(read.expect("the reply keeps arriving").1 == Reply::Value(value), "another value");
 }
 
 #[test]
-fn the_deadline_is_kept_while_nobody_answers() {
+fn the_deadline_holds_if_no_node_replies() {
     let node = alone(|_| Act::Silence);
     let deadline = Duration::from_millis(900);
     let start = Instant::now();
@@ -72,7 +72,7 @@ fn the_deadline_is_kept_while_nobody_answers() {
         client(&[node.address()], 900).get(b"k", ReadLevel::Linearizable).expect_err("never answered");
     let took = start.elapsed();
     assert!(took > deadline / 2, "gave up after {took:?}");
-    assert!(took < deadline * 3, "still at it after {took:?}");
+    assert!(took < deadline * 3, "still trying after {took:?}");
     assert!(matches!(&error, ClientError::Unavailable(tries) if tries.attempts >= 2), "{error}");
 }
 
@@ -95,7 +95,7 @@ fn a_stale_read_is_answered_by_the_preferred_node_without_a_leader() {
 }
 
 #[test]
-fn a_preferred_node_behind_a_forwarded_port_is_found_before_anybody_is_asked() {
+fn a_preferred_node_behind_a_forwarded_port_is_found_before_any_request() {
     let inside: [_; 3] = seats();
     let advertised = members(&inside);
     let nodes = seats::<3>().map(|seat| seat.start(&advertised, |_| Act::Behave));
@@ -104,7 +104,7 @@ fn a_preferred_node_behind_a_forwarded_port_is_found_before_anybody_is_asked() {
     let mut client = Client::new(ClientConfig { prefer, ..config(&addresses) }).expect("good");
     assert_eq!(client.get(b"k", ReadLevel::Stale).expect("answered").node, nodes[2].node());
     assert!(nodes[0].seen().is_empty() && nodes[1].seen().is_empty(), "only the preferred node is asked");
-    assert!(inside.iter().all(|seat| !seat.was_visited()), "nobody is looked for where he cannot be");
+    assert!(inside.iter().all(|seat| !seat.was_visited()), "advertised addresses are not dialled");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_stale_read_goes_elsewhere_when_the_preferred_node_is_gone() {
 }
 
 #[test]
-fn a_preferred_node_that_cannot_help_is_not_asked_for_ever() {
+fn a_preferred_node_that_cannot_serve_is_abandoned() {
     let all: [_; 2] = seats();
     let members = members(&all);
     let [removed, there] = all;
@@ -145,7 +145,7 @@ fn a_fresh_read_goes_to_the_leader() {
 }
 
 #[test]
-fn a_damaged_frame_is_an_error_and_no_panic() {
+fn a_damaged_frame_is_an_error_and_not_a_panic() {
     for bytes in [vec![0xff; 64], vec![0; 64], b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()] {
         let node = alone(move |_| Act::Bytes(bytes.clone()));
         let error = client(&[node.address()], 1_000).get(b"k", ReadLevel::Stale).expect_err("nonsense");

@@ -17,7 +17,7 @@ enum Ordeal {
     Kv(KvArgs),
 }
 
-/// Shard 7 is on its way to g2.
+/// Returns a configuration in which shard 7 is migrating to g2.
 fn moving() -> Reply {
     moving_at(2)
 }
@@ -34,7 +34,7 @@ fn moving_at(number: u64) -> Reply {
 }
 
 #[test]
-fn once_a_move_is_asked_for_no_trouble_makes_it_not_done() {
+fn a_committed_migration_is_never_reported_as_failed() {
     let is_first_look =
         |request: &Request| matches!(request.body, RequestBody::Configuration { number: Some(_) });
     let is_watch = |request: &Request| matches!(request.body, RequestBody::Watch { .. });
@@ -60,9 +60,10 @@ fn once_a_move_is_asked_for_no_trouble_makes_it_not_done() {
     }
 }
 
-/// A node that was cut off from the others, or removed, never has any: a move was waited for until the time was over.
+/// A partitioned or removed node never sees a new configuration, so relying on it would wait until the
+/// timeout.
 #[test]
-fn who_has_no_news_is_not_taken_at_its_word() {
+fn a_node_without_a_newer_configuration_is_not_trusted() {
     let node = alone(|request| match request.body {
         RequestBody::Watch { .. } => Act::Say(moving()),
         RequestBody::Configuration { number: None } => Act::Say(moving_at(3)),
@@ -71,10 +72,10 @@ fn who_has_no_news_is_not_taken_at_its_word() {
     assert_eq!(client(&[node.address()], 400).watch(2).expect("the newest").number, 3);
 }
 
-/// A node that has no news says so after a second, however short the deadline of whoever asks.
+/// A node holds a long poll for a second, however short the client's deadline is.
 #[test]
-fn who_waits_for_a_configuration_waits_for_a_second_more_than_for_others() {
+fn a_configuration_watch_gets_one_extra_second() {
     let node = alone(|_| Act::Slowly(moving(), Duration::from_millis(500)));
-    let told = client(&[node.address()], 400).watch(1).expect("told in time");
+    let told = client(&[node.address()], 400).watch(1).expect("the reply is in time");
     assert_eq!(told.number, 2);
 }

@@ -12,7 +12,7 @@ fn mark(index: u64) -> Mark {
     Mark::behind(Version { epoch: 1, index })
 }
 
-fn told(indices: &[u64], upto: u64) -> Reply {
+fn changes_reply(indices: &[u64], upto: u64) -> Reply {
     let change = |&index: &u64| Change { key: b"k".to_vec(), value: None, mark: mark(index) };
     Reply::Changes { changes: indices.iter().map(change).collect(), upto: mark(upto) }
 }
@@ -22,17 +22,17 @@ fn refused(reason: RefusalReason) -> Act {
 }
 
 #[test]
-fn a_watch_goes_on_where_it_was_whatever_happens_until_changes_are_forgotten() {
+fn a_watch_resumes_after_failures_until_its_changes_expire() {
     let shard = ordeal_client::wire::shard_of(b"k", 4);
     let compacted = RefusalReason::Compacted { shard, oldest: mark(20) };
     let mut script = VecDeque::from([
-        Act::Say(told(&[], 3)),
-        Act::Say(told(&[4, 6], 7)),
+        Act::Say(changes_reply(&[], 3)),
+        Act::Say(changes_reply(&[4, 6], 7)),
         Act::HangUp,
         refused(RefusalReason::Busy),
-        Act::Say(told(&[], 8)),
+        Act::Say(changes_reply(&[], 8)),
         refused(RefusalReason::Frozen { shard }),
-        Act::Say(told(&[9], 9)),
+        Act::Say(changes_reply(&[9], 9)),
         refused(compacted.clone()),
     ]);
     let node = alone(move |_| script.pop_front().unwrap_or(Act::Silence));
@@ -40,15 +40,19 @@ fn a_watch_goes_on_where_it_was_whatever_happens_until_changes_are_forgotten() {
     let mut watch = Watch::open(config(&[node.address()]), of(), None).expect("the node answers");
     assert_eq!(watch.behind(), WatchPosition::Mark(mark(3)));
     for index in [4, 6, 9] {
-        let next = watch.next(Duration::from_secs(10)).expect("it is told").expect("in time");
+        let next = watch.next(Duration::from_secs(10)).expect("a change").expect("in time");
         assert_eq!((next.shard, next.change.mark), (shard, mark(index)));
-        assert_eq!(watch.behind(), WatchPosition::Mark(mark(index)), "what was handed out, and no more");
+        assert_eq!(
+            watch.behind(),
+            WatchPosition::Mark(mark(index)),
+            "the position covers only delivered changes"
+        );
     }
-    let error = watch.next(Duration::from_secs(10)).expect_err("they are forgotten");
+    let error = watch.next(Duration::from_secs(10)).expect_err("the changes have expired");
     assert!(matches!(&error, ClientError::Refused { reason, .. } if *reason == compacted), "{error}");
     let asked = |body: RequestBody| match body {
         RequestBody::Changes { shard: of, behind, .. } if of == shard => behind,
-        other => panic!("{other:?} was asked for"),
+        other => panic!("unexpected request {other:?}"),
     };
     let behind: Vec<Option<Mark>> = node.seen().into_iter().map(asked).collect();
     let marks = [3, 7, 7, 7, 8, 8, 9].map(|index| Some(mark(index)));
@@ -56,19 +60,19 @@ fn a_watch_goes_on_where_it_was_whatever_happens_until_changes_are_forgotten() {
 }
 
 #[test]
-fn a_prefix_of_all_shards_is_asked_for_in_each() {
+fn an_untagged_prefix_is_watched_in_every_shard() {
     let node = alone(|request| match &request.body {
-        RequestBody::Changes { behind: None, .. } => Act::Say(told(&[], 3)),
+        RequestBody::Changes { behind: None, .. } => Act::Say(changes_reply(&[], 3)),
         RequestBody::Changes { shard: ShardId(2), behind, .. } if *behind == Some(mark(3)) => {
-            Act::Say(told(&[4], 4))
+            Act::Say(changes_reply(&[4], 4))
         }
         _ => Act::Silence,
     });
     let mut watch = Watch::open(config(&[node.address()]), Interest::Prefix(b"k".to_vec()), None)
         .expect("the node answers");
-    let next = watch.next(Duration::from_secs(10)).expect("it is told").expect("in time");
+    let next = watch.next(Duration::from_secs(10)).expect("a change").expect("in time");
     assert_eq!((next.shard, next.change.mark), (ShardId(2), mark(4)));
     let place = "s0=1.3,s1=1.3,s2=1.4,s3=1.3";
     assert_eq!(watch.behind().to_string(), place);
-    assert!(matches!(watch.next(Duration::from_millis(50)), Ok(None)), "nothing more is told");
+    assert!(matches!(watch.next(Duration::from_millis(50)), Ok(None)), "there are no more changes");
 }

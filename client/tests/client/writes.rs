@@ -7,7 +7,7 @@ use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError};
 
 use crate::fake::{Act, Fake, alone, client, config, hint, on_write, refuse, version, written};
 
-/// Long enough that it never ends a test that ends otherwise.
+/// A deadline that a passing test never reaches.
 const LONG_MS: u64 = 20_000;
 /// Long enough for a few attempts.
 const SHORT_MS: u64 = 1_200;
@@ -67,7 +67,7 @@ fn a_write_that_was_sent_and_never_answered_is_unknown() {
 }
 
 #[test]
-fn a_write_that_was_refused_every_time_is_surely_not_done() {
+fn a_write_that_was_refused_every_time_is_a_definite_failure() {
     check(SHORT_MS, |_| refuse(RefusalReason::Busy), &Outcome::NotDone, "busy");
     check(SHORT_MS, |_| refuse(RefusalReason::DiskFull), &Outcome::NotDone, "disk full");
     check(SHORT_MS, |_| hint(None), &Outcome::NotDone, "knows no leader of g1");
@@ -99,7 +99,7 @@ fn a_definite_answer_after_a_lost_attempt_makes_the_write_known_again() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_settles_nothing() {
+fn a_mismatched_reply_leaves_the_write_unknown() {
     check(SHORT_MS, |_| Act::Say(Reply::Value(None)), &Outcome::Unknown, "does not fit");
     check(SHORT_MS, |_| Act::Say(Reply::CasFailed { found: None }), &Outcome::Unknown, "does not fit");
 }
@@ -157,7 +157,7 @@ fn a_session_that_expired_under_an_unknown_write_is_not_used_again() {
 }
 
 #[test]
-fn an_unopened_session_leaves_the_write_surely_not_done() {
+fn a_write_whose_session_cannot_be_opened_is_a_definite_failure() {
     let node = alone(|request| match request.body {
         RequestBody::OpenSession { .. } => Act::HangUp,
         _ => Act::Behave,
@@ -167,7 +167,7 @@ fn an_unopened_session_leaves_the_write_surely_not_done() {
 }
 
 #[test]
-fn a_lost_opening_of_a_session_does_not_taint_the_write() {
+fn a_lost_session_request_does_not_make_the_write_unknown() {
     let mut openings = 0;
     let node = alone(move |request| match request.body {
         RequestBody::OpenSession { .. } => {
@@ -181,7 +181,7 @@ fn a_lost_opening_of_a_session_does_not_taint_the_write() {
 }
 
 #[test]
-fn no_retry_is_begun_that_has_no_time_to_be_answered() {
+fn no_retry_starts_without_time_for_its_reply() {
     let node =
         alone(on_write(|count, _| if count == 1 { refuse(RefusalReason::Busy) } else { Act::Silence }));
     let (deadline, attempt_timeout) = (Duration::from_millis(2_000), Duration::from_secs(60));
@@ -192,7 +192,7 @@ fn no_retry_is_begun_that_has_no_time_to_be_answered() {
 }
 
 #[test]
-fn a_connection_that_is_known_to_be_dead_does_not_taint_the_write() {
+fn a_connection_known_to_be_dead_does_not_make_the_write_unknown() {
     let node = alone(on_write(|count, _| if count == 1 { Act::Behave } else { refuse(RefusalReason::Busy) }));
     let mut client = client(&[node.address()], SHORT_MS);
     client.put(b"k", b"v").expect("answered");
@@ -202,8 +202,8 @@ fn a_connection_that_is_known_to_be_dead_does_not_taint_the_write() {
 }
 
 #[test]
-fn a_retried_cas_gets_the_answer_of_the_first_time() {
-    // As a cluster does: the first receipt decides, retries are told the same.
+fn a_retried_cas_gets_the_original_reply() {
+    // As in a real cluster, retries get the cached reply of the first attempt.
     let mut answers = std::collections::BTreeMap::new();
     let node = alone(on_write(move |count, request| {
         let RequestBody::Write { session, sequence, .. } = request.body else { return Act::Behave };
@@ -232,7 +232,7 @@ fn answers_to_other_requests_are_skipped() {
 }
 
 #[test]
-fn what_is_too_long_is_not_sent() {
+fn oversized_requests_are_not_sent() {
     let node = alone(|_| Act::Behave);
     let mut client = client(&[node.address()], LONG_MS);
     let (key, value) = (vec![b'k'; KEY_BYTES_MAX + 1], vec![b'v'; VALUE_BYTES_MAX + 1]);
@@ -250,5 +250,5 @@ fn what_is_too_long_is_not_sent() {
     }
     assert_eq!(node.seen(), []);
     let longest = (&key[1..], &value[1..]);
-    client.cas(longest.0, Some(longest.1), longest.1).expect("the longest of all fit into a frame");
+    client.cas(longest.0, Some(longest.1), longest.1).expect("the largest request fits a frame");
 }

@@ -21,28 +21,34 @@ use crate::formats::{self, Caveats, Form, Format, FormatError, Input, Place};
 use crate::linear::{Entry, Limits, Model};
 use crate::models::draining::Draining;
 use crate::models::versioned::Versioned;
-use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, tied};
+use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, independent_groups};
 
-/// The models of [`judge_object`]. [`ModelKind`] has all of them.
+// The name in earlier releases.
+#[doc(hidden)]
+pub use self::check_object as judge_object;
+
+/// The models of [`check_object`]. [`ModelKind`] lists all models.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Object {
-    /// A set, empty at first.
+    /// An initially empty set.
     Set,
-    /// A counter, 0 at first.
+    /// A counter that starts at 0.
     Counter,
-    /// A queue, empty at first.
+    /// An initially empty queue.
     Queue,
-    /// A lock, free at first.
+    /// An initially free lock.
     Lock,
     /// A bank with these initial balances.
     Bank(Vec<u64>),
-    /// A store of keys with transactions, empty at first.
+    /// An initially empty transactional key-value store.
     Txn,
 }
 
 /// An unknown model name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is none of set, counter, queue, lock, txn, bank=10,10,10 (the initial balances)")]
+#[error(
+    "`{0}` is not a model, expected one of set, counter, queue, lock, txn, bank=10,10,10 (the initial balances)"
+)]
 pub struct UnknownObject(String);
 
 impl FromStr for Object {
@@ -81,26 +87,26 @@ impl fmt::Display for Object {
     }
 }
 
-/// The result of [`judge_object`].
+/// The result of [`check_object`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectReport {
     /// The verdict.
     pub verdict: Verdict,
-    /// How many operations it is about; those that failed are not among them.
+    /// The number of operations, not counting failed ones.
     pub counts: Counts,
-    /// The verdict in one sentence, its word first.
+    /// One sentence that starts with the verdict.
     pub sentence: String,
     /// The counterexample in words, in the order of invocation.
     pub core: Vec<String>,
-    /// How long it took, in milliseconds.
+    /// The duration of the check.
     pub elapsed_ms: u64,
 }
 
 /// Checks a file with default options. [`Pipeline`] offers more models and options.
 ///
 /// # Errors
-/// [`FormatError`], when it is missing, damaged, or has operations that such a thing has not.
-pub fn judge_object(
+/// [`FormatError`] if the file is missing or damaged, or has operations that the model lacks.
+pub fn check_object(
     path: &Path,
     format: Option<Format>,
     object: &Object,
@@ -298,7 +304,7 @@ impl<'a> Objects<'a> {
             ),
             value => decoder.value(key, value),
         };
-        worst(tied(trace.iter().map(|entry| &entry.op)).into_iter().map(|group| {
+        worst(independent_groups(trace.iter().map(|entry| &entry.op)).into_iter().map(|group| {
             let (trace, ops): (Vec<_>, Vec<_>) =
                 group.into_iter().map(|at| (trace[at].clone(), ops[at])).unzip();
             let keys = trace.iter().flat_map(|entry| entry.op.keys());

@@ -11,20 +11,20 @@ use crate::check::witness::Certificate;
 use crate::history::History;
 use crate::operation::{OpId, Operation};
 
-/// Whether the history can be explained.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// For every key an order of its operations was found, and replayed, that explains all answers; no claim is broken.
+    /// Every key has a linearization, verified by replay, and the reported versions are consistent.
     Valid,
-    /// No order explains the answers of some key, or a claim is broken.
+    /// Some key has no linearization, or the reported versions are inconsistent.
     Invalid,
     /// No violation was found, but the check is incomplete.
     Unknown,
 }
 
 impl Verdict {
-    /// The verdict on a history of keys with these.
+    /// Combines the verdicts of a history's keys.
     pub(crate) fn of_keys(keys: impl Iterator<Item = Verdict>) -> Verdict {
         let badness = |verdict: &Verdict| match verdict {
             Verdict::Valid => 0,
@@ -51,7 +51,7 @@ impl fmt::Display for Verdict {
 pub enum AnomalyKind {
     /// A read misses a write that was acknowledged before it began.
     StaleRead,
-    /// Two reads one after the other, and the later one sees the older value.
+    /// Of two consecutive reads, the later one sees the older value.
     NonMonotonicRead,
     /// A read returns a value that was never written.
     Phantom,
@@ -71,16 +71,16 @@ pub enum AnomalyKind {
     WrongTransaction,
     /// One write of a transaction was seen and another of it was not.
     TornTransaction,
-    /// The accounts of a bank hold another sum than all its transactions keep.
+    /// The balances of a bank do not add up to the total that its transactions preserve.
     WrongTotal,
-    /// The server claimed versions that cannot all be true.
+    /// The server reported inconsistent versions.
     BrokenClaim,
-    /// No order explains the operations, and none of the names above fits.
+    /// No linearization exists, and no more specific kind applies.
     NotLinearizable,
 }
 
 impl AnomalyKind {
-    /// The name in words, e.g. `stale read`.
+    /// Returns the display name, such as `stale read`.
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
@@ -120,7 +120,7 @@ pub struct Anomaly {
     pub sentence: String,
     /// The culprit, followed by the operations that it contradicts.
     pub operations: Vec<OpId>,
-    /// When it showed: the return of the first of `operations`.
+    /// The time at which it was observed: the return of the first of `operations`.
     pub at_ns: u64,
     /// For a stale read, the time from the acknowledgement of the first missed write to the read's call;
     /// otherwise 0.
@@ -128,14 +128,14 @@ pub struct Anomaly {
 }
 
 impl Anomaly {
-    /// The order in which they are told: first what is no mere staleness, by time; then the stalest read.
+    /// Returns the sort key for reports: anomalies other than stale reads by time, then the stalest reads.
     pub(crate) fn rank(&self) -> impl Ord + use<> {
         let is_stale = self.kind == AnomalyKind::StaleRead;
         (is_stale, Reverse(self.late_ns), self.at_ns, self.operations.clone())
     }
 }
 
-/// How stale a read is that misses a write: from the write's acknowledgement to the read's call.
+/// Returns the staleness of a read: the time from the missed write's acknowledgement to the read's call.
 pub(crate) fn lateness(kind: AnomalyKind, read: &Operation, missed: Option<&Operation>) -> u64 {
     let acknowledged = missed.filter(|_| kind == AnomalyKind::StaleRead).and_then(Operation::answered_ns);
     acknowledged.map_or(0, |ns| read.invoked_ns.saturating_sub(ns))
@@ -147,11 +147,11 @@ pub struct KeyReport {
     /// The key.
     #[serde(serialize_with = "as_str")]
     pub key: Arc<str>,
-    /// The verdict on it.
+    /// The verdict.
     pub verdict: Verdict,
-    /// Its operations.
+    /// The number of operations.
     pub operations: usize,
-    /// Steps of the search.
+    /// The number of search steps.
     pub steps: u64,
     /// The reason for an unknown verdict.
     pub note: Option<String>,
@@ -163,15 +163,15 @@ pub struct KeyReport {
 /// The number of operations by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct Counts {
-    /// All of them.
+    /// All operations.
     pub operations: usize,
-    /// Answered.
+    /// Successful operations.
     pub ok: usize,
-    /// Definitely without effect.
+    /// Operations that definitely had no effect.
     pub failed: usize,
-    /// Unknown, or never returned.
+    /// Operations with an unknown outcome, or that never returned.
     pub unknown: usize,
-    /// Answered, with a version claimed.
+    /// Successful operations whose reply reported a version.
     pub claims: usize,
 }
 
@@ -194,11 +194,11 @@ impl Counts {
 /// The result of checking a key-value history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The verdict on the whole.
+    /// The overall verdict.
     pub verdict: Verdict,
-    /// How many operations it is about.
+    /// The number of operations by outcome.
     pub counts: Counts,
-    /// Every key, ascending.
+    /// The result for each key, in ascending order.
     pub keys: Vec<KeyReport>,
     /// The violations: first those other than stale reads, by time, then the stalest reads.
     pub anomalies: Vec<Anomaly>,
@@ -207,7 +207,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The report on a history of reports on its parts, each of which has all operations of its keys.
+    /// Merges the reports on the parts of a history. Each part must hold all operations of its keys.
     #[must_use]
     pub fn of_parts(parts: Vec<Report>) -> Report {
         let (mut keys, mut anomalies): (Vec<KeyReport>, Vec<Anomaly>) = (Vec::new(), Vec::new());
@@ -225,7 +225,7 @@ impl Report {
         Report { verdict, counts, keys, anomalies, elapsed_ms }
     }
 
-    /// One sentence for the end of a run.
+    /// Returns a one-sentence summary.
     #[must_use]
     pub fn sentence(&self) -> String {
         let Counts { operations, .. } = self.counts;
@@ -251,8 +251,8 @@ impl Report {
         }
     }
 
-    /// Up to `n` operations around an anomaly, by ascending id: those that matter, then those of the same key that are
-    /// nearest to them in time.
+    /// Returns up to `n` operations around an anomaly, by ascending id. Those of the anomaly are selected
+    /// first, then those on the same key that are nearest in time.
     #[must_use]
     pub fn around(&self, history: &History, anomaly: &Anomaly, n: usize) -> Vec<OpId> {
         let mut chosen: BTreeSet<OpId> = anomaly.operations.iter().copied().take(n).collect();
@@ -270,7 +270,8 @@ impl Report {
     }
 }
 
-/// How far an operation lies from a stretch of time; 0 inside. Open operations last for ever, but only their call counts.
+/// Returns an operation's distance from an interval, or 0 if they overlap. For an operation with an unknown
+/// outcome, only the call counts.
 fn gap_ns(operation: &Operation, start_ns: u64, end_ns: u64) -> u64 {
     let until_ns = operation.answered_ns().unwrap_or(operation.invoked_ns);
     start_ns.saturating_sub(until_ns).max(operation.invoked_ns.saturating_sub(end_ns))

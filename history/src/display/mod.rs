@@ -63,7 +63,7 @@ pub fn moment(time_ns: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }
 
-/// `212 ms`, `1.204 s`, `80 µs`, `7 ns`.
+/// Formats a duration as `212 ms`, `1.204 s`, `80 µs` or `7 ns`.
 pub(crate) fn span(time_ns: u64) -> String {
     match time_ns {
         0..1_000 => format!("{time_ns} ns"),
@@ -73,10 +73,10 @@ pub(crate) fn span(time_ns: u64) -> String {
     }
 }
 
-/// Characters of a value that a sentence shows: as many as fit a line beside the rest.
+/// The most characters of a value that a message shows, so that it fits on one line.
 const SHOWN_CHARS_MAX: usize = 48;
 
-/// `"c2-9"`; of a long value only its end, where appends differ.
+/// Quotes a value. A long one is cut to its end, where appends differ.
 pub(crate) fn quoted(text: &str) -> String {
     let surplus = text.chars().count().saturating_sub(SHOWN_CHARS_MAX);
     if surplus == 0 {
@@ -86,17 +86,17 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("\"…{}", &format!("{end:?}")[1..])
 }
 
-/// `"c2-9"`, or `nothing` for an absent key.
+/// Quotes a value, or returns `nothing` for an absent key.
 pub(crate) fn shown(value: Option<&Value>) -> String {
     value.map_or_else(|| "nothing".to_owned(), |value| quoted(value))
 }
 
-/// ` from n2`, or nothing where the node is not known.
+/// Returns ` from n2`, or an empty string if the node is unknown.
 pub(crate) fn from_node(operation: &Operation) -> String {
     operation.node.as_ref().map_or_else(String::new, |node| format!(" from {node}"))
 }
 
-/// What a call did, as a noun: `the write of "a" by c3`.
+/// Describes an operation as a noun phrase: `the write of "a" by c3`.
 pub(crate) fn deed(operation: &Operation) -> String {
     let client = operation.client;
     match &operation.call {
@@ -111,8 +111,8 @@ pub(crate) fn deed(operation: &Operation) -> String {
     }
 }
 
-/// What an answered operation shows of the value that was there before it: `Some(None)` is an absent key, `None` means
-/// that it shows nothing.
+/// Returns the value that a completed operation observed: `Some(None)` for an absent key, and `None` if it
+/// reveals no value.
 pub(crate) fn observed(operation: &Operation) -> Option<Option<&Value>> {
     match (operation.answer()?, &operation.call) {
         (Answer::Value(value), _) => Some(value.as_ref()),
@@ -123,8 +123,8 @@ pub(crate) fn observed(operation: &Operation) -> Option<Option<&Value>> {
     }
 }
 
-/// What an operation leaves behind if it takes effect: `Some(None)` is an absent key, `None` means that it depends on
-/// what was there, or changes nothing.
+/// Returns the value after an operation takes effect: `Some(None)` for an absent key, and `None` if it is
+/// unchanged or depends on the previous value.
 pub(crate) fn left_behind(operation: &Operation) -> Option<Option<&Value>> {
     match (&operation.call, operation.answer()) {
         (Call::Write(value), _) | (Call::Cas { new: value, .. }, None | Some(Answer::CasDone)) => {
@@ -135,7 +135,7 @@ pub(crate) fn left_behind(operation: &Operation) -> Option<Option<&Value>> {
     }
 }
 
-/// How a client saw something: `c4 read "a" at 12.550 s from n2`.
+/// Describes an observation: `c4 read "a" at 12.550 s from n2`.
 pub(crate) fn sight(operation: &Operation) -> String {
     let seen = observed(operation).map_or_else(|| "something".to_owned(), shown);
     let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_values_read_well() {
+    fn times_and_values_are_formatted() {
         assert_eq!(moment(12_550_400_000), "12.550 s");
         assert_eq!(span(212_900_000), "212 ms");
         assert_eq!(span(1_204_000_000), "1.204 s");

@@ -36,12 +36,12 @@ pub use record::{FaultNote, Record};
 pub use source::Caveats;
 pub use write::Writer;
 
-/// A format of histories.
+/// A history file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
-    /// Our JSON lines, see [`crate::formats::jsonl`].
+    /// Ordeal's JSON lines, see [`crate::formats::jsonl`].
     Ordeal,
-    /// Our compact form: frames of records.
+    /// Ordeal's compact binary format.
     Binary,
     /// `history.edn` of Jepsen, Knossos and Maelstrom.
     Jepsen,
@@ -49,7 +49,7 @@ pub enum Format {
     JepsenVersions,
     /// `history.txt` of Jepsen.
     JepsenText,
-    /// The old logs of Jepsen that Porcupine keeps of its etcd tests.
+    /// The early Jepsen logs of etcd tests that Porcupine ships.
     JepsenLog,
     /// Porcupine's key-value logs.
     PorcupineKv,
@@ -60,7 +60,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// All of them.
+    /// All formats.
     pub const ALL: [Format; 9] = [
         Format::Ordeal,
         Format::Binary,
@@ -73,10 +73,10 @@ impl Format {
         Format::Elle,
     ];
 
-    /// Their names, as a hint lists them.
+    /// The format names, for hints.
     pub const NAMES: &str = "ordeal, binary, jepsen, maelstrom, jepsen-versions, jepsen-text, jepsen-log, porcupine-kv, etcd, elle";
 
-    /// Its name.
+    /// Returns the format's name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -92,7 +92,7 @@ impl Format {
         }
     }
 
-    /// The format to write for a file of this name.
+    /// Returns the output format that a file name implies.
     #[must_use]
     pub fn of_name(path: &Path) -> Option<Format> {
         match path.extension()?.to_str()? {

@@ -16,7 +16,7 @@ pub struct Counter(pub i64);
 pub enum CounterOp {
     /// Adds an amount. Returns [`CounterRet::Done`].
     Add(i64),
-    /// The sum. Answered by [`CounterRet::Sum`].
+    /// Reads the sum. Returns [`CounterRet::Sum`].
     Read,
 }
 
@@ -56,7 +56,7 @@ impl Model for Counter {
         matches!(op, CounterOp::Read | CounterOp::Add(0))
     }
 
-    /// A counter to which always the same is added.
+    /// Decides a counter whose adds all have the same amount, without a search.
     fn at_once(&self, trace: &Trace<Self>) -> Option<Result<Vec<usize>, usize>> {
         let amounts = trace.iter().filter_map(|entry| match entry.op {
             CounterOp::Add(amount) => Some(amount),
@@ -64,7 +64,7 @@ impl Model for Counter {
         });
         let amount = amounts.clone().next().unwrap_or(1);
         let is_usual = amount > 0 && amounts.clone().all(|other| other == amount);
-        // Nothing overflows, so that a sum says how many were added.
+        // Without overflow, a sum determines the number of adds.
         let most = i64::try_from(amounts.count()).ok()?.checked_mul(amount)?.checked_add(self.0)?;
         (is_usual && self.0 >= 0).then(|| Steps::of(self.0, amount, most, trace)?.in_order())
     }
@@ -72,22 +72,23 @@ impl Model for Counter {
 
 type EntryOf = Entry<CounterOp, CounterRet>;
 
-/// Reads say how many adds stand before them, never which. The n-th add stands behind all reads of less than n, and before all others:
-/// that is its *gap*, from the latest call of those to the first return of these. Gaps ascend, at both ends, so each add
-/// fits into gaps that follow one another, and each gap takes of the adds that were called in time the one that returned first:
-/// any other could wait longer.
+/// Assigns adds to positions. A read reveals how many adds precede it, but not which. The n-th add follows
+/// all reads of a count below n and precedes all others. Its *gap* lasts from the latest call of the former
+/// to the earliest return of the latter. Both ends of the gaps ascend, so each add fits a contiguous range of
+/// gaps. Of the adds that were called in time, each gap takes the one that returned first, since any other
+/// can wait longer.
 struct Steps<'a> {
     trace: &'a [EntryOf],
     /// The reads of each count, by ascending call.
     reads: Vec<Vec<usize>>,
-    /// The latest call among the reads of this count and less.
+    /// The latest call among the reads of this count or less.
     called: Vec<u64>,
-    /// The first return among those of this count and more, and whose it is.
+    /// The earliest return among the reads of this count or more, and the read's index.
     returned: Vec<(u64, usize)>,
 }
 
 impl<'a> Steps<'a> {
-    /// An error names a read of a sum that there never is.
+    /// Fails with the index of a read whose sum is unreachable.
     fn of(initial: i64, amount: i64, most: i64, trace: &'a [EntryOf]) -> Result<Self, usize> {
         let mut reads: Vec<Vec<usize>> = vec![Vec::new()];
         for (at, entry) in trace.iter().enumerate() {
@@ -123,7 +124,7 @@ impl<'a> Steps<'a> {
         adds.sort_by_key(|&at| self.trace[at].called);
         let mut adds = adds.into_iter().peekable();
         let mut waiting: BinaryHeap<Reverse<(u64, usize)>> = BinaryHeap::new();
-        // Which take effect before some read, each with a moment at which it can.
+        // The adds that precede some read, each with a possible linearization time.
         let mut placed: Vec<(u64, usize)> = Vec::new();
         for count in 1..self.reads.len() {
             let (from, (to, reader)) = (self.called[count - 1], self.returned[count]);
@@ -153,7 +154,7 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// When it returned.
+/// Returns the time of the completion.
 fn end(entry: &EntryOf) -> u64 {
     entry.returned.as_ref().map_or(u64::MAX, |(time, _)| entry.called.max(*time))
 }

@@ -27,4 +27,8 @@ pub use lock::{Lock, LockOp, LockRet};
 pub use queue::{Queue, QueueOp, QueueRet};
 pub use register::{Register, RegisterOp, RegisterRet};
 pub use set::{Set, SetOp, SetRet};
-pub use store::{Compare, Grows, Store, Test, Told, Txn, TxnOp, TxnRet, tied};
+pub use store::{Appendable, Compare, OpResult, Store, Test, Txn, TxnOp, TxnRet, independent_groups};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use store::{Grows, Told, tied};

@@ -20,9 +20,9 @@ pub enum SetOp<V> {
     Add(V),
     /// Removes an element. Returns [`SetRet::Done`].
     Remove(V),
-    /// Whether it has this element. Answered by [`SetRet::Has`].
+    /// Tests for an element. Returns [`SetRet::Has`].
     Contains(V),
-    /// All elements, ascending. Answered by [`SetRet::All`].
+    /// Reads all elements. Returns [`SetRet::All`].
     Read,
 }
 
@@ -31,7 +31,7 @@ pub enum SetOp<V> {
 pub enum SetRet<V> {
     /// The operation succeeded.
     Done,
-    /// Whether the element was there.
+    /// Whether the element was present.
     Has(bool),
     /// All elements, ascending.
     All(Vec<V>),
@@ -69,7 +69,7 @@ impl<V: Clone + Ord + Hash + Debug + Send + Sync> Model for Set<V> {
         matches!(op, SetOp::Contains(_) | SetOp::Read)
     }
 
-    /// A set that only grows, each element added once.
+    /// Decides a grow-only set, to which each element is added once, without a search.
     fn at_once(&self, trace: &Trace<Self>) -> Option<Result<Vec<usize>, usize>> {
         self.0.is_empty().then(|| adds_of(trace)).flatten().map(|adds| by_size(trace, &adds))
     }
@@ -81,7 +81,8 @@ impl<V: Clone + Ord + Hash + Debug + Send + Sync> Model for Set<V> {
 
 type EntryOf<V> = Entry<SetOp<V>, SetRet<V>>;
 
-/// Who adds each element; `None` where one is added twice, and where there is more than adds and reads.
+/// Maps each element to its add. Returns `None` if an element is added twice, or if there are operations
+/// other than adds and reads.
 fn adds_of<V: Eq + Hash>(trace: &[EntryOf<V>]) -> Option<HashMap<&V, u32>> {
     let mut adds = HashMap::new();
     for (at, entry) in (0..).zip(trace) {
@@ -94,8 +95,8 @@ fn adds_of<V: Eq + Hash>(trace: &[EntryOf<V>]) -> Option<HashMap<&V, u32>> {
     Some(adds)
 }
 
-/// What a larger read shows beside all of a smaller one was added between the two; what none shows, behind all. So
-/// the order is forced, and only the times can contradict it.
+/// Orders the reads by size. Elements that a read has beyond a smaller one were added between the two, and
+/// elements that no read has were added last. The order is thus forced, and only real time can contradict it.
 fn by_size<V: Ord + Hash>(trace: &[EntryOf<V>], adds: &HashMap<&V, u32>) -> Result<Vec<usize>, usize> {
     let mut reads: Vec<(&[V], u32)> = Vec::new();
     for (at, entry) in (0..).zip(trace) {

@@ -178,7 +178,7 @@ fn inconsistent_events_are_refused() {
     );
     refused(
         &[CALL, "{\"return\":{\"op\":0,\"time_ns\":200,\"ok\":{\"value\":null}}}\n"].concat(),
-        "line 3, column 1: the answer to #0 is not of the kind that its call asks for",
+        "line 3, column 1: the result of #0 does not match its call",
     );
 }
 

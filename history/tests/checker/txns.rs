@@ -170,5 +170,5 @@ fn the_core_ignores_version_guards() {
     assert_eq!(report.verdict, Verdict::Invalid);
     let (answered, open, impasse) = core(&script, &report);
     assert_eq!((answered, open), (vec![1, 2], vec![]));
-    assert_eq!(impasse.blocked[0].why, "was done if a = \"10\", but \"7\" is there");
+    assert_eq!(impasse.blocked[0].why, "requires a = \"10\", but the value is \"7\"");
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ordeal_history::formats::{Format, Reader, Record, Writer, collect, convert};
 use ordeal_history::models::{Compare, Test, Told, Txn, TxnOp};
-use ordeal_history::objects::{Object, judge_object};
+use ordeal_history::objects::{Object, check_object};
 use ordeal_history::{
     Answer, Budget, Call, Claim, ClientId, Event, Header, KeyTxnRet, OpId, Outcome, Value, Verdict, Version,
 };
@@ -126,7 +126,7 @@ fn exported_transactions_keep_their_verdict() {
     let path = directory.path().join("history.edn");
     for (records, verdict) in [(lost(), Verdict::Invalid), (lost()[..4].to_vec(), Verdict::Valid)] {
         write(&path, &records, Format::Jepsen);
-        let report = judge_object(&path, None, &Object::Txn, &Budget::default());
+        let report = check_object(&path, None, &Object::Txn, &Budget::default());
         let report = report.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!((report.verdict, report.counts.operations), (verdict, records.len() / 2), "{report:?}");
         std::fs::remove_file(&path).expect("it exists");

@@ -62,11 +62,11 @@ impl Draw {
     }
 }
 
-/// Zipf's law on 0..count, by rejection-inversion (Hörmann and Derflinger, 1996): no table, about one draw a
-/// number.
+/// A Zipf distribution on 0..count, sampled by rejection-inversion (Hörmann and Derflinger, 1996). It
+/// needs no table, and about one draw per sample.
 ///
-/// The area under x^-s is inverted in place of the sum; what lies between the curve and the steps is drawn
-/// again.
+/// It inverts the integral of x^-s instead of the sum, and rejects samples that fall between the curve
+/// and the steps.
 #[derive(Debug, Clone, Copy)]
 struct Zipf {
     count: f64,
@@ -76,7 +76,7 @@ struct Zipf {
     shortcut: f64,
 }
 
-/// The exponent that YCSB uses, so that figures can be compared.
+/// The exponent that YCSB uses, so that results can be compared.
 const EXPONENT: f64 = 0.99;
 
 impl Zipf {
@@ -115,7 +115,7 @@ fn area_inverse(area: f64) -> f64 {
     (1.0 + area * (1.0 - EXPONENT)).powf(1.0 / (1.0 - EXPONENT))
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "a rank is whole, at least 1 and at most a u32")]
+#[expect(clippy::cast_possible_truncation, reason = "a rank is an integer from 1 to u32::MAX")]
 fn whole(rank: f64) -> u32 {
     rank as u32
 }
@@ -127,7 +127,7 @@ mod tests {
     const DRAWS: u32 = 100_000;
 
     #[test]
-    fn zipf_draws_each_number_as_often_as_its_law_says() {
+    fn zipf_frequencies_match_the_distribution() {
         for count in [1, 2, 10, 100] {
             let zipf = Zipf::new(count);
             let mut chance = Pcg32::seed_from_u64(7);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_stays_within_the_keys_however_many() {
+    fn zipf_stays_in_range_for_any_key_count() {
         let zipf = Zipf::new(10_000_000);
         let mut chance = Pcg32::seed_from_u64(7);
         let greatest = (0..DRAWS).map(|_| zipf.draw(&mut chance)).max();

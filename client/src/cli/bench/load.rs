@@ -18,7 +18,7 @@ use crate::wire::{ReadLevel, Reply, WriteOp};
 
 /// Interval between progress lines.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// Latencies are exact to three digits, which takes 4 KiB for each doubling: some 50 KiB up to 1 s.
+/// Three significant digits take 4 KiB for each doubling of the latency: about 50 KiB up to 1 s.
 const DIGITS: u8 = 3;
 
 /// Latencies beyond an hour count as an hour; no deadline is that long.
@@ -69,7 +69,7 @@ pub(super) struct Load<'a> {
     seats: Vec<Seat>,
     /// Free slots, oldest first.
     idle: VecDeque<usize>,
-    /// Operations that are over, whose buffers are used again.
+    /// Completed operations, whose buffers are reused.
     spare_reads: Vec<Operation>,
     spare_writes: Vec<Operation>,
     value: Vec<u8>,
@@ -145,7 +145,7 @@ impl Load<'_> {
             if let Some(printer) = progress.as_deref_mut().filter(|_| now >= told + PROGRESS_EVERY) {
                 let per_second = report::per_second(self.answered - told_answered, now - told);
                 printer.progress(&format!(
-                    "{:>4} s: {} answered, {per_second:.0} a second, {} not answered",
+                    "{:>4} s: {} succeeded, {per_second:.0} per second, {} failed or unknown",
                     (now - started).as_secs(),
                     self.answered,
                     self.unanswered
@@ -216,15 +216,15 @@ impl Load<'_> {
         };
         match &mut operation {
             Operation::Read { key, .. } | Operation::Write { key, .. } => key_into(number, key),
-            Operation::Watch { .. } => unreachable!("it reads and writes"),
+            Operation::Watch { .. } => unreachable!("the benchmark only reads and writes"),
         }
-        let token = u64::try_from(place).expect("a place in a table");
+        let token = u64::try_from(place).expect("a slot index");
         let submitted = self.pipeline.submit(token, operation);
-        assert!(submitted.is_ok(), "there are fewer places than a pipeline takes operations");
+        assert!(submitted.is_ok(), "the slots are within the pipeline's limit");
     }
 
     fn note(&mut self, done: Done, now: Instant, schedule: Schedule) {
-        let place = usize::try_from(done.token).expect("a place in a table");
+        let place = usize::try_from(done.token).expect("a slot index");
         let Seat { begun, kind, is_measured } = self.seats[place];
         self.idle.push_back(place);
         match kind {
@@ -276,24 +276,24 @@ impl Results {
 
 impl Side {
     pub(super) fn new() -> Side {
-        let latency_us = Histogram::new(DIGITS).expect("three digits are within what a histogram can");
+        let latency_us = Histogram::new(DIGITS).expect("three significant digits are supported");
         Side { latency_us, failed: 0, unknown: 0, absent: 0 }
     }
 
-    /// Notes an answer.
+    /// Records a successful operation.
     pub(super) fn record(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(LATENCY_US_MAX);
         // `saturating_record` would not resize the histogram, and so would cap latencies at 2 ms.
-        self.latency_us.record(us).expect("a histogram without bounds grows");
+        self.latency_us.record(us).expect("the histogram resizes itself");
     }
 
-    /// How many were answered.
+    /// Returns the number of successful operations.
     pub(super) fn done(&self) -> u64 {
         self.latency_us.len()
     }
 
     pub(super) fn add(&mut self, other: &Side) {
-        self.latency_us.add(&other.latency_us).expect("a histogram without bounds grows");
+        self.latency_us.add(&other.latency_us).expect("the histogram resizes itself");
         self.failed += other.failed;
         self.unknown += other.unknown;
         self.absent += other.absent;
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_of_all_lengths_are_noted_and_summed_as_they_are() {
+    fn latencies_of_any_size_are_recorded_and_merged_accurately() {
         let lengths_us = [1, 2_047, 2_048, 90_000, 3_000_000, LATENCY_US_MAX];
         let mut sum = Side::new();
         for us in lengths_us {
@@ -316,7 +316,7 @@ mod tests {
         let noted: Vec<u64> = sum.latency_us.iter_recorded().map(|value| value.value_iterated_to()).collect();
         assert_eq!(noted.len(), lengths_us.len(), "{noted:?}");
         for (noted, us) in noted.iter().zip(lengths_us) {
-            assert!((us..=us + us / 1_000).contains(noted), "{us} was noted as {noted}");
+            assert!((us..=us + us / 1_000).contains(noted), "{us} was recorded as {noted}");
         }
         let mut longest = Side::new();
         longest.record(Duration::MAX);

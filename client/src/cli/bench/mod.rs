@@ -50,15 +50,16 @@ Examples:
   ordeal kv bench --operations 1000 --reads 0.9 --distribution zipf --json \\
     --endpoints 127.0.0.1:7101,127.0.0.1:7102
 
-Each client waits for an answer before it asks again; with --depth, it has so many questions open. Latencies are those of
-what was answered; what was not is counted as failed (definitely not done) or unknown, and what was due at a --rate while all
-clients waited until the end as never begun. The first write to each shard opens a session there, which is one commit more: give
-it a warm-up. Ctrl-C ends the measurement and tells what came of it so far. The keys `bench-0`, `bench-1`, … are overwritten, and stay.
+Each client waits for a reply before its next request; --depth allows more pending requests per client.
+Latencies cover successful operations only. Others count as failed (no effect) or unknown. With --rate,
+operations that never found a free client count as never started. The first write to each shard opens a
+session, which takes an extra commit, so use a warm-up. Ctrl-C ends the measurement and prints the
+results so far. The keys `bench-0`, `bench-1`, … are overwritten and not removed.
 
 Exit codes:
-  0  measured: at least one operation was answered
+  0  at least one operation succeeded
   2  usage
-  5  nothing was answered";
+  5  no operation succeeded";
 
 /// Flags of `ordeal kv bench`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -107,7 +108,7 @@ pub(super) struct BenchArgs {
 pub(super) enum Distribution {
     /// All keys are equally likely
     Uniform,
-    /// The n-th in proportion to n^-0.99: few are hot, most are rare
+    /// The n-th key has a weight of n^-0.99, so a few keys are hot
     Zipf,
 }
 
@@ -133,8 +134,8 @@ pub(super) fn bench(
     let under_way = args.clients * args.depth;
     if under_way > UNDER_WAY_MAX {
         return printer.usage(
-            &format!("{under_way} operations under way, the limit is {UNDER_WAY_MAX}"),
-            "give fewer --clients or less --depth",
+            &format!("{under_way} concurrent operations, the limit is {UNDER_WAY_MAX}"),
+            "lower --clients or --depth",
         );
     }
     let stop = Arc::new(AtomicBool::new(false));
@@ -145,7 +146,7 @@ pub(super) fn bench(
     match Load::new(config, args).and_then(|load| load.run(shown, &stop)) {
         Ok(results) => report::report(args, &results, printer),
         Err(error) => printer.say(
-            &format!("error: {error}\nhint: is there a file descriptor left? see `ulimit -n`"),
+            &format!("error: {error}\nhint: check the file descriptor limit with `ulimit -n`"),
             Exit::NotDone,
         ),
     }

@@ -11,7 +11,7 @@ use crate::cli::outcome::{JSON_VERSION, Printer};
 use crate::error::ClientError;
 
 const HEADINGS: [&str; 9] =
-    ["", "answered", "a second", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "failed", "unknown"];
+    ["", "answered", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "failed", "unknown"];
 const QUANTILES: [f64; 4] = [0.5, 0.99, 0.999, 1.0];
 const QUANTILE_NAMES: [&str; 4] = ["p50_us", "p99_us", "p99_9_us", "max_us"];
 
@@ -27,7 +27,7 @@ pub(super) fn report(args: &BenchArgs, results: &Results, printer: &mut Printer<
     } else {
         printer.result(table(args, results, &all).as_bytes(), exit);
     }
-    let reason = results.error.iter().map(|error| format!("; one of them: {error}")).collect::<String>();
+    let reason = results.error.iter().map(|error| format!("; for example: {error}")).collect::<String>();
     let lost = all.failed + all.unknown;
     match exit {
         Exit::NotDone if lost == 0 => printer.say(
@@ -35,10 +35,13 @@ pub(super) fn report(args: &BenchArgs, results: &Results, printer: &mut Printer<
              hint: give a longer --time",
             exit,
         ),
-        Exit::NotDone => {
-            printer.say(&format!("error: nothing was answered, {lost} were not{reason}\nhint: {HINT}"), exit)
+        Exit::NotDone => printer.say(
+            &format!("error: no operation succeeded, {lost} failed or are unknown{reason}\nhint: {HINT}"),
+            exit,
+        ),
+        _ if lost > 0 => {
+            printer.say(&format!("warning: {lost} operations failed or are unknown{reason}"), exit)
         }
-        _ if lost > 0 => printer.say(&format!("warning: {lost} were not answered{reason}"), exit),
         _ => exit,
     }
 }
@@ -50,7 +53,7 @@ pub(super) fn nobody(error: &ClientError, printer: &mut Printer<'_>) -> Exit {
         line.insert("error".into(), json!(error.to_string()));
         printer.line(&line, Exit::NotDone);
     }
-    let words = format!("error: bench: the first read was not answered: {error}\nhint: {HINT}");
+    let words = format!("error: bench: the first read failed: {error}\nhint: {HINT}");
     printer.say(&words, Exit::NotDone)
 }
 
@@ -85,10 +88,10 @@ fn table(args: &BenchArgs, results: &Results, all: &Side) -> String {
     }
     if results.reads.absent > 0 {
         let hint = "`ordeal kv bench --reads 0` writes keys";
-        text += &format!("{} reads found no value, and are quicker: {hint}\n", results.reads.absent);
+        text += &format!("{} reads found no value, which is faster: {hint}\n", results.reads.absent);
     }
     if results.never_begun > 0 {
-        text += &format!("never begun: {}, which were due while all clients waited\n", results.never_begun);
+        text += &format!("never started: {}, because no client was free\n", results.never_begun);
     }
     text
 }
@@ -165,13 +168,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_counts_by_time() {
+    fn rates_are_counts_divided_by_time() {
         assert_eq!(per_second(500, Duration::from_millis(250)).round(), 2_000.0);
         assert_eq!(per_second(0, Duration::ZERO), 0.0);
     }
 
     #[test]
-    fn a_row_shows_milliseconds_or_that_there_are_none() {
+    fn a_row_shows_milliseconds_or_a_placeholder() {
         let mut side = Side::new();
         side.failed = 3;
         assert_eq!(

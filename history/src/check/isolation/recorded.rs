@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::transactions::{Header, InputError, Status, Transactions};
 use crate::history::History;
-use crate::models::{Told, TxnOp};
+use crate::models::{OpResult, TxnOp};
 use crate::operation::{Answer, Call, Operation, Value};
 
 impl Transactions {
@@ -84,8 +84,8 @@ fn steps(operation: &Operation) -> Result<Vec<(&str, Step<'_>)>, InputError> {
     let read = |at: usize| match operation.answer()? {
         Answer::Value(value) => value.as_ref(),
         Answer::Txn(result) => match result.told.get(at)? {
-            Told::Value(seen) => seen.as_ref().map(|(value, _)| value),
-            Told::Made(_) => None,
+            OpResult::Value(seen) => seen.as_ref().map(|(value, _)| value),
+            OpResult::Made(_) => None,
         },
         _ => None,
     };

@@ -15,7 +15,7 @@ use crate::formats::edn::value::{Form, Json};
 use crate::formats::{FaultNote, Format, Record, SOLE_KEY};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Outcome, Value};
 
-/// How a line looks.
+/// The output syntax.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
     Edn,
@@ -71,7 +71,7 @@ impl Shape {
         }
     }
 
-    /// The shape of a format that is written as lines.
+    /// Returns the syntax of a line-based format.
     pub(crate) fn of(format: Format) -> Option<Shape> {
         match format {
             Format::Jepsen => Some(Shape::Edn),

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::txn::list_text;
 use crate::formats::edn::value::Form;
-use crate::models::{Compare, Test, Told, TxnOp};
+use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{KeyTxn, KeyTxnRet, Value, Version};
 
 #[derive(Default)]
@@ -32,10 +32,10 @@ impl TxnExport {
         let is_plain = is_plain(txn) && ret.succeeded;
         let results = txn.branch(ret.succeeded).iter().zip(&ret.told).map(|(op, result)| {
             let (value, version) = match result {
-                Told::Value(seen) => {
+                OpResult::Value(seen) => {
                     (seen.as_ref().map(|seen| &seen.0), seen.as_ref().and_then(|seen| seen.1))
                 }
-                Told::Made(version) => (value_of(op), *version),
+                OpResult::Made(version) => (value_of(op), *version),
             };
             if is_plain {
                 return self.micro_op(tag, op, value, version);

@@ -8,21 +8,21 @@ use std::collections::{BTreeMap, HashMap};
 use crate::formats::record::Record;
 use crate::operation::{ClientId, Event, OpId};
 
-/// Records that are held back. A recorder's threads are late by some microseconds, which is some tens of records.
+/// The most records held back. A recorder's threads lag by microseconds, which is tens of records.
 const HELD_MAX: usize = 1 << 14;
 
-/// Puts records in order, holding back [`HELD_MAX`] of them.
+/// Sorts records within a window of [`HELD_MAX`].
 #[derive(Debug, Default)]
 pub(crate) struct InOrder {
     held: BTreeMap<u64, Vec<Record>>,
     count: usize,
     last_ns: u64,
-    /// Who called what has not returned yet.
+    /// The client of each pending operation.
     open: HashMap<OpId, ClientId>,
 }
 
 impl InOrder {
-    /// Takes a record, gives those that are now known to be next.
+    /// Adds a record, and returns those that are now known to come next.
     pub(crate) fn push(&mut self, record: Record) -> Result<Vec<Record>, String> {
         let time_ns = record.time_ns();
         if time_ns < self.last_ns {
@@ -39,7 +39,7 @@ impl InOrder {
         Ok(self.first())
     }
 
-    /// All that are held back.
+    /// Returns all remaining records.
     pub(crate) fn rest(&mut self) -> Vec<Record> {
         let mut records = Vec::with_capacity(self.count);
         while self.count > 0 {
@@ -48,17 +48,17 @@ impl InOrder {
         records
     }
 
-    /// The records of the first time.
+    /// Removes and returns the records with the earliest time.
     fn first(&mut self) -> Vec<Record> {
         let Some((time_ns, records)) = self.held.pop_first() else { return Vec::new() };
-        // Later records of this very time may come: they go behind, which is in order too.
+        // More records with this time may arrive. They are written later, which is still in order.
         self.last_ns = time_ns;
         self.count -= records.len();
         calls_first(records, &mut self.open)
     }
 }
 
-/// Calls before returns, but for a call of a client that returned from another at the same time.
+/// Puts calls before returns, except for a call whose client returned from another at the same time.
 fn calls_first(records: Vec<Record>, open: &mut HashMap<OpId, ClientId>) -> Vec<Record> {
     let (mut calls, mut others) = (Vec::new(), Vec::new());
     let mut returned = Vec::new();

@@ -14,7 +14,7 @@ use std::hash::Hash;
 use super::line::Function;
 use super::operations::Op;
 use crate::formats::Form;
-use crate::models::{Compare, Test, Told, Txn, TxnOp, TxnRet};
+use crate::models::{Compare, OpResult, Test, Txn, TxnOp, TxnRet};
 use crate::operation::{KeyTxn, KeyTxnRet, Value, Version};
 
 /// `[f key value]`, where `f` is a read, a write, an append or a delete.
@@ -179,19 +179,19 @@ impl TxnDecoder {
         op: &Op,
         micro: MicroOp<'_>,
         is_guarded: bool,
-    ) -> Result<(TxnOp<Value, Value>, Told<Value>), String> {
+    ) -> Result<(TxnOp<Value, Value>, OpResult<Value>), String> {
         let (key, version) = (Value::from(key_name(op, micro.key)), version(micro.version)?);
         let value = if is_guarded { plain(micro.value) } else { self.value(&key, micro.value) };
         let write = match (micro.function, value) {
             (Function::Read, value) => {
-                return Ok((TxnOp::Get(key), Told::Value(value.map(|value| (value, version)))));
+                return Ok((TxnOp::Get(key), OpResult::Value(value.map(|value| (value, version)))));
             }
             (Function::Append, _) if !is_guarded => TxnOp::Append(key, element(micro.value).into()),
             (Function::Append, tail) => TxnOp::Append(key, tail.ok_or("an append of nil")?),
             (Function::Write, Some(value)) => TxnOp::Put(key, value),
             _ => TxnOp::Delete(key),
         };
-        Ok((write, Told::Made(version)))
+        Ok((write, OpResult::Made(version)))
     }
 }
 
@@ -221,8 +221,8 @@ pub(crate) fn unfounded<'a, K: Hash + Eq + 'a, V: 'a>(
         let Some((ns, ret)) = returned else { continue };
         for (op, told) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
             let version = match told {
-                Told::Value(seen) => seen.as_ref().and_then(|(_, version)| *version),
-                Told::Made(version) => *version,
+                OpResult::Value(seen) => seen.as_ref().and_then(|(_, version)| *version),
+                OpResult::Made(version) => *version,
             };
             if let Some(version) = version {
                 let first = told_by.entry((op.key(), version)).or_insert(ns);
@@ -240,10 +240,10 @@ mod tests {
     use std::time::Duration;
 
     use crate::check::Budget;
-    use crate::check::objects::{Object, judge_object};
+    use crate::check::objects::{Object, check_object};
     use crate::check::report::Verdict;
 
-    /// Lines of (process, type, value), in the order of time.
+    /// Checks a history of (process, type, value) lines, given in time order.
     fn check(lines: &[(u32, &str, &str)], expected: Verdict, words: &str) {
         let text: String = lines
             .iter()
@@ -256,13 +256,13 @@ mod tests {
         std::fs::write(&path, &text).expect("it is written");
         let budget = Budget { time: Duration::from_secs(10), ..Budget::default() };
         let report =
-            judge_object(&path, None, &Object::Txn, &budget).unwrap_or_else(|error| panic!("{error}"));
+            check_object(&path, None, &Object::Txn, &budget).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(report.verdict, expected, "{text}{}", report.sentence);
         assert!(report.sentence.contains(words), "{}", report.sentence);
     }
 
     #[test]
-    fn all_of_a_transaction_happens_at_one_moment() {
+    fn transactions_are_atomic() {
         let write = [(0, "invoke", "[[:w 1 5] [:w 2 6]]"), (1, "invoke", "[[:r 1 nil] [:r 2 nil]]")];
         let seen = |seen: &'static str| [&write[..], &[(1, "ok", seen)]].concat();
         check(&seen("[[:r 1 5] [:r 2 6]]"), Verdict::Valid, "2 ");
@@ -271,44 +271,44 @@ mod tests {
     }
 
     #[test]
-    fn what_is_appended_in_a_vector_is_an_element_of_a_list() {
-        let story = |first: &'static str, last: &'static str| {
+    fn an_append_micro_operation_adds_a_list_element() {
+        let history = |first: &'static str, last: &'static str| {
             let reads = [(1, "invoke", "[[:r 1 nil]]"), (1, "ok", first)];
             let appends =
                 [(0, "invoke", "[[:append 1 2] [:append 1 3]]"), (0, "ok", "[[:append 1 2] [:append 1 3]]")];
             [&reads[..], &appends, &[(1, "invoke", "[[:r 1 nil] [:r 2 nil]]"), (1, "ok", last)]].concat()
         };
-        check(&story("[[:r 1 []]]", "[[:r 1 [2 3]] [:r 2 nil]]"), Verdict::Valid, "3 ");
-        check(&story("[[:r 1 nil]]", "[[:r 1 [2 3]] [:r 2 []]]"), Verdict::Valid, "");
-        check(&story("[[:r 1 nil]]", "[[:r 1 [3 2]] [:r 2 nil]]"), Verdict::Invalid, "");
-        check(&story("[[:r 1 nil]]", "[[:r 1 [2]] [:r 2 nil]]"), Verdict::Invalid, "");
+        check(&history("[[:r 1 []]]", "[[:r 1 [2 3]] [:r 2 nil]]"), Verdict::Valid, "3 ");
+        check(&history("[[:r 1 nil]]", "[[:r 1 [2 3]] [:r 2 []]]"), Verdict::Valid, "");
+        check(&history("[[:r 1 nil]]", "[[:r 1 [3 2]] [:r 2 nil]]"), Verdict::Invalid, "");
+        check(&history("[[:r 1 nil]]", "[[:r 1 [2]] [:r 2 nil]]"), Verdict::Invalid, "");
     }
 
     #[test]
     fn compares_decide_which_branch_is_taken() {
         let asked = "{:compare [[1 := 5] [2 :!= nil]], :then [[:w 1 7]], :else [[:r 2 nil]]}";
-        let story = |answer: &'static str| {
+        let history = |answer: &'static str| {
             [(0, "invoke", "[[:w 1 5]]"), (0, "ok", "[[:w 1 5]]"), (1, "invoke", asked), (1, "ok", answer)]
         };
-        check(&story("{:succeeded false, :told [[:r 2 nil]]}"), Verdict::Valid, "");
-        check(&story("{:succeeded true, :told [[:w 1 7]]}"), Verdict::Invalid, "process 1");
+        check(&history("{:succeeded false, :told [[:r 2 nil]]}"), Verdict::Valid, "");
+        check(&history("{:succeeded true, :told [[:w 1 7]]}"), Verdict::Invalid, "process 1");
     }
 
     #[test]
-    fn versions_are_compared_with_what_answers_told() {
+    fn version_comparisons_use_the_versions_of_earlier_replies() {
         let asked = "{:compare [[1 :version \"1.4\"]], :then [[:d 1]]}";
-        let story = |told: &'static str, answer: &'static str| {
+        let history = |told: &'static str, answer: &'static str| {
             [(0, "invoke", "[[:w 1 5]]"), (0, "ok", told), (1, "invoke", asked), (1, "ok", answer)]
         };
-        check(&story("[[:w 1 5 \"1.4\"]]", "{:succeeded true, :told [[:d 1]]}"), Verdict::Valid, "");
-        check(&story("[[:w 1 5 \"1.4\"]]", "{:succeeded false}"), Verdict::Invalid, "");
-        // Who told the client of it? Nothing is known of that store's versions then.
-        check(&story("[[:w 1 5]]", "{:succeeded false}"), Verdict::Unknown, "no earlier reply");
+        check(&history("[[:w 1 5 \"1.4\"]]", "{:succeeded true, :told [[:d 1]]}"), Verdict::Valid, "");
+        check(&history("[[:w 1 5 \"1.4\"]]", "{:succeeded false}"), Verdict::Invalid, "");
+        // No reply returned this version, so the model cannot evaluate the comparison.
+        check(&history("[[:w 1 5]]", "{:succeeded false}"), Verdict::Unknown, "no earlier reply");
     }
 
     #[test]
-    fn keys_that_nothing_ties_are_judged_apart() {
-        // A hundred keys at once, all pending: their orders together are beyond any search.
+    fn independent_keys_are_checked_separately() {
+        // A hundred concurrent keys have too many interleavings for a single search.
         let writes = (0..100).map(|key| (key, "invoke", format!("[[:w {key} 1]]")));
         let reads = (0..100).flat_map(|key| {
             let asked = (100 + key, "invoke", format!("[[:r {key} nil]]"));
