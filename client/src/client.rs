@@ -124,7 +124,7 @@ impl Client {
         self.write_plainly(key, &WriteOp::Put(value.to_vec()))
     }
 
-    /// Adds bytes to the end of a key's value; an absent one counts as empty.
+    /// Appends bytes to a key's value; an absent key counts as empty.
     ///
     /// # Errors
     /// As [`Client::put`]; [`ClientError::TooLong`] also when the whole would be too long.
@@ -133,7 +133,7 @@ impl Client {
         self.write_plainly(key, &WriteOp::Append(value.to_vec()))
     }
 
-    /// Removes a key; it need not be there.
+    /// Removes a key, if it exists.
     ///
     /// # Errors
     /// As [`Client::put`].

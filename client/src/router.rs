@@ -113,7 +113,7 @@ impl Router {
         true
     }
 
-    /// How many shards there are, once known.
+    /// The number of shards, once known.
     pub(crate) fn shards(&self) -> Option<usize> {
         (!self.owners.is_empty()).then_some(self.owners.len())
     }

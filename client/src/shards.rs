@@ -84,7 +84,7 @@ impl Client {
     /// The configuration of this number, or the newest one. Linearizable.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when there is none of this number yet.
+    /// [`ClientError::Refused`] if this configuration does not exist yet.
     pub fn configuration(&mut self, number: Option<u64>) -> Result<Configuration, ClientError> {
         self.ask_for_configuration(RequestBody::Configuration { number })
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::linear::fast_hash::FastMap;
+use rustc_hash::FxHashMap;
+
 use crate::operation::{Call, ClientId, Event, OpId, Operation};
 
 /// Operations in the order of their ids. Every key starts out absent.
@@ -112,7 +113,7 @@ impl History {
 #[derive(Debug, Default)]
 pub struct HistoryBuilder {
     operations: Vec<Operation>,
-    clients: FastMap<ClientId, Client>,
+    clients: FxHashMap<ClientId, Client>,
     tags: Tags,
 }
 
@@ -126,7 +127,7 @@ pub(crate) struct Client {
 /// The tags that have transactions, and those that have single-key operations. No tag may have both.
 #[derive(Debug, Default)]
 pub(crate) struct Tags {
-    has_txns: FastMap<Arc<str>, bool>,
+    has_txns: FxHashMap<Arc<str>, bool>,
 }
 
 impl Tags {

@@ -1,9 +1,10 @@
 //! Histories of client operations, and the checkers that decide whether a correct system could have
 //! produced them.
 //!
-//! Data flows one way: [`formats`] parse a file into typed operations ([`operation`], [`history`]), [`mod@check`]
-//! compares them with one of the [`models`] and extracts a counterexample, and [`display`] puts it into words.
-//! [`linear`] is the linearizability search, generic over the model. [`recorder`] writes a history during a run.
+//! Data flows one way: [`formats`] parse a file into typed operations ([`operation`], [`history`]),
+//! [`mod@check`] compares them with one of the [`models`] and extracts a counterexample, and [`display`] puts
+//! it into words. [`linear`] is the linearizability search, generic over the model. [`recorder`] writes a
+//! history during a run.
 //!
 //! The crate knows nothing of Raft or of Ordeal's wire protocol.
 

@@ -59,8 +59,8 @@ impl Browser {
         self.run(&["--dump-dom"], page, hash)
     }
 
-    /// Returns the DOM of a page, after asserting that its script ran and that, with everything unfolded, no label
-    /// of a drawing overlaps another or is cut off.
+    /// Returns the DOM of a page, after asserting that its script ran and that, with everything unfolded, no
+    /// label of a drawing overlaps another or is cut off.
     pub(super) fn inspect(&self, page: &Path) -> String {
         let script = "document.querySelectorAll('details').forEach((each) => (each.open = true));
             const flaws = [];

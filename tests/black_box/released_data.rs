@@ -1,4 +1,5 @@
-//! Data directories and runs written by earlier releases still open. `tests/releases` has one archive per release.
+//! Data directories and runs written by earlier releases still open. `tests/releases` has one archive per
+//! release.
 
 use std::path::Path;
 use std::process::Command;

@@ -22,7 +22,7 @@ use crate::wire::{
 /// An action for the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Connect there, and shake hands.
+    /// Connect to this address and perform the handshake.
     Dial { link: LinkId, address: String, cluster: Option<ClusterId>, node: Option<NodeId> },
     /// Close.
     Hangup { link: LinkId },
@@ -74,7 +74,7 @@ impl Core {
         self.ops.len()
     }
 
-    /// Takes an operation, unless there are too many.
+    /// Accepts an operation, unless too many are pending.
     pub(crate) fn submit(&mut self, now: Instant, token: u64, operation: Operation) -> Result<(), Operation> {
         // Each may need a session opened beside it.
         if self.ops.submitted() >= OPERATIONS_MAX / 2 {
@@ -273,7 +273,7 @@ impl Core {
         true
     }
 
-    /// An open link for an attempt, with its node; none when the operation is parked until there is one.
+    /// Returns an open link and its node for an attempt, or parks the operation until one opens.
     fn link_for(&mut self, id: OpId, aim: Aim) -> Result<Option<(NodeId, LinkId)>, Stop> {
         let lane = id.slot() % self.lanes;
         let op = self.ops.expect(id);

@@ -34,7 +34,7 @@ pub enum Operation {
         /// The modification.
         op: WriteOp,
     },
-    /// Wait for changes of keys of a shard.
+    /// Wait for changes to a shard's keys.
     Watch {
         /// The shard.
         shard: ShardId,
@@ -126,7 +126,7 @@ impl Ops {
         self.submitted
     }
 
-    /// How many slots there are, empty ones as well.
+    /// The number of slots, including empty ones.
     pub(super) fn slots(&self) -> usize {
         self.slots.len()
     }
@@ -153,7 +153,7 @@ impl Ops {
         self.slots.get_mut(id.slot())?.as_mut().filter(|op| op.id == id)
     }
 
-    /// The operation with this number, which must be there.
+    /// The operation with this number, which must exist.
     pub(super) fn expect(&mut self, id: OpId) -> &mut Op {
         self.find(id).expect("an operation stays until it is finished")
     }

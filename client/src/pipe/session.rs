@@ -18,12 +18,12 @@ pub(super) struct Session {
     settled: u64,
     /// Whether each issued number from `settled + 1` on has finished. The first has not.
     over: VecDeque<bool>,
-    /// Writes that wait for the session to be opened, or for room in its window.
+    /// Writes that wait for the session to be opened, or for space in its window.
     pub(super) waiting: VecDeque<OpId>,
 }
 
 impl Session {
-    /// The next number, if the session is open and its window has room.
+    /// The next number, if the session is open and its window is not full.
     pub(super) fn number(&mut self) -> Option<(SessionId, u64)> {
         let id = self.id.filter(|_| self.room() > 0)?;
         self.over.push_back(false);
@@ -31,7 +31,7 @@ impl Session {
         Some((id, self.settled + given))
     }
 
-    /// How many more numbers the window has room for.
+    /// The free capacity of the window.
     pub(super) fn room(&self) -> usize {
         usize::try_from(SESSION_WINDOW_MAX).expect("a window is small") - self.over.len()
     }

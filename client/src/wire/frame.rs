@@ -167,7 +167,7 @@ pub struct Message {
     pub body: Vec<u8>,
 }
 
-/// Collects the messages of a turn into one frame.
+/// Collects messages into one frame.
 #[derive(Debug)]
 pub struct FrameBuilder {
     bytes: Vec<u8>,

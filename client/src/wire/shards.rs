@@ -270,7 +270,7 @@ pub enum RejectReason {
     ShardUnknown {
         /// The shard.
         shard: ShardId,
-        /// How many there are.
+        /// The number of shards.
         shards: u32,
     },
     /// No move of the shard is open: it has ended, or never began.

@@ -80,7 +80,7 @@ pub enum TxnOp {
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
-    /// Add to the end of a key's value; an absent one counts as empty.
+    /// Append to a key's value; an absent key counts as empty.
     Append {
         /// The key.
         #[serde(with = "serde_bytes")]

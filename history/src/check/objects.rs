@@ -1,5 +1,5 @@
-//! Checks the models that are neither plain keys nor dependency graphs: sets, counters, queues, locks, banks, guarded
-//! transactions and etcd. Each independent key is one object, and is searched separately.
+//! Checks the models that are neither plain keys nor dependency graphs: sets, counters, queues, locks, banks,
+//! guarded transactions and etcd. Each independent key is one object, and is searched separately.
 //!
 //! An operation that failed did not happen, whatever the reason, as in Jepsen's own checkers.
 

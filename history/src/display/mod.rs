@@ -7,8 +7,8 @@ pub use timeline::{Row, Status, Timeline};
 
 use crate::operation::{Answer, Call, Operation, Value};
 
-/// Escapes control characters and bidirectional overrides, so that text from a file cannot drive a terminal or
-/// forge a line of output.
+/// Escapes control characters and bidirectional overrides, so that text from a file cannot drive a terminal
+/// or forge a line of output.
 #[must_use]
 pub fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());

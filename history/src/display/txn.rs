@@ -27,7 +27,7 @@ pub fn asked(txn: &KeyTxn) -> String {
 pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
     let reads = describe_reads(txn, ret);
     match (ret.succeeded, reads.is_empty(), txn.compares.is_empty()) {
-        (true, false, true) => told,
+        (true, false, true) => reads,
         (true, true, _) => "done".to_owned(),
         (true, false, false) => format!("done, {reads}"),
         (false, true, _) => "not done".to_owned(),
@@ -37,13 +37,13 @@ pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
 
 /// Lists the keys that a transaction read, with their values.
 fn describe_reads(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
-    let told = txn.branch(ret.succeeded).iter().zip(&ret.told).filter_map(|(op, told)| match told {
+    let reads = txn.branch(ret.succeeded).iter().zip(&ret.told).filter_map(|(op, result)| match result {
         OpResult::Value(seen) => {
             Some(format!("{} = {}", op.key(), shown(seen.as_ref().map(|(value, _)| value))))
         }
         OpResult::Made(_) => None,
     });
-    listed(told)
+    listed(reads)
 }
 
 fn describe_compare(compare: &Compare<Value, Value>) -> String {

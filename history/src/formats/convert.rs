@@ -1,7 +1,7 @@
 //! Converts histories between formats.
 //!
-//! Key-value histories are converted record by record. Those of other models are copied entry by entry between
-//! Jepsen's formats, and transactions can also be written in Ordeal's.
+//! Key-value histories are converted record by record. Those of other models are copied entry by entry
+//! between Jepsen's formats, and transactions can also be written in Ordeal's.
 
 use std::collections::HashSet;
 use std::path::Path;

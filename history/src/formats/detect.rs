@@ -1,5 +1,5 @@
-//! Undoes compression and text encodings, and detects the format from the structure of the first entries. File
-//! names are no help: every tool calls its file `history`.
+//! Undoes compression and text encodings, and detects the format from the structure of the first entries.
+//! File names are no help: every tool calls its file `history`.
 
 use std::io::{self, Cursor, Read};
 use std::path::Path;

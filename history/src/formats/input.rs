@@ -90,8 +90,8 @@ impl Input {
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(factor))
     }
 
-    /// Runs `read`. The layout is inferred from a sample, and reading fails if a later line contradicts it. In that
-    /// case `read` runs once more, with the layout of the whole file.
+    /// Runs `read`. The layout is inferred from a sample, and reading fails if a later line contradicts it.
+    /// In that case `read` runs once more, with the layout of the whole file.
     pub(crate) fn retrying<T>(
         &self,
         mut read: impl FnMut(&Input) -> Result<T, FormatError>,
@@ -110,7 +110,8 @@ impl Input {
         first
     }
 
-    /// Passes each operation to `visit` when it completes, with its last line, and unfinished ones at the end.
+    /// Passes each operation to `visit` when it completes, with its last line, and unfinished ones at the
+    /// end.
     pub(crate) fn scan(
         &self,
         is_transactional: bool,

@@ -1,7 +1,8 @@
 //! Reads and writes histories, in Ordeal's formats and in those of other tools (see docs/formats.md).
 //!
-//! [`Input`] names a file and how to interpret it. [`Reader`] streams the records of a key-value history, [`load`]
-//! collects them, and [`Writer`] writes them. Any input yields records or an error with a position, never a panic.
+//! [`Input`] names a file and how to interpret it. [`Reader`] streams the records of a key-value history,
+//! [`load`] collects them, and [`Writer`] writes them. Any input yields records or an error with a position,
+//! never a panic.
 
 mod binary;
 mod convert;

@@ -59,7 +59,8 @@ struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    /// Adds examples of one kind. `explained` marks edges that lie on a cycle of this class and a weaker order.
+    /// Adds examples of one kind. `explained` marks edges that lie on a cycle of this class and a weaker
+    /// order.
     fn search(&mut self, projection: Projection, must_decide: bool, explained: &mut [bool]) {
         let Projection { class, order } = projection;
         let label = match class {
@@ -117,7 +118,8 @@ impl Finder<'_> {
                 }
             }
         }
-        // The walk may pass a transaction twice, at its start and its commit. One of its loops keeps the class.
+        // The walk may pass a transaction twice, at its start and its commit. One of its loops keeps the
+        // class.
         while let Some((first, second)) = repeated_node(&edges) {
             let inner: Vec<Edge> = edges.drain(first..second).collect();
             if classify(&inner) < classify(&edges) {

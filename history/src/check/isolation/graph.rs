@@ -1,11 +1,12 @@
 //! The dependency graph, and its projections for each class of cycle.
 //!
-//! Two relations would need a quadratic number of edges, so they pass through auxiliary nodes: real-time order
-//! through a chain of instants, and "all these readers precede all these writers" through a hub.
+//! Two relations would need a quadratic number of edges, so they pass through auxiliary nodes: real-time
+//! order through a chain of instants, and "all these readers precede all these writers" through a hub.
+
+use rustc_hash::FxHashMap;
 
 use super::model::{Class, Order};
 use super::transactions::{Node, OpIndex, Status, Transactions, index};
-use crate::linear::fast_hash::FastMap;
 
 /// Marks an absent index.
 pub(super) const NONE: u32 = u32::MAX;
@@ -95,7 +96,7 @@ impl Graph {
 
     /// Links each transaction to the last one that its process committed.
     pub fn add_process_order(&mut self, txns: &Transactions) {
-        let mut last = FastMap::default();
+        let mut last = FxHashMap::default();
         for (txn, header) in (0..).zip(&txns.headers) {
             let previous = match (header.process, header.status) {
                 (Some(process), Status::Committed) => last.insert(process, txn),
@@ -150,8 +151,8 @@ pub(super) type Vertex = u32;
 /// Maps the graph to one that has a cycle exactly if the original has a cycle within `class` and `order`.
 ///
 /// For G-nonadjacent each node is split into a start and a commit. An rw edge leads from a start to a commit
-/// and every other edge from a commit to a start, so no path takes two rw edges in a row. G-single has no such
-/// mapping: its projection is that of G1c, in which the caller looks for a path that closes an rw edge.
+/// and every other edge from a commit to a start, so no path takes two rw edges in a row. G-single has no
+/// such mapping: its projection is that of G1c, in which the caller looks for a path that closes an rw edge.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Projection {
     pub class: Class,

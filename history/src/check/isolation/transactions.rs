@@ -5,8 +5,9 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
+use rustc_hash::FxHashMap;
+
 use crate::check::report::Counts;
-use crate::linear::fast_hash::FastMap;
 
 /// An interned key, value or process name. Valid only for the [`Transactions`] that returned it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -74,7 +75,7 @@ pub struct Transactions {
     pub(super) ops: Vec<Op>,
     pub(super) keys: Vec<Key>,
     pub(super) initial: Option<Atom>,
-    key_ids: FastMap<Atom, u32>,
+    key_ids: FxHashMap<Atom, u32>,
     names: Vec<Box<str>>,
     atoms: HashMap<Box<str>, Atom>,
 }

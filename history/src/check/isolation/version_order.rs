@@ -1,9 +1,9 @@
 //! Orders the writes whose order no read reveals, so that the dependency graph stays acyclic.
 //!
-//! The problem is NP-complete, but the order of completion is nearly a solution for real histories. The solver
-//! starts from it and maintains a topological order. Where two consecutive versions of a key overlap in that
-//! order, it chooses which comes first and adds the edges that follow. A cycle retracts only the latest choice
-//! involved and its consequences (Ginsberg's dynamic backtracking), so unrelated work is kept.
+//! The problem is NP-complete, but the order of completion is nearly a solution for real histories. The
+//! solver starts from it and maintains a topological order. Where two consecutive versions of a key overlap
+//! in that order, it chooses which comes first and adds the edges that follow. A cycle retracts only the
+//! latest choice involved and its consequences (Ginsberg's dynamic backtracking), so unrelated work is kept.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -167,7 +167,8 @@ impl<'a> Solver<'a> {
         if fits && self.started.elapsed() <= self.budget.time { Ok(()) } else { Err(Solution::GaveUp) }
     }
 
-    /// Adds a choice, which is free if it has no `premises`. If it closes a cycle, returns the cycle's premises.
+    /// Adds a choice, which is free if it has no `premises`. If it closes a cycle, returns the cycle's
+    /// premises.
     fn choose(&mut self, pair: Pair<'a>, premises: Option<&Premises>) -> Result<(), Premises> {
         let id = index(self.choices.len());
         self.choices.push(Choice {

@@ -1,7 +1,8 @@
-//! Turns records into Jepsen's entries, and prints entries as `history.edn`, `history.txt` or elle-cli's JSON.
+//! Turns records into Jepsen's entries, and prints entries as `history.edn`, `history.txt` or elle-cli's
+//! JSON.
 //!
-//! Values are `[key value]`, except on [`SOLE_KEY`]. After an unknown outcome a client continues as a new process, as
-//! Jepsen requires. Extra `:ordeal/…` fields make the file read back as the same history.
+//! Values are `[key value]`, except on [`SOLE_KEY`]. After an unknown outcome a client continues as a new
+//! process, as Jepsen requires. Extra `:ordeal/…` fields make the file read back as the same history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// Prints the entry at position `index`. elle-cli reads exactly one JSON value, so the entries form an array.
+    /// Prints the entry at position `index`. elle-cli reads exactly one JSON value, so the entries form an
+    /// array.
     pub(crate) fn print(self, line: Line, index: usize) -> Result<String, String> {
         let kind = Form::keyword(line.kind.name());
         if self == Shape::Text {

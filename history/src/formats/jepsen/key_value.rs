@@ -3,6 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
 use super::layout::Values;
 use super::line::{FOUND_FIELD, Function, Line, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD};
 use super::operations::{Matcher, Op, Step};
@@ -13,7 +15,6 @@ use crate::formats::error::{ParseError, Place};
 use crate::formats::record::{FaultNote, Record};
 use crate::formats::source::{Caveats, Halt, Source};
 use crate::history::HistoryBuilder;
-use crate::linear::fast_hash::FastMap;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome, Value, Versions};
 
 /// The key of operations that name none, as in the history of a single register.
@@ -31,7 +32,7 @@ pub(crate) struct KeyValue {
     decoder: Decoder,
     held: VecDeque<(Record, Place)>,
     /// For each pending invocation, the number of records before it.
-    pending: FastMap<OpId, usize>,
+    pending: FxHashMap<OpId, usize>,
     released: usize,
     place: Place,
 }
@@ -53,7 +54,7 @@ impl KeyValue {
             matcher,
             decoder,
             held: VecDeque::new(),
-            pending: FastMap::default(),
+            pending: FxHashMap::default(),
             released: 0,
             place: Place::START,
         }

@@ -1,5 +1,6 @@
-//! Infers how a history uses `:value`. Jepsen prints a `jepsen.independent` tuple like any other pair, so a single
-//! line cannot show whether `[4 9]` is key 4 with value 9 or the value `[4 9]`. The whole history usually can.
+//! Infers how a history uses `:value`. Jepsen prints a `jepsen.independent` tuple like any other pair, so a
+//! single line cannot show whether `[4 9]` is key 4 with value 9 or the value `[4 9]`. The whole history
+//! usually can.
 
 use super::Lines;
 use super::line::{EXACT_FIELD, Function, Kind, Line, is_nemesis};

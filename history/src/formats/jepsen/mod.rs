@@ -1,7 +1,7 @@
 //! The histories of Jepsen, Knossos, Elle, Maelstrom and Porcupine.
 //!
-//! Each syntax yields [`Line`]s. One matcher ([`operations`]) pairs them into untyped operations for every model,
-//! and [`key_value`], [`objects`] and [`txn`] give those their types. [`export`] goes the other way.
+//! Each syntax yields [`Line`]s. One matcher ([`operations`]) pairs them into untyped operations for every
+//! model, and [`key_value`], [`objects`] and [`txn`] give those their types. [`export`] goes the other way.
 
 pub(crate) mod export;
 mod export_txn;

@@ -1,9 +1,11 @@
 //! Pairs invocations with completions, for every model. Only pending operations are held in memory.
 //!
-//! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing or do
-//! not increase are adjusted to follow it.
+//! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing
+//! or do not increase are adjusted to follow it.
 
 use std::collections::BTreeMap;
+
+use rustc_hash::FxHashMap;
 
 use super::Lines;
 use super::layout::{Layout, Values, tuple};
@@ -13,7 +15,6 @@ use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
 use crate::formats::record::FaultNote;
 use crate::formats::source::Caveats;
-use crate::linear::fast_hash::FastMap;
 
 /// The gap between two lines without timestamps, wide enough to draw.
 const STEP_NS: u64 = 1_000_000;
@@ -113,7 +114,7 @@ pub(crate) struct Matcher {
     lines: Box<dyn Lines>,
     pub(crate) line: Line,
     pub(crate) rules: Rules,
-    pending: FastMap<u32, Box<Op>>,
+    pending: FxHashMap<u32, Box<Op>>,
     completed: Option<Box<Op>>,
     names: BTreeMap<String, u32>,
     next_id: u64,
@@ -132,7 +133,7 @@ impl Matcher {
             lines,
             line: Line::default(),
             rules,
-            pending: FastMap::default(),
+            pending: FxHashMap::default(),
             completed: None,
             names: BTreeMap::new(),
             next_id: 0,
@@ -364,7 +365,8 @@ impl Matcher {
     }
 }
 
-/// Whether a completion's value says what was really written, as Knossos assumes, and is not a mere acknowledgement.
+/// Whether a completion's value says what was really written, as Knossos assumes, and is not a mere
+/// acknowledgement.
 fn replaces_argument(op: &Op, value: &Form) -> bool {
     if !op.function.has_argument() || value.is_nil() {
         return false;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use crate::formats::edn::parser::Syntax;
 use crate::formats::edn::stream::Forms;
 
-/// Returns the best history file in the directory. Jepsen's binary files come last, and only yield an error that
-/// names them.
+/// Returns the best history file in the directory. Jepsen's binary files come last, and only yield an error
+/// that names them.
 pub(crate) fn history_in(directory: &Path) -> Option<PathBuf> {
     let names =
         ["history.edn", "history.edn.gz", "history.txt", "history.txt.gz", "test.jepsen", "test.fressian"];

@@ -1,7 +1,7 @@
 //! Jepsen's `history.txt` and its logs, which print an operation as `process type f value [error]`.
 //!
-//! An error is printed raw and may span lines. In a log the operation follows the name of a Jepsen logger, and all
-//! other lines are skipped.
+//! An error is printed raw and may span lines. In a log the operation follows the name of a Jepsen logger,
+//! and all other lines are skipped.
 
 use std::io::{BufReader, Read};
 

@@ -5,8 +5,8 @@
 //! {:compare [[1 := 3]], :then [[:w 1 4]], :else [[:r 1 nil]]}  returns {:succeeded false, :told [[:r 1 7 "1.50"]]}
 //! ```
 //!
-//! In a vector, an append adds an element to a list. In a map, it concatenates text. A fourth part of a result is
-//! the version that was read or written.
+//! In a vector, an append adds an element to a list. In a map, it concatenates text. A fourth part of a
+//! result is the version that was read or written.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
