@@ -133,5 +133,5 @@ fn invalid_watches_are_refused_with_a_reason() {
     for _ in 0..50 {
         six.cluster.kv(&["put", "a", &value, "--timeout", "20s"]).exits(0);
     }
-    kv(&["a", "--from", "0.0"]).exits(5).explains("are not kept any more");
+    kv(&["a", "--from", "0.0"]).exits(5).explains("are no longer retained");
 }

@@ -37,11 +37,6 @@ pub use self::tester::Tester;
 #[doc(hidden)]
 pub use self::{Counterexample as Core, ObservedStates as Sights, minimize::minimize as smallest_core};
 
-/// The hash map of the crate's internal tables. It does not resist chosen keys.
-pub(crate) mod fast_hash {
-    pub(crate) use rustc_hash::FxHashMap as FastMap;
-}
-
 /// A sequential specification. A value of the type is one state.
 pub trait Model: Clone + Eq + Hash + Send + Sync {
     /// An operation.
