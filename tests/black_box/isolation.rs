@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json as value;
 
-use super::picture::{Browser, attribute};
+use super::report::{Browser, attribute};
 use super::{done, json, ordeal};
 
 /// Returns the first code block in this language from the manual page.

@@ -4,7 +4,7 @@
 
 mod access;
 mod bad_input;
-mod by_hand;
+mod cleanup;
 mod damage;
 mod help;
 mod histories;
@@ -13,15 +13,15 @@ mod inspect;
 mod isolation;
 mod maelstrom;
 mod manual;
+mod manual_cluster;
 mod mapreduce;
 mod members;
 mod mutants;
 mod nightly;
-mod picture;
 mod power;
 mod released_api;
 mod released_data;
-mod remains;
+mod report;
 mod runs;
 mod scenarios;
 mod schedules;

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::picture::Browser;
+use super::report::Browser;
 use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
 
 const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";

@@ -6,7 +6,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Fixture;
-use crate::picture::Browser;
+use crate::report::Browser;
 use crate::{Guarded, json, soon};
 
 #[test]
