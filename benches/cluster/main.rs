@@ -1,17 +1,17 @@
-//! What three nodes on this machine promise a client, each figure beside what it is to be compared with:
+//! Benchmarks of a three-node cluster on this machine. Each result is printed with its baseline or target.
 //!
 //! ```sh
-//! cargo bench -p ordeal --bench cluster -- put       # a put of one client, beside a bare sync of the same disk
-//! cargo bench -p ordeal --bench cluster -- kill      # kill -9 of the leader, until the next put is done, 20 times
-//! cargo bench -p ordeal --bench cluster -- silent    # the leader stands still with its connections open, 20 times
-//! cargo bench -p ordeal --bench cluster -- moves     # a shard of 1, 10 and 100 MB moves while it is written to: its pause (of one size: moves 100)
-//! cargo bench -p ordeal --bench cluster -- groups    # writes a second with 1, 2 and 4 groups
-//! cargo bench -p ordeal --bench cluster -- others    # writes a second of other shards while one of 100 MB moves
-//! cargo bench -p ordeal --bench cluster -- restart   # a million entries of 100 bytes, kill -9 of all, until they serve
-//! cargo bench -p ordeal --bench cluster -- scans     # listing and backing up a million keys: time and client memory
+//! cargo bench -p ordeal --bench cluster -- put       # put latency, compared with a bare sync
+//! cargo bench -p ordeal --bench cluster -- kill      # failover after kill -9 of the leader
+//! cargo bench -p ordeal --bench cluster -- silent    # failover after pausing the leader
+//! cargo bench -p ordeal --bench cluster -- moves     # write pause during migrations (`moves 100`: one size)
+//! cargo bench -p ordeal --bench cluster -- groups    # write throughput with 1, 2 and 4 groups
+//! cargo bench -p ordeal --bench cluster -- others    # other shards' throughput during a migration
+//! cargo bench -p ordeal --bench cluster -- restart   # recovery of a million entries after kill -9
+//! cargo bench -p ordeal --bench cluster -- scans     # listing and backing up a million keys
 //! ```
 //!
-//! `ORDEAL_BENCH_DIR` says where the data lies; without it, it is the directory of temporary files.
+//! `ORDEAL_BENCH_DIR` sets the data directory. The default is the temporary directory.
 
 mod groups;
 mod load;
@@ -36,7 +36,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() {
-    // cargo passes `--bench` along; words that are no flags say what to measure.
+    // cargo passes `--bench`. Arguments other than flags select the benchmarks.
     let asked: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let wants = |what: &str| asked.is_empty() || asked.iter().any(|word| word == what);
     if wants("put") {
@@ -44,16 +44,13 @@ fn main() {
     }
     if wants("kill") {
         let times = failover(Signal::SIGKILL);
-        println!(
-            "kill -9 of the leader, next put done: {}  (promised: 100 ms at the median)",
-            summary(&times)
-        );
+        println!("kill -9 of the leader, next put done: {}  (target: 100 ms at the median)", summary(&times));
     }
     if wants("silent") {
         let times = failover(Signal::SIGSTOP);
         let ratio = quantile(&times, 50).as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64();
         println!(
-            "silent leader, next put done: {}  ({ratio:.2} of the election timeout, promised: 1.5, and 400 ms)",
+            "silent leader, next put done: {}  ({ratio:.2} of the election timeout, target: 1.5, and 400 ms)",
             summary(&times)
         );
     }
@@ -104,7 +101,7 @@ fn put() {
     println!("the put takes {ratio:.2} of two syncs and 300 µs, at the median");
 }
 
-/// From the signal to the leader until the next put is done, each time.
+/// Measures, in each round, the time from signalling the leader until the next put completes.
 fn failover(signal: Signal) -> Vec<Duration> {
     let mut cluster = Cluster::start(&[]);
     let mut times = Vec::new();
@@ -114,11 +111,11 @@ fn failover(signal: Signal) -> Vec<Duration> {
         client.put(b"key", b"before").expect("a put");
         let pid = Pid::from_raw(cluster.nodes[leader].id().cast_signed());
         times.push(timed(|| {
-            kill(pid, signal).expect("the leader lives");
+            kill(pid, signal).expect("the leader is running");
             client.put(b"key", b"after").expect("a put");
         }));
         if signal == Signal::SIGSTOP {
-            kill(pid, Signal::SIGCONT).expect("it only stands still");
+            kill(pid, Signal::SIGCONT).expect("the leader is only paused");
         } else {
             let _reaped = cluster.nodes[leader].wait();
             cluster.nodes[leader] = cluster.node(leader);
@@ -133,12 +130,12 @@ fn restart() {
     let started = Instant::now();
     cluster.put_many(4, 1_000, ENTRIES, |number| format!("key-{number}").into_bytes(), 100);
     println!("{ENTRIES} entries of 100 bytes: {:.1?}, {}", started.elapsed(), cluster.footprint());
-    // Each time with the same log behind the snapshots: none lives for long enough to finish another.
-    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "killed at work"));
-    restart_one(&mut cluster, "killed at work");
+    // Each restart replays the same log, because no node runs long enough to finish another snapshot.
+    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "killed under load"));
+    restart_one(&mut cluster, "killed under load");
     cluster.rested();
-    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "at rest"));
-    restart_one(&mut cluster, "at rest");
+    (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "quiesced"));
+    restart_one(&mut cluster, "quiesced");
     println!("afterwards: {}", cluster.footprint());
 }
 
@@ -156,7 +153,7 @@ fn restart_all(cluster: &mut Cluster, how: &str) {
     );
 }
 
-/// Of a follower, some times, until it has applied what its leader has.
+/// Restarts a follower several times, and measures how long it takes to catch up with its leader.
 fn restart_one(cluster: &mut Cluster, how: &str) {
     let place = (cluster.settled() + 1) % NODES;
     for _ in 0..RESTARTS {
@@ -167,9 +164,7 @@ fn restart_one(cluster: &mut Cluster, how: &str) {
         let up = started.elapsed();
         cluster.settled();
         let (level, cpu) = (started.elapsed(), cpu_of(&cluster.nodes[place]));
-        println!(
-            "restart of one, {how}: ready after {up:.1?}, level with its leader after {level:.1?} ({cpu})"
-        );
+        println!("restart of one, {how}: ready after {up:.1?}, caught up after {level:.1?} ({cpu})");
     }
 }
 

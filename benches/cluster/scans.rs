@@ -1,4 +1,4 @@
-//! Time and peak client memory of `kv list` and `kv backup`, with a tenth of a million keys and with all.
+//! Time and peak client memory of `kv list` and `kv backup`, with 100,000 keys and with a million.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

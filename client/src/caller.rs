@@ -243,7 +243,7 @@ impl Caller {
             match self.router.shards().filter(|&shards| shards != welcome.owners.len()) {
                 None => Ok((link, welcome)),
                 Some(shards) => Err(LinkError::Protocol(format!(
-                    "it counts {} shards, others counted {shards}",
+                    "the node reports {} shards, but others reported {shards}",
                     welcome.owners.len()
                 ))),
             }

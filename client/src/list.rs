@@ -1,7 +1,8 @@
 //! Lists keys in pages, shard by shard and in no particular order.
 //!
-//! Each part of a page is a linearizable read, but the listing as a whole is not a snapshot. A key that exists
-//! throughout appears exactly once, across leader changes and migrations. Any other appears at most once.
+//! Each part of a page is a linearizable read, but the listing as a whole is not a snapshot. A key that
+//! exists throughout appears exactly once, across leader changes and migrations. Any other appears at most
+//! once.
 
 use std::fmt;
 use std::str::FromStr;

@@ -205,7 +205,7 @@ impl Watch {
     }
 
     fn follow(&mut self, shard: ShardId) -> &mut Followed {
-        self.shards.get_mut(&shard).expect("answers come of shards that are followed")
+        self.shards.get_mut(&shard).expect("replies are for watched shards")
     }
 
     fn go_on(&mut self, shard: ShardId, upto: Mark, turn: Turn) {
@@ -247,7 +247,7 @@ impl Watch {
                     self.inbox.extend(changes.into_iter().map(|change| (shard, News::Change(change))));
                     self.inbox.push_back((shard, News::Upto(upto, turn)));
                 }
-                Ok(_) => unreachable!("the pipeline hands out what fits the request"),
+                Ok(_) => unreachable!("the reply's type matches the request"),
                 Err(error) => {
                     if !is_final(&error) {
                         self.ask(shard, Turn::First);
@@ -327,9 +327,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_print_and_read_back() {
+    fn positions_round_trip_through_text() {
         for text in ["1.42", "0.0", "s0=1.42,s7=2.9+3"] {
-            assert_eq!(text.parse::<WatchPosition>().expect("it is one").to_string(), text);
+            assert_eq!(text.parse::<WatchPosition>().expect("a valid position").to_string(), text);
         }
         for wrong in ["", "x", "s0=", "s0=1.2,", "0=1.2", "s0=1.2,1.3"] {
             assert!(wrong.parse::<WatchPosition>().is_err(), "{wrong}");
@@ -337,8 +337,8 @@ mod tests {
     }
 
     #[test]
-    fn a_place_fits_the_shards_that_are_watched_or_is_refused() {
-        let behind = |text: &str| text.parse::<WatchPosition>().expect("it is one");
+    fn a_position_must_match_the_watched_shards() {
+        let behind = |text: &str| text.parse::<WatchPosition>().expect("a valid position");
         let (one, two) = ([ShardId(3)], [ShardId(0), ShardId(1)]);
         let begin =
             |shards: &[ShardId], text: &str| marks(shards, Some(&behind(text))).map(|marks| marks.len()).ok();

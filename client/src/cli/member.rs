@@ -129,8 +129,8 @@ pub(super) fn member(
 /// An unreachable or rejected node never catches up, and only its own log says why.
 fn hint_for_newcomer(node: NodeId) -> String {
     format!(
-        "is {node} running, with this cluster's id, where the others reach it? See its log, and give the same command again; or take \
-         it back: ordeal kv member remove {node}"
+        "check in its log that {node} runs with this cluster's id and is reachable, then repeat the \
+         command; to undo it: ordeal kv member remove {node}"
     )
 }
 

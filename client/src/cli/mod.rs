@@ -38,9 +38,9 @@ const STATUS_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 const EXIT_CODES: &str = "\
 Exit codes:
   0  done
-  1  the key is absent (get), or its value is another than expected (cas), or a comparison does not hold (txn)
+  1  the key is absent (get), its value is not the expected one (cas), or a comparison failed (txn)
   2  usage
-  4  outcome unknown: it may have happened, or may yet happen; or the answer could not be written
+  4  outcome unknown: it may have happened or may yet happen, or the result could not be printed
   5  definitely not done: no node could be reached, or the cluster refused";
 
 /// Read and write keys of a cluster.
@@ -95,7 +95,7 @@ Examples:
         /// The value; `-` reads it from standard input
         value: OsString,
     },
-    /// Add to the end of a key's value; an absent one counts as empty
+    /// Append to a key's value; an absent key counts as empty
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv append greeting ', world' --endpoints 127.0.0.1:7101
@@ -157,7 +157,7 @@ Examples:
   ordeal kv status --endpoints 127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
   ordeal kv status --json --endpoints 127.0.0.1:7101
 
-Exit code 0 says that at least one node answers, not that a majority does; unreachable nodes are listed."))]
+Exit code 0 means that at least one node answers, not that a majority does; unreachable nodes are listed."))]
     Status(status::StatusArgs),
     /// Measure throughput and latency, using the keys `bench-<n>`
     #[command(after_help = bench::EXAMPLES)]
@@ -182,7 +182,7 @@ enum Level {
     Linearizable,
     /// Linearizable, but served by the contacted node even if it is a follower
     Follower,
-    /// From the local state of the node that is asked
+    /// Reads the local state of the contacted node, which may be out of date
     Stale,
 }
 
@@ -336,7 +336,7 @@ fn operate(mut client: Client, command: KvCommand, input: &mut dyn Read, printer
         | KvCommand::Transfer(_)
         | KvCommand::Shards(_)
         | KvCommand::Groups(_) => {
-            unreachable!("they make clients of their own")
+            unreachable!("these commands create their own clients")
         }
     }
 }

@@ -29,7 +29,7 @@ impl<'a> Printer<'a> {
         Printer { json, out, err, is_closed: false, is_lost: false }
     }
 
-    /// A value, with a newline behind it unless it is wanted `raw`.
+    /// Prints a value, followed by a newline unless `raw` is set.
     pub(crate) fn got(&mut self, key: &[u8], outcome: Result<Got, ClientError>, raw: bool) -> Exit {
         let got = match outcome {
             Ok(got) => got,
@@ -230,7 +230,7 @@ pub(super) fn found_into(line: &mut Map<String, Value>, found: Option<(&[u8], Ve
     }
 }
 
-/// Bytes under `name` when they are text, else under `name_hex` in hexadecimal.
+/// Stores bytes under `name` if they are text, and otherwise in hexadecimal under `name_hex`.
 pub(super) fn bytes_into(line: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => line.insert(name.to_owned(), json!(text)),
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_as_text_where_they_are() {
+    fn printable_bytes_are_shown_as_text() {
         assert_eq!(quoted(b"x"), "\"x\"");
         assert_eq!(quoted("é\n".as_bytes()), "\"é\\n\"");
         assert_eq!(quoted(b"\xff\"x"), "\"\\xff\\\"x\"");

@@ -50,7 +50,7 @@ pub(super) struct StatusArgs {
     /// Refresh until Ctrl-C, in place on a terminal
     #[arg(long)]
     watch: bool,
-    /// Time between two rounds of --watch, like 500ms or 2s (100ms to 1h)
+    /// Refresh interval of --watch, like 500ms or 2s (100ms to 1h)
     #[arg(long, default_value = "1s", value_parser = parse_interval, requires = "watch")]
     interval: Duration,
     /// Also show the applied index, log, snapshot, digest and sessions; --json always has them
@@ -173,7 +173,7 @@ fn narrow(rows: &[[String; HEADINGS.len()]]) -> Vec<[String; NARROW]> {
     rows.iter().map(|row| std::array::from_fn(|column| row[column].clone())).collect()
 }
 
-/// Columns side by side; nothing when there is no row below the headings.
+/// Formats a table, or an empty string if it has only headings.
 pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let mut text = String::new();
     if rows.len() < 2 {

@@ -28,9 +28,10 @@ Examples:
   ordeal kv watch greeting --endpoints 127.0.0.1:7101
   ordeal kv watch --prefix '{orders}' --from 1.42 --endpoints 127.0.0.1:7101
 
-Every change is printed once, in the order of its shard. Keys with the same {tag} share a shard, and so is a prefix with a
-whole tag in it; any other prefix, like '' for all keys, is of all shards, between which there is no order. On an interrupt it
-says how to resume. `--from 0.0` prints all changes, if none has been discarded yet. A position in the future, or one that
+Every change is printed once, in the order of its shard. Keys with the same {tag} share a shard, so a
+prefix with a complete tag is in one shard. Any other prefix, such as '' for all keys, spans all shards,
+and changes of different shards are unordered. When interrupted, the command prints how to resume.
+`--from 0.0` prints all changes, if none has been discarded yet. A position in the future, or one that
 ends with the @CLUSTER of another cluster, is refused.",
     )
 }
@@ -182,7 +183,7 @@ fn failed(of: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit
                 printer.line(&line, exit);
             }
             let hint = format!(
-                "hint: read the keys, and watch on from {oldest} in {shard}; or from now, without --from"
+                "hint: read the keys again, then watch from {oldest} in {shard}, or omit --from to start now"
             );
             printer.say(&format!("error: watch {}: {error}\n{hint}", quoted(of.bytes())), exit)
         }
@@ -197,7 +198,7 @@ mod tests {
     #[test]
     fn a_watch_of_many_shards_begins_with_a_short_line() {
         for (place, words) in [("1.42", "watching from 1.42"), ("s0=0.0,s1=1.42", "watching 2 shards")] {
-            assert_eq!(beginning(&place.parse::<WatchPosition>().expect("a place")), words);
+            assert_eq!(beginning(&place.parse::<WatchPosition>().expect("a position")), words);
         }
     }
 }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Each checksum covers the lengths and bodies of all records so far, so a missing or reordered record is
-//! detected like a corrupt one. A shard's section is repeated if its scan had to restart; the last one counts.
+//! detected like a corrupt one. A shard's section is repeated if its scan had to restart; the last one
+//! counts.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};

@@ -88,7 +88,7 @@ pub fn encode_record_into<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>)
     let start = bytes.len();
     bytes.extend_from_slice(&[0; 4]);
     encode_into(value, bytes);
-    let length = u32::try_from(bytes.len() - start - 4).expect("a record is far shorter than that");
+    let length = u32::try_from(bytes.len() - start - 4).expect("a record's length fits 32 bits");
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
@@ -133,20 +133,20 @@ mod tests {
     }
 
     #[test]
-    fn values_come_back_equal() {
+    fn values_round_trip() {
         let value = (7u64, Some(vec![1u8, 2, 3]), "text".to_owned());
         assert_eq!(decode(&encode(&value)), Ok(value));
     }
 
     #[test]
-    fn encoding_behind_something_leaves_it_alone() {
+    fn encoding_appends_to_the_buffer() {
         let (value, mut bytes) = ((1u8, "text".to_owned()), vec![7, 8]);
         encode_into(&value, &mut bytes);
         assert_eq!(bytes, [&[7, 8], encode(&value).as_slice()].concat());
     }
 
     #[test]
-    fn records_come_one_behind_the_other_and_a_cut_one_does_not_come() {
+    fn records_decode_in_sequence_and_a_truncated_one_is_incomplete() {
         let mut bytes = Vec::new();
         ["one", "two"].iter().for_each(|value| encode_record_into(value, &mut bytes));
         let (one, rest) = decode_record_front::<String>(&bytes).expect("it decodes").expect("it is whole");
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_at_every_byte_is_an_error_and_so_is_a_byte_too_many() {
+    fn truncated_and_trailing_bytes_are_errors() {
         let bytes = encode(&(7u64, Some(vec![1u8, 2, 3]), "text".to_owned()));
         for cut in 0..bytes.len() {
             assert!(decode::<(u64, Option<Vec<u8>>, String)>(&bytes[..cut]).is_err(), "cut at {cut}");
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_beyond_all_reason_allocates_nothing() {
+    fn a_huge_length_allocates_nothing() {
         let huge = encode(&u64::MAX);
         assert!(decode::<Vec<u8>>(&huge).is_err());
     }

@@ -142,7 +142,7 @@ pub enum MemberChange {
 pub enum ReadLevel {
     /// Linearizable: sees every write that was acknowledged before the read began (ReadIndex, thesis §6.4).
     Linearizable,
-    /// From the local state of whichever node is asked, however old that is.
+    /// Reads the local state of the contacted node, which may be out of date.
     Stale,
     /// Linearizable, but served by the contacted node, which gets only the read index from the leader.
     Follower,
@@ -159,14 +159,14 @@ pub enum WriteOp {
     Delete,
     /// Set the value if the present one is as expected.
     Cas {
-        /// The value that must be there; `None`: the key must be absent.
+        /// The expected value, or `None` if the key must be absent.
         #[serde(with = "serde_bytes")]
         expected: Option<Vec<u8>>,
         /// The value to set.
         #[serde(with = "serde_bytes")]
         new: Vec<u8>,
     },
-    /// Do a transaction: the bytes of a [`Txn`](super::txn::Txn), whose first key is the key of the write.
+    /// Run a transaction: the bytes of a [`Txn`](super::txn::Txn), whose first key is the key of the write.
     Txn(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
@@ -199,7 +199,7 @@ pub enum Reply {
     },
     /// To a compare-and-set: the value was not as expected, nothing was changed. Final, also for retries.
     CasFailed {
-        /// The value that was there, and its version; `None`: the key was absent.
+        /// The actual value and its version, or `None` if the key was absent.
         #[serde(with = "found")]
         found: Option<(Vec<u8>, Version)>,
     },
@@ -286,7 +286,7 @@ pub enum RefusalReason {
     #[error("stopping")]
     Stopping,
     /// The sequence number is too far beyond the settled ones: wait for answers first.
-    #[error("more than {limit} writes of one session under way")]
+    #[error("more than {limit} pending writes in one session")]
     WindowFull {
         /// [`SESSION_WINDOW_MAX`].
         limit: u64,
@@ -315,7 +315,7 @@ pub enum RefusalReason {
         group: GroupId,
     },
     /// Changes after the requested mark are no longer retained.
-    #[error("changes of shard {shard} before {oldest} are not kept any more")]
+    #[error("changes of shard {shard} before {oldest} are no longer retained")]
     Compacted {
         /// The shard.
         shard: ShardId,

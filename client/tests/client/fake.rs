@@ -20,34 +20,34 @@ use ordeal_client::{Client, ClientConfig, ClientError, Operation, Pipeline};
 /// The cluster of all fake nodes.
 pub const CLUSTER: ClusterId = ClusterId(0xc0ffee);
 
-/// What a fake node does with a request.
+/// A fake node's response to a request.
 pub enum Act {
-    /// Answers.
+    /// Replies.
     Say(Reply),
-    /// Sends answers to these ids, in this order.
+    /// Sends replies to these ids, in this order.
     SayAll(Vec<(u64, Reply)>),
-    /// Sends these bytes as they are.
+    /// Sends raw bytes.
     Bytes(Vec<u8>),
-    /// Hangs up without an answer.
+    /// Disconnects without replying.
     HangUp,
-    /// Says nothing, and keeps the connection.
+    /// Keeps the connection open without replying.
     Silence,
-    /// Answers over a line so slow that it takes this time.
+    /// Sends the reply gradually over this duration.
     Slowly(Reply, Duration),
-    /// Behaves: sessions, writes and reads succeed.
+    /// Acts like a healthy node: sessions, writes and reads succeed.
     Behave,
 }
 
 type Script = dyn FnMut(&Request) -> Act + Send;
 
-/// An address that is listened to, and nobody there yet.
+/// A bound address on which no fake node runs yet.
 pub struct Seat {
     pub node: NodeId,
     pub address: String,
     listener: TcpListener,
 }
 
-/// A running fake node. It ends when dropped.
+/// A running fake node. It stops when dropped.
 pub struct Fake {
     shared: Arc<Shared>,
 }
@@ -57,11 +57,11 @@ struct Shared {
     welcome: Welcome,
     script: Mutex<Box<Script>>,
     seen: Mutex<Vec<RequestBody>>,
-    /// Connections so far; `None` once the node is dead.
+    /// The connections so far, or `None` once the node has stopped.
     streams: Mutex<Option<Vec<TcpStream>>>,
 }
 
-/// Seats for nodes 1 to `count`.
+/// Binds addresses for nodes 1 to `COUNT`.
 pub fn seats<const COUNT: usize>() -> [Seat; COUNT] {
     std::array::from_fn(|at| {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -70,12 +70,12 @@ pub fn seats<const COUNT: usize>() -> [Seat; COUNT] {
     })
 }
 
-/// The addresses of seats, as advertised.
+/// Returns the advertised addresses.
 pub fn members(seats: &[Seat]) -> Vec<(NodeId, String)> {
     seats.iter().map(|seat| (seat.node, seat.address.clone())).collect()
 }
 
-/// Of which a first attempt gets three tenths: short enough to wait for, long enough for a busy machine.
+/// A first attempt gets 30% of this, which keeps tests short but tolerates a busy machine.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A configuration for tests.
@@ -89,7 +89,7 @@ pub fn client(addresses: &[&str], deadline_ms: u64) -> Client {
     Client::new(ClientConfig { deadline, ..config(addresses) }).expect("a good configuration")
 }
 
-/// What comes of an operation of the client that carries many at a time.
+/// Runs one operation through a [`Pipeline`] and returns its outcome.
 pub fn piped(
     addresses: &[&str],
     deadline_ms: u64,
@@ -107,14 +107,14 @@ pub fn piped(
     }
 }
 
-/// One node that is the whole cluster.
+/// Starts a single-node cluster.
 pub fn alone(script: impl FnMut(&Request) -> Act + Send + 'static) -> Fake {
     let [seat] = seats();
     let members = members(std::slice::from_ref(&seat));
     seat.start(&members, script)
 }
 
-/// A node that says who leads, and the one that does.
+/// Starts a follower that redirects to the leader, and the leader.
 pub fn follower_and_leader() -> (Fake, Fake) {
     let all: [_; 2] = seats();
     let members = members(&all);
@@ -124,7 +124,7 @@ pub fn follower_and_leader() -> (Fake, Fake) {
     (first, second.start(&members, |_| Act::Behave))
 }
 
-/// A script for writes by their number, from 1; all else behaves.
+/// Scripts the writes, numbered from 1. All other requests succeed.
 pub fn on_write(mut script: impl FnMut(u32, &Request) -> Act + Send) -> impl FnMut(&Request) -> Act + Send {
     let mut count = 0;
     move |request| match request.body {
@@ -140,7 +140,7 @@ pub fn refuse(reason: RefusalReason) -> Act {
     Act::Say(Reply::Refused(reason))
 }
 
-/// Not the leader; `leader` is.
+/// Returns a not-leader refusal with this leader hint.
 pub fn hint(leader: Option<(NodeId, &str)>) -> Act {
     let leader = leader.map(|(node, address)| (node, address.to_owned()));
     refuse(RefusalReason::NotLeader { group: GroupId(1), leader })
@@ -155,7 +155,7 @@ pub fn version(index: u64) -> Version {
 }
 
 impl Seat {
-    /// Lets a node sit down here.
+    /// Starts a fake node on this address.
     pub fn start(
         self,
         members: &[(NodeId, String)],
@@ -164,7 +164,7 @@ impl Seat {
         self.start_beside(0, members, script)
     }
 
-    /// The same where the last `others` of the members have no part in the group.
+    /// Like `start`, but the last `others` members are not in the group.
     pub fn start_beside(
         self,
         others: usize,
@@ -200,7 +200,7 @@ impl Seat {
         Fake { shared }
     }
 
-    /// Whether anybody came to this empty seat.
+    /// Whether a client has connected to this unused address.
     pub fn was_visited(&self) -> bool {
         self.listener.set_nonblocking(true).expect("a listener's flag");
         self.listener.accept().is_ok()
@@ -216,12 +216,12 @@ impl Fake {
         self.shared.welcome.node
     }
 
-    /// All requests so far.
+    /// Returns all requests so far.
     pub fn seen(&self) -> Vec<RequestBody> {
         self.shared.seen.lock().expect("not poisoned").clone()
     }
 
-    /// Session and sequence of all writes so far.
+    /// Returns the session and sequence number of all writes so far.
     pub fn writes(&self) -> Vec<(u64, u64)> {
         let numbers = |body: &RequestBody| match body {
             RequestBody::Write { session, sequence, .. } => Some((session.0, *sequence)),
@@ -230,12 +230,12 @@ impl Fake {
         self.seen().iter().filter_map(numbers).collect()
     }
 
-    /// How many connections there were so far, since the last time it hung up.
+    /// Returns the number of connections since the last `hang_up`.
     pub fn connections(&self) -> usize {
         self.shared.streams.lock().expect("not poisoned").as_ref().map_or(0, Vec::len)
     }
 
-    /// Hangs up on everybody. Who is connected notices at once.
+    /// Closes all connections, so that clients notice at once.
     pub fn hang_up(&self) {
         let mut streams = self.shared.streams.lock().expect("not poisoned");
         for stream in streams.iter_mut().flat_map(|streams| streams.drain(..)) {
@@ -248,13 +248,13 @@ impl Drop for Fake {
     fn drop(&mut self) {
         self.hang_up();
         *self.shared.streams.lock().expect("not poisoned") = None;
-        // Wakes the listening thread, which sees that it is over.
+        // Wake the listener thread so that it exits.
         drop(TcpStream::connect(&self.shared.address));
     }
 }
 
 impl Shared {
-    /// Notes a connection; false when the node is dead.
+    /// Records a connection. Returns `false` if the node has stopped.
     fn keep(&self, stream: &TcpStream) -> bool {
         let mut streams = self.streams.lock().expect("not poisoned");
         streams.as_mut().map(|streams| streams.push(stream.try_clone().expect("a handle"))).is_some()
@@ -344,7 +344,7 @@ impl Shared {
         }
     }
 
-    /// Everything is g2's, and nothing moves.
+    /// Returns a configuration without migrations, in which g2 owns all shards.
     fn configuration(&self) -> Configuration {
         let members = self.welcome.members.iter().cloned().collect();
         let info = GroupInfo { members, at: 1, leaving: false };
@@ -403,13 +403,13 @@ impl Shared {
     }
 }
 
-/// Sends these bytes a few at a time, the last of them when so much time is over; unless the other side hangs up before.
+/// Sends the bytes in pieces spread over `time`, unless the client disconnects first.
 fn trickle(stream: &mut TcpStream, bytes: &[u8], time: Duration) -> bool {
     const PIECES: usize = 40;
     let mut pieces = bytes.chunks(bytes.len().div_ceil(PIECES));
     let pause = time / u32::try_from(pieces.len()).expect("few");
     stream.set_read_timeout(Some(pause)).expect("a pause is longer than 0");
-    // Who waits for an answer is silent: whatever is there to be read is the end of his patience.
+    // A waiting client sends nothing, so a readable stream means that it gave up.
     let is_whole = pieces.all(|piece| stream.peek(&mut [0]).is_err() && stream.write_all(piece).is_ok());
     is_whole && stream.set_read_timeout(None).is_ok()
 }

@@ -1,4 +1,4 @@
-//! `ordeal kv`: exit codes, what goes to stdout and what to stderr, and examples that work.
+//! `ordeal kv`: exit codes, stdout and stderr, and the examples in the help.
 
 use std::io::{self, Write};
 
@@ -9,7 +9,7 @@ use ordeal_client::wire::{RefusalReason, Reply};
 
 use crate::fake::{Act, Fake, alone, on_write, refuse, seats, version, written};
 
-/// The binary's own frame around the commands.
+/// A stand-in for the binary's top-level command.
 #[derive(Parser)]
 #[command(name = "ordeal")]
 enum Ordeal {
@@ -32,7 +32,7 @@ fn ran(words: &[&str], input: &str) -> Ran {
 }
 
 fn run(node: &Fake, words: &[&str]) -> Ran {
-    // So much that nothing is asked for twice on a busy machine.
+    // A long timeout avoids retries on a busy machine.
     let patient: &[&str] = if words.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
     ran(&[words, patient, &["--endpoints", node.address()]].concat(), "")
 }
@@ -139,7 +139,7 @@ fn a_value_comes_from_standard_input_too() {
 }
 
 #[test]
-fn status_lists_who_answers_and_who_does_not() {
+fn status_lists_reachable_and_unreachable_nodes() {
     let node = alone(|_| Act::Behave);
     let [empty] = seats();
     let gone = empty.address.clone();
@@ -150,7 +150,7 @@ fn status_lists_who_answers_and_who_does_not() {
     let lines: Vec<Vec<&str>> = out.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0][..4], ["endpoint", "node", "group", "role"]);
     let row = [node.address(), "n1", "g1", "leader", "3", "n1", "42", "5"];
-    assert_eq!(lines[1], row, "what fits 80 columns");
+    assert_eq!(lines[1], row, "the default table fits 80 columns");
     assert_eq!(lines[3], ["leader", "group", "peer", "match", "next", "mode", "in", "flight", "heard"]);
     assert_eq!(lines[4], ["n1", "g1", "n2", "41", "44", "replicate", "2", "30", "ms", "ago"]);
     assert_eq!(lines[5][..4], [gone.as_str(), "does", "not", "answer:"]);
@@ -166,7 +166,7 @@ fn status_lists_who_answers_and_who_does_not() {
 }
 
 #[test]
-fn who_adds_a_node_that_does_not_come_is_told_what_is_waited_for_and_where_to_look() {
+fn adding_an_unreachable_node_prints_progress_and_a_hint() {
     let add = ["member", "add", "n4=127.0.0.1:7104"];
     let under_way = || Act::Say(Reply::Members { done: false });
     let brief = [&add[..], &["--timeout", "1s"]].concat();
@@ -174,7 +174,7 @@ fn who_adds_a_node_that_does_not_come_is_told_what_is_waited_for_and_where_to_lo
 
     let mut asked = 0;
     let node = alone(move |request| match request.body {
-        // 25 ms at least are between two times: more than 2 s in all.
+        // Polls are at least 25 ms apart, so this takes more than 2 s.
         ordeal_client::wire::RequestBody::ChangeMembers { .. } if asked < 100 => {
             asked += 1;
             under_way()
@@ -185,7 +185,7 @@ fn who_adds_a_node_that_does_not_come_is_told_what_is_waited_for_and_where_to_lo
     assert_eq!((exit, err.as_str()), (Exit::Done, "g1: waiting until n4 is a voter\n"));
 }
 
-/// Closed after so many bytes of results.
+/// An output that closes after a number of bytes.
 struct Reader {
     seen: Vec<u8>,
     enough: usize,
@@ -206,7 +206,7 @@ impl std::io::Write for Reader {
 }
 
 #[test]
-fn watch_tells_again_and_again_until_nobody_reads() {
+fn status_watch_repeats_until_stdout_closes() {
     let node = alone(|_| Act::Behave);
     let words = ["status", "--watch", "--interval", "100ms", "--json", "--endpoints", node.address()];
     let Ordeal::Kv(args) = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&words)).expect("flags");
@@ -221,11 +221,11 @@ fn watch_tells_again_and_again_until_nobody_reads() {
         assert_eq!((&line["v"], &line["groups"][0]["peers"][0]["mode"]), (&1.into(), &"replicate".into()));
     }
     let refused = Ordeal::try_parse_from(["ordeal", "kv", "status", "--interval", "1s"]);
-    assert!(refused.is_err(), "an interval is one of --watch");
+    assert!(refused.is_err(), "an interval requires --watch");
 }
 
 #[test]
-fn missing_or_wrong_endpoints_are_usage_with_a_hint() {
+fn missing_or_invalid_endpoints_are_a_usage_error_with_a_hint() {
     for words in [&["get", "k", "--endpoints", ""], &["get", "k", "--endpoints", "nowhere"]] {
         for command in [words.to_vec(), vec!["status", words[2], words[3]]] {
             let ran = ran(&command, "");
@@ -238,7 +238,7 @@ fn missing_or_wrong_endpoints_are_usage_with_a_hint() {
 }
 
 #[test]
-fn flags_that_contradict_or_miss_are_refused() {
+fn conflicting_or_missing_flags_are_refused() {
     let wrong: [&[&str]; 6] = [
         &["cas", "k", "v"],
         &["cas", "k", "v", "--absent", "--expect", "w"],
@@ -249,12 +249,12 @@ fn flags_that_contradict_or_miss_are_refused() {
     ];
     for words in wrong {
         let parsed = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(words));
-        let error = parsed.err().unwrap_or_else(|| panic!("{words:?} was taken"));
+        let error = parsed.err().unwrap_or_else(|| panic!("{words:?} was accepted"));
         assert_eq!(error.exit_code(), 2, "{words:?}");
     }
 }
 
-/// Whoever reads has seen enough.
+/// An output whose reader has exited.
 struct ClosedPipe;
 
 impl Write for ClosedPipe {
@@ -304,7 +304,7 @@ fn every_command_has_two_examples_and_they_work() {
 }
 
 #[test]
-fn helps_say_what_would_surprise() {
+fn help_mentions_surprising_behaviour() {
     let mut ordeal = Ordeal::command();
     ordeal.build();
     for (path, words) in [
@@ -319,7 +319,7 @@ fn helps_say_what_would_surprise() {
     }
 }
 
-/// Runs an example as it stands, but for the address.
+/// Runs an example unchanged, except for the address.
 fn example_works(example: &str) {
     let node = alone(|_| Act::Behave);
     let (command, endpoints) = example.split_once(" --endpoints ").expect("endpoints come last");
@@ -338,7 +338,7 @@ fn example_works(example: &str) {
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if words[0] == "watch" {
-        // It goes on until it is interrupted: that it is understood is enough.
+        // It runs until interrupted, so it is only parsed.
         assert!(Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&words)).is_ok(), "{example}");
         return;
     }

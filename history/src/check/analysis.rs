@@ -28,7 +28,7 @@ pub struct Analysis {
     pub isolation: Option<IsolationReport>,
     /// The named anomalies of a model that is checked without a search.
     pub violations: Vec<Violation>,
-    /// The figures of an eventually consistent set.
+    /// The statistics of an eventually consistent set.
     pub set: Option<SetStatistics>,
     /// The duration of the check.
     pub elapsed_ms: u64,

@@ -58,7 +58,7 @@ pub struct Budget {
 }
 
 impl Default for Budget {
-    /// A minute and 2 GiB: a run on a laptop.
+    /// One minute and 2 GiB, which suits a laptop.
     fn default() -> Self {
         Budget { time: Duration::from_secs(60), memory_bytes: 2 << 30 }
     }
@@ -69,9 +69,9 @@ impl Default for Budget {
 pub struct Progress {
     /// Keys with a verdict.
     pub keys_done: usize,
-    /// All keys.
+    /// The total number of keys.
     pub keys: usize,
-    /// Since the start.
+    /// The time since the start.
     pub elapsed: Duration,
 }
 
@@ -103,7 +103,8 @@ pub fn check_until(
     Report { verdict, counts, keys, anomalies, elapsed_ms }
 }
 
-/// The verdict alone, without the reasons of [`check`], and in a part of its time where it is [`Verdict::Invalid`].
+/// Returns only the verdict. For an invalid history this is much faster than [`check`], which also explains
+/// it.
 pub fn verdict(history: &History, budget: &Budget) -> Verdict {
     let keys = history.by_key().into_iter();
     let mut keys: Vec<Key<'_>> = keys.map(|(name, operations)| Key::new(name, operations)).collect();
@@ -131,7 +132,7 @@ fn counts(history: &History) -> Counts {
     counts
 }
 
-/// A key on its way to its verdict.
+/// The state of one key's check.
 struct Key<'a> {
     name: Arc<str>,
     operations: Vec<&'a Operation>,
@@ -141,11 +142,11 @@ struct Key<'a> {
 
 #[derive(Clone)]
 enum Found {
-    /// The search is to go on, with more steps.
+    /// The search must continue with more steps.
     Nothing,
     Order(Vec<OpId>),
     NoOrder(Evidence),
-    /// And will not be decided: why.
+    /// The key stays undecided, for this reason.
     GaveUp(String),
 }
 
@@ -155,23 +156,23 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Steps of the first round, some 13 ms: nearly all keys of a run are decided by then.
+/// The step limit of the first round, about 13 ms. It decides nearly all keys of a run.
 const FIRST_ROUND_STEPS: u64 = 1 << 18;
 
-/// Each round has so many times the steps of the one before, so that all the rounds before one cost a fraction of it.
+/// The growth of the step limit per round. All earlier rounds together cost a fraction of the next one.
 const ROUND_FACTOR: u64 = 16;
 
 struct Checker<'a> {
     start: Instant,
     deadline: Instant,
-    /// Explanations may take this much longer, since a verdict without its reason is half a verdict.
+    /// A later deadline for explanations, because a verdict without one is of little use.
     explain_deadline: Instant,
     memory_bytes: usize,
     progress: &'a (dyn Fn(Progress) + Sync),
     stop: &'a AtomicBool,
     keys: usize,
     keys_done: AtomicUsize,
-    /// Whether any answer claims a version.
+    /// Whether any reply reports a version.
     has_claims: bool,
 }
 
@@ -183,13 +184,13 @@ impl<'a> Checker<'a> {
         keys: usize,
     ) -> Self {
         let start = Instant::now();
-        // A time too long to add is no limit; a year is none either.
+        // A year is effectively unlimited, and cannot overflow an `Instant`.
         let time = budget.time.min(Duration::from_secs(365 * 24 * 3600));
         Checker {
             start,
             deadline: start + time,
             explain_deadline: start + time + time / 2,
-            // Of fewer keys than threads each has more.
+            // With fewer keys than threads, each key gets more memory.
             memory_bytes: budget.memory_bytes / rayon::current_num_threads().min(keys).max(1),
             progress,
             stop,
@@ -298,7 +299,7 @@ impl Key<'_> {
         }
     }
 
-    /// The ids of an order that the replayer confirms: no history is called valid on the word of a search alone.
+    /// Replays an order and returns its ids. A valid verdict never relies on the search alone.
     fn confirmed(&self, order: Vec<usize>) -> Result<Vec<OpId>, String> {
         let ids: Vec<OpId> = self.operations.iter().map(|operation| operation.id).collect();
         let mut ascending = Cow::Borrowed(&ids);
@@ -313,7 +314,7 @@ impl Key<'_> {
     }
 }
 
-/// Concludes; a panic on the way leaves the verdict of a search that found no order, and unknown otherwise.
+/// Runs `conclude`. If it panics, the key is invalid if the search found no order, and unknown otherwise.
 fn guarded(key: &Key<'_>, conclude: impl FnOnce() -> (KeyReport, Vec<Anomaly>)) -> (KeyReport, Vec<Anomaly>) {
     catch_unwind(AssertUnwindSafe(conclude)).unwrap_or_else(|panic| {
         let verdict = match &key.found {
@@ -336,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_key_has_all_the_memory() {
+    fn a_single_key_gets_the_whole_memory_budget() {
         let (budget, stop) = (Budget::default(), AtomicBool::new(false));
         let memory_bytes = |keys: usize| Checker::new(&budget, &|_| {}, &stop, keys).memory_bytes;
         assert_eq!(memory_bytes(1), budget.memory_bytes);

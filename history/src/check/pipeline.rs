@@ -1,4 +1,5 @@
-//! The path from a file to a verdict, for every model: format, operations, checker, counterexample, explanation.
+//! The path from a file to a verdict, for every model: format, operations, checker, counterexample,
+//! explanation.
 //!
 //! Two rules apply at its end. If the reader had to leave out anything that could change the verdict, `valid`
 //! becomes `unknown`. If an initial value would make an invalid history valid, a hint names it.
@@ -19,7 +20,7 @@ use crate::operation::{Call, OpId, Operation, Value};
 /// The most candidates for an initial value that are tried. Each costs a check.
 const CANDIDATES_MAX: usize = 3;
 
-/// A history file and the question to ask about it.
+/// A history file and the options of its check.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Pipeline {
@@ -70,8 +71,8 @@ pub enum CheckError {
 }
 
 impl Pipeline {
-    /// Prepares a check with default options. A file that says more than a key-value model can check, such as an
-    /// etcd report, gets its own model.
+    /// Prepares a check with default options. A file that says more than a key-value model can check, such as
+    /// an etcd report, gets its own model.
     ///
     /// # Errors
     /// If the file is unreadable or its format unknown.

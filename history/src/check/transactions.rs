@@ -1,4 +1,5 @@
-//! Streams the transactions of a file into the dependency-graph checker. No parsed form outlives its transaction.
+//! Streams the transactions of a file into the dependency-graph checker. No parsed form outlives its
+//! transaction.
 
 use super::isolation::{self, Atom, Header, InputError, Transactions};
 use super::{Analysis, CheckError, Pipeline, Strictness, maelstrom};

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use rustc_hash::FxHashMap;
+
 use super::EXAMPLES_MAX;
 use super::graph::{Graph, Groups, Label, NONE};
 use super::model::Kind;
 use super::transactions::{Access, Atom, InputError, Key, OpIndex, Status, Transactions, index};
-use crate::linear::fast_hash::FastMap;
 
 /// Everything that reads and writes reveal.
 pub(super) struct Inferred {
@@ -92,12 +93,16 @@ struct Write {
     found: Option<(usize, usize)>,
 }
 
-fn index_writes(txns: &Transactions, key: &Key, ops: &[OpIndex]) -> Result<FastMap<Atom, Write>, InputError> {
+fn index_writes(
+    txns: &Transactions,
+    key: &Key,
+    ops: &[OpIndex],
+) -> Result<FxHashMap<Atom, Write>, InputError> {
     if key.is_list && key.is_register {
         return Err(InputError::MixedKey(txns.name(key.name)));
     }
     let header = |op: OpIndex| txns.header(txns.op(op).txn);
-    let mut writes = FastMap::<Atom, Write>::with_capacity_and_hasher(ops.len() / 2, Default::default());
+    let mut writes = FxHashMap::<Atom, Write>::with_capacity_and_hasher(ops.len() / 2, Default::default());
     for own in by_transaction(txns, ops) {
         let mut own = own.iter().filter_map(|&op| Some((op, txns.op(op).written()?))).peekable();
         let mut last = None;
@@ -141,7 +146,7 @@ struct Analysis<'a> {
     /// The operations on the key, in ascending order.
     ops: &'a [OpIndex],
     committed: &'a [bool],
-    writes: FastMap<Atom, Write>,
+    writes: FxHashMap<Atom, Write>,
     out: &'a mut Inferred,
 }
 
@@ -287,12 +292,12 @@ impl Analysis<'_> {
         }
     }
 
-    /// Analyses a register, and returns its versions. With `writes_follow_reads`, a transaction's write overwrites the
-    /// version that it read, even at a level that ignores wr edges.
+    /// Analyses a register, and returns its versions. With `writes_follow_reads`, a transaction's write
+    /// overwrites the version that it read, even at a level that ignores wr edges.
     fn register(&mut self, writes_follow_reads: bool) -> Vec<Version> {
         let txns = self.txns;
         // By version (`NONE` is the initial one): its reads, and the writes of the transactions that read it.
-        let mut uses: FastMap<OpIndex, (Vec<OpIndex>, Vec<OpIndex>)> = FastMap::default();
+        let mut uses: FxHashMap<OpIndex, (Vec<OpIndex>, Vec<OpIndex>)> = FxHashMap::default();
         let mut installed = Vec::new();
         let is_write = |op: OpIndex| txns.op(op).written().is_some();
         let value = |op: OpIndex| txns.op(op).written().or(register_value(txns, op));
@@ -365,7 +370,7 @@ impl Analysis<'_> {
     /// Reports transactions that read the same version just before they wrote the key.
     fn find_lost_updates(&mut self, version: impl Fn(OpIndex) -> Option<Atom>) {
         let txns = self.txns;
-        let mut updaters = FastMap::default();
+        let mut updaters = FxHashMap::default();
         for own in by_transaction(txns, self.ops) {
             let first_write = own.iter().position(|&op| txns.op(op).written().is_some());
             if let Some(&read) = first_write.and_then(|at| own[..at].last())

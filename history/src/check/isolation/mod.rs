@@ -62,8 +62,9 @@ pub fn check(
     check_with(txns, models, budget, Strictness::Standard)
 }
 
-/// Like [`check`]. A Maelstrom test assumes that writes follow reads. Unless it is strict, it finds only what Maelstrom
-/// does: there is no search for a version order, and registers cannot violate read uncommitted by a cycle.
+/// Like [`check`]. A Maelstrom test assumes that writes follow reads. Unless it is strict, it finds only what
+/// Maelstrom does: there is no search for a version order, and registers cannot violate read uncommitted by a
+/// cycle.
 pub(super) fn check_with(
     txns: &Transactions,
     models: &[ConsistencyModel],
