@@ -59,14 +59,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_stands_behind_the_last_bracket() {
+    fn the_state_follows_the_last_parenthesis() {
         assert_eq!(state_of("12 (node) T 1 2"), Some('T'));
         assert_eq!(state_of("12 (a ) T (b) S 1"), Some('S'));
         assert_eq!(state_of("12"), None);
     }
 
     #[test]
-    fn we_run_and_a_pid_beyond_all_is_gone() {
+    fn this_process_runs_and_an_impossible_pid_is_gone() {
         let own = i32::try_from(std::process::id()).unwrap();
         let threads = threads([own]).unwrap();
         assert!(threads.all >= 1);

@@ -78,7 +78,7 @@ pub struct NodeLine {
     pub in_force: Vec<String>,
 }
 
-/// Asks the cluster that runs in `dir`.
+/// Sends a request to the cluster that runs in `dir`.
 ///
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
@@ -243,11 +243,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn asks_are_answered_however_deep_the_directory_lies() {
+    fn requests_are_answered_in_a_deeply_nested_directory() {
         let top = tempfile::tempdir().expect("a directory");
         let dir = top.path().join("x".repeat(120)).join("y".repeat(120));
         std::fs::create_dir_all(&dir).expect("a deep directory");
-        assert!(ask(&dir, &Request::Heal).is_err(), "nobody listens yet");
+        assert!(ask(&dir, &Request::Heal).is_err(), "no cluster is listening yet");
         let control = Control::listen(&dir).expect("listen");
         let answer = |ask| match ask {
             Request::Down => (Response::Done("down".to_owned()), Next::Stop),
@@ -259,17 +259,17 @@ mod tests {
             ask(&dir, &Request::Kill(NodeId(2))).expect("answer"),
             Response::Refused("Kill(n2)".to_owned())
         );
-        assert!(Control::listen(&dir).is_err(), "one cluster a directory");
+        assert!(Control::listen(&dir).is_err(), "one cluster per directory");
         assert_eq!(ask(&dir, &Request::Down).expect("answer"), Response::Done("down".to_owned()));
-        ended.recv().expect("it says when it is over").expect("in order");
+        ended.recv().expect("it says when it is over").expect("the server reports its end");
         drop(control);
         assert!(!dir.join(SOCKET).exists());
     }
 
     #[test]
-    fn what_a_killed_cluster_left_behind_is_no_obstacle() {
+    fn a_stale_socket_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
-        std::fs::write(dir.path().join(SOCKET), b"").expect("a left-over");
+        std::fs::write(dir.path().join(SOCKET), b"").expect("a stale socket");
         assert!(Control::listen(dir.path()).is_ok());
     }
 }

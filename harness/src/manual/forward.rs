@@ -71,7 +71,8 @@ pub fn bind_again(address: &str) -> io::Result<TcpListener> {
     }
 }
 
-/// The inner side: takes connections from the outer and dials the nodes at `targets`, in the background.
+/// The inner side: accepts connections from the outer side and dials the nodes at `targets`, in the
+/// background.
 ///
 /// # Errors
 /// When a socket cannot be made.
@@ -171,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends back what one client sends.
+    /// Echoes what one client sends.
     fn echo(node: TcpListener) -> thread::JoinHandle<()> {
         thread::spawn(move || {
             let (mut stream, _) = node.accept().expect("a connection");
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_pass_both_ways_and_the_end_is_passed_on() {
+    fn data_and_end_of_stream_are_forwarded_both_ways() {
         let dir = tempfile::tempdir().expect("a directory");
         let (node, target) = node();
         accept(dir.path(), BTreeMap::from([(NodeId(2), target)])).expect("inner");
@@ -210,9 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn addresses_stay_where_they_are_free() {
+    fn free_addresses_are_reused() {
         let dir = tempfile::tempdir().expect("a directory");
-        // Where nobody else looks for a port.
+        // An address on which other tests do not allocate ports.
         let free = TcpListener::bind("127.7.7.7:0").and_then(|listener| listener.local_addr());
         let free = free.expect("its address").to_string();
         let (_stranger, taken) = node();
@@ -223,16 +224,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_answers_nobody_keeps_nobody_from_the_others() {
+    fn an_unresponsive_node_does_not_block_the_others() {
         let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-        setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).expect("it can be raised so far");
+        setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).expect("raise the soft limit");
         let dir = tempfile::tempdir().expect("a directory");
         let ((paused, first), (well, second)) = (node(), node());
         accept(dir.path(), BTreeMap::from([(NodeId(1), first), (NodeId(2), second)])).expect("inner");
         let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &BTreeMap::new()).expect("outer");
         let given_up = (0..CONNECTIONS_MAX).map(|_| {
             let _client = TcpStream::connect(&outer[&NodeId(1)]).expect("connect");
-            paused.accept().expect("it is carried all the way")
+            paused.accept().expect("the connection is forwarded")
         });
         let _open = Vec::from_iter(given_up);
         let echo = echo(well);
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_ends_when_one_side_has_left_and_the_other_is_silent() {
+    fn a_connection_ends_when_one_side_closes_and_the_other_is_silent() {
         let (node, target) = node();
         let client = TcpStream::connect(target).expect("connect");
         let (tcp, _) = node.accept().expect("a connection");
@@ -249,6 +250,6 @@ mod tests {
         drop(client);
         let (over, ended) = mpsc::channel();
         thread::spawn(move || over.send(join(&tcp, &unix)));
-        ended.recv_timeout(5 * REST_TIME_MAX).expect("it ends").expect("in order");
+        ended.recv_timeout(5 * REST_TIME_MAX).expect("it ends").expect("no error");
     }
 }

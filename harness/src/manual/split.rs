@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_as_people_write_them() {
+    fn partitions_are_parsed() {
         check("n1 | n2 n3", Ok("n1→n2 n1→n3 n2→n1 n3→n1"));
         check("n1|n2", Ok("n1→n2 n2→n1"));
         check("n1 | n2 | n3", Ok("n1→n2 n1→n3 n2→n1 n2→n3 n3→n1 n3→n2"));

@@ -19,18 +19,18 @@ use crate::lab::Shape;
 use crate::node_id::NodeId;
 use crate::rng::{Stream, generator};
 
-/// One fault of each kind in this time: six in the default 30 s, one more than is asked for.
+/// The length of a slot. The default 30 s run gets six faults of each kind, one more than the required five.
 const SLOT_MS: u64 = 5_000;
-/// A fault lasts at least so long where there is time: beyond an election timeout.
+/// The shortest fault, if the slot is long enough. It exceeds an election timeout.
 const FAULT_MS_MIN: u64 = 1_000;
-/// And at most so long, so that the cluster is whole now and then.
+/// The longest fault, so that the cluster is sometimes healthy.
 const FAULT_MS_MAX: u64 = 3_000;
-/// Between two faults of a kind, so that undoing and proving the one is done before the other begins.
+/// The gap between faults of one kind, in which the first is undone and verified.
 const GAP_MS: u64 = 600;
-/// Before the first fault and after the last one.
+/// The fault-free time at the start and the end of a run.
 const QUIET_MS: u64 = 1_000;
 
-/// Shapes of partitions, and whether the leader stands in their first place: alone, or on the smaller side.
+/// Partition shapes, and whether the leader takes the first position (alone, or on the smaller side).
 const SHAPES: [(Shape, bool); 9] = [
     (Shape::Isolate, true),
     (Shape::Isolate, false),
@@ -43,7 +43,7 @@ const SHAPES: [(Shape, bool); 9] = [
     (Shape::Ring, false),
 ];
 
-/// Draws a plan. The same settings give the same plan, always and everywhere.
+/// Generates a plan. The same settings always give the same plan, on any machine.
 #[must_use]
 pub fn draw(settings: &Settings) -> Plan {
     let mut rng = generator(settings.seed, Stream::Faults);
@@ -89,7 +89,8 @@ pub fn draw(settings: &Settings) -> Plan {
     Plan { version: PLAN_VERSION, scenario: None, settings: settings.clone(), faults }
 }
 
-/// Kinds by track. With fewer than three nodes a kill beside a pause would leave nobody: they take turns.
+/// Returns the fault kinds of each track. With fewer than three nodes, kills and pauses share a track,
+/// because together they could stop every node.
 fn tracks(settings: &Settings, count: usize) -> Vec<Vec<FaultKind>> {
     let with_track = settings.faults.iter().filter(|kind| kind.has_track());
     let (process, others): (Vec<FaultKind>, Vec<FaultKind>) =
@@ -103,7 +104,7 @@ fn tracks(settings: &Settings, count: usize) -> Vec<Vec<FaultKind>> {
     tracks
 }
 
-/// Begin and length of the faults of a track.
+/// Returns the start and duration of each fault on a track.
 pub(super) fn times(time_ms: u64, count: usize, rng: &mut Pcg64Mcg) -> Vec<(u64, u64)> {
     let quiet_ms = QUIET_MS.min(time_ms / 10);
     let slot_ms = (time_ms - 2 * quiet_ms) / count as u64;
@@ -126,7 +127,7 @@ pub(super) enum Choice {
     Majority,
 }
 
-/// Cards for as many faults: a third on the leader, a sixth on a majority, the rest on anybody.
+/// Chooses the targets of `count` faults: a third hit the leader, a sixth a majority, and the rest any node.
 pub(super) fn deck(count: usize) -> Vec<Choice> {
     let suit = [Choice::Leader, Choice::One, Choice::Majority, Choice::One, Choice::Leader, Choice::One];
     suit.into_iter().cycle().take(count).collect()
@@ -145,7 +146,7 @@ pub(super) fn choose(choice: Choice, order: &[NodeId]) -> Victims {
     }
 }
 
-/// Where several are hit while other faults hold as many that nobody would be left, one node is hit instead.
+/// Reduces a fault with several victims to one if, with overlapping faults, it would stop every node.
 pub(super) fn spare(faults: &mut [PlannedFault], nodes: usize) {
     for at in 0..faults.len() {
         let others: usize = faults
@@ -166,12 +167,12 @@ pub(super) fn spare(faults: &mut [PlannedFault], nodes: usize) {
 }
 
 impl PlannedFault {
-    /// Whether both are in force at one time, or so nearly that the one might be late.
+    /// Whether the faults overlap, or would if one ran late.
     fn overlaps(&self, other: &PlannedFault) -> bool {
         self.at_ms < other.until_ms() + GAP_MS && other.at_ms < self.until_ms() + GAP_MS
     }
 
-    /// Whom it takes from the cluster while it lasts, as far as that is drawn.
+    /// Returns the nodes that this fault stops, as far as the plan determines them.
     pub(super) fn victims(&self) -> Option<Victims> {
         self.fault.victims().filter(|_| self.fault.stops_nodes())
     }
@@ -211,7 +212,7 @@ impl Extent {
     }
 }
 
-/// Draws `count` faults, using every card once before repeating any.
+/// Draws `count` faults, using every variant once before repeating any.
 pub(super) fn deal<T: Copy>(
     settings: &Settings,
     count: usize,

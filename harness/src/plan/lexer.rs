@@ -2,83 +2,83 @@
 
 use std::str::FromStr;
 
-/// A line that is being read.
+/// A cursor over the words of a line.
 #[derive(Debug, Clone)]
 pub struct Words<'a> {
     words: Vec<&'a str>,
     at: usize,
 }
 
-/// A word that is not what was expected.
+/// An unexpected word.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("word {word}: {found}, expected {expected}")]
 pub struct Unread {
-    /// Which, from 1.
+    /// The position of the word, from 1.
     word: usize,
-    /// It, or that there is none.
+    /// The word, or a note that the line ended.
     found: String,
-    /// What should stand there, with an example.
+    /// The expected form, with an example.
     expected: String,
 }
 
 impl<'a> Words<'a> {
-    /// The words of a line; what follows a `#` is a remark.
+    /// Splits a line into words. A `#` starts a comment.
     #[must_use]
     pub fn of(line: &'a str) -> Words<'a> {
         let text = line.split('#').next().unwrap_or_default();
         Words { words: text.split_whitespace().collect(), at: 0 }
     }
 
-    /// The next word, which stays.
+    /// Returns the next word without consuming it.
     #[must_use]
     pub fn peek(&self) -> Option<&'a str> {
         self.words.get(self.at).copied()
     }
 
-    /// Takes the next word, whatever it is.
+    /// Consumes the next word.
     ///
     /// # Errors
-    /// Where the line is over.
+    /// At the end of the line.
     pub fn next(&mut self, expected: &str) -> Result<&'a str, Unread> {
         let word = self.peek().ok_or_else(|| self.wrong(expected))?;
         self.at += 1;
         Ok(word)
     }
 
-    /// Takes the next word if it is this one; whether it was.
+    /// Consumes the next word if it equals `word`, and returns whether it did.
     pub fn take(&mut self, word: &str) -> bool {
         let is = self.peek() == Some(word);
         self.at += usize::from(is);
         is
     }
 
-    /// Takes the next word, which must be this one.
+    /// Consumes the next word, which must equal `word`.
     ///
     /// # Errors
-    /// Where another one stands there.
+    /// If the word differs or is missing.
     pub fn must(&mut self, word: &str) -> Result<(), Unread> {
         if self.take(word) { Ok(()) } else { Err(self.wrong(&format!("`{word}`"))) }
     }
 
-    /// Reads the next word as something that has a text form.
+    /// Parses the next word.
     ///
     /// # Errors
-    /// Where it is not of that form.
+    /// If the word is invalid or missing.
     pub fn read<T: FromStr>(&mut self, expected: &str) -> Result<T, Unread> {
         let read = self.peek().and_then(|word| word.parse().ok()).ok_or_else(|| self.wrong(expected))?;
         self.at += 1;
         Ok(read)
     }
 
-    /// Reads as many words as are of that form; there may be none.
+    /// Parses words until one is invalid. The result may be empty.
     pub fn all<T: FromStr>(&mut self) -> Vec<T> {
         std::iter::from_fn(|| self.read("more").ok()).collect()
     }
 
-    /// Reads the next word without its colon, which must be there.
+    /// Parses the next word, which must end with a colon.
     ///
     /// # Errors
-    /// Where it is not of that form, or has no colon.
+    /// If the word is invalid or has no colon.
     pub fn before_colon<T: FromStr>(&mut self, expected: &str) -> Result<T, Unread> {
         let read = self.peek().and_then(|word| word.strip_suffix(':')?.parse().ok());
         let read = read.ok_or_else(|| self.wrong(expected))?;
@@ -86,10 +86,10 @@ impl<'a> Words<'a> {
         Ok(read)
     }
 
-    /// Reads one of a few things by what each prints.
+    /// Parses the next word as the printed form of one of `known`.
     ///
     /// # Errors
-    /// Where it is none of them; the error lists them.
+    /// If none matches. The error lists the choices.
     pub fn one_of<T: Copy + ToString>(&mut self, known: &[T]) -> Result<T, Unread> {
         let found = known.iter().find(|one| self.peek() == Some(one.to_string().as_str()));
         let names = || known.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
@@ -98,25 +98,25 @@ impl<'a> Words<'a> {
         Ok(*found)
     }
 
-    /// Reads seconds, in milliseconds: `12.401`, `3`.
+    /// Parses seconds such as `12.401` or `3`, and returns milliseconds.
     ///
     /// # Errors
-    /// Where it is no time.
+    /// If the word is not a time.
     pub fn seconds(&mut self) -> Result<u64, Unread> {
         let ms = self.peek().and_then(milliseconds).ok_or_else(|| self.wrong("seconds like 12.401"))?;
         self.at += 1;
         Ok(ms)
     }
 
-    /// That the line is over.
+    /// Checks that the line has ended.
     ///
     /// # Errors
-    /// Where more stands there.
+    /// If a word remains.
     pub fn end(&self) -> Result<(), Unread> {
         if self.peek().is_none() { Ok(()) } else { Err(self.wrong("the end of the line")) }
     }
 
-    /// That something else should stand here.
+    /// Returns an error for the current position.
     #[must_use]
     pub fn wrong(&self, expected: &str) -> Unread {
         let found = self.peek().map_or_else(|| "the line ends".to_owned(), |word| format!("`{word}`"));
@@ -124,7 +124,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// A text as the value of a line: in quotes, as JSON has them, where it would be read as something else.
+/// Formats a value, as a JSON string if it would otherwise be misread.
 pub(super) fn quoted(text: &str) -> String {
     let is_plain = |letter: char| !letter.is_whitespace() && letter != '#' && letter != '"';
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -133,7 +133,8 @@ pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// The value that the rest of a line is: what [`quoted`] made, or all that stands before a remark. `None` where there is none.
+/// Parses the rest of a line as a value: the output of [`quoted`], or all text before a comment. Returns
+/// `None` if the value is missing or malformed.
 pub(super) fn unquoted(rest: &str) -> Option<String> {
     let rest = rest.trim_start();
     if !rest.starts_with('"') {
@@ -146,7 +147,7 @@ pub(super) fn unquoted(rest: &str) -> Option<String> {
     (behind.is_empty() || behind.starts_with('#')).then_some(value)
 }
 
-/// Six digits are read, as the simulator prints them; what is finer than a millisecond is dropped.
+/// Accepts six decimals, as the simulator prints them, and truncates to milliseconds.
 fn milliseconds(text: &str) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     let is_part = (1..=6).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_have_a_point_or_not() {
+    fn seconds_may_have_decimals() {
         let check = |text: &str, expected: Option<u64>| assert_eq!(milliseconds(text), expected, "{text}");
         check("12.401", Some(12_401));
         check("3", Some(3_000));
@@ -172,11 +173,11 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_as_they_were_written() {
+    fn quoted_values_round_trip() {
         for text in ["/bin/ordeal", "/My Job/ordeal", "/jobs/#7", "a \"b\" \\c", "two\nlines", " ", ""] {
             assert_eq!(unquoted(&format!(" {}  # a remark", quoted(text))).as_deref(), Some(text));
         }
-        // As people write them, and as runs have kept them.
+        // Unquoted values occur in handwritten schedules and in those of stored runs.
         assert_eq!(unquoted(" /My Job/ordeal # ours").as_deref(), Some("/My Job/ordeal"));
         for wrong in ["", "  # a remark", "\"half", "\"one\" two"] {
             assert_eq!(unquoted(wrong), None, "{wrong}");
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_not_expected_is_named_with_its_place() {
+    fn errors_name_the_word_and_its_position() {
         let mut words = Words::of("kill n2 x  # a remark");
         assert!(words.take("kill") && !words.take("kill"));
         assert_eq!(words.read::<ordeal_client::wire::NodeId>("a node"), Ok(ordeal_client::wire::NodeId(2)));

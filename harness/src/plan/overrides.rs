@@ -9,7 +9,7 @@ use clap::{Args, Parser, ValueEnum};
 use super::lexer::quoted;
 use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
 
-/// Each is what it is by default where nothing is said.
+/// Optional run settings. An absent value means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct Asked {
     /// Nodes of the cluster [default: 3 or 5, by seed; uniform: 5]
@@ -56,7 +56,7 @@ pub struct Asked {
     pub node_args: Vec<String>,
 }
 
-/// One line of a schedule, read as a flag.
+/// One line of a schedule, parsed as a flag.
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
 struct Line {
@@ -65,7 +65,7 @@ struct Line {
 }
 
 impl Asked {
-    /// All that these settings say.
+    /// Returns the overrides that reproduce `settings`.
     #[must_use]
     pub fn of(settings: &Settings) -> Asked {
         Asked {
@@ -86,7 +86,7 @@ impl Asked {
         }
     }
 
-    /// What this says, and where it is silent what the other says. Arguments of nodes are added to the other's.
+    /// Fills absent values from `other`. Node arguments are appended to those of `other`.
     #[must_use]
     pub fn or(self, mut other: Asked) -> Asked {
         // A node refuses a repeated flag. Only `--member` and `--dial`, whose values contain `=`, may repeat.
@@ -114,7 +114,7 @@ impl Asked {
         }
     }
 
-    /// The settings, with these faults; what is not said is by default.
+    /// Returns the settings with these fault kinds, using defaults for absent values.
     #[must_use]
     pub fn settings(&self, seed: u64, faults: Vec<FaultKind>) -> Settings {
         let (clients, groups) = (self.clients.unwrap_or(10), self.groups.unwrap_or(1));
@@ -142,7 +142,7 @@ impl Asked {
     }
 }
 
-/// Lines that `Asked::read` reads, each with its `set`.
+/// Prints the `set` lines of a schedule.
 impl fmt::Display for Asked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |value: Option<u32>| value.map(|value| value.to_string());

@@ -8,27 +8,27 @@ use super::generate::{draw, spare, times};
 use super::{FaultKind, PlannedFault, Role, Settings, Victims};
 use crate::rng::{Stream, generator};
 
-/// One fault of a kind in this time, as the seed has it.
+/// The intervals between faults of one kind. The seed selects one.
 const EVERY_MS: [u64; 4] = [3_000, 5_000, 8_000, 15_000];
-/// Of the length that a fault has elsewhere.
+/// Divisors of a fault's usual duration.
 const SHORTER: [u64; 3] = [1, 2, 4];
-/// Whom a kind befalls in most cases; who is left out here is drawn for other reasons.
+/// The roles that a fault kind may mainly target. The other roles are generated elsewhere.
 const TARGETS: [Role; 5] = [Role::Leader, Role::Follower, Role::Minority, Role::Controller, Role::Fresh];
 
-/// The faults of a seed, of some of the kinds of these settings.
+/// Generates the seed's faults from a subset of the kinds in `settings`.
 #[must_use]
 pub fn swarm(settings: &Settings) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Swarm);
     let mut kinds = settings.faults.clone();
     kinds.shuffle(&mut rng);
-    // Two of three kinds, and always one.
+    // Keeps two thirds of the kinds on average, and at least one.
     let there = kinds.len().min(1).max(kinds.iter().filter(|_| rng.random_range(0..3) > 0).count());
     kinds.truncate(there);
     let mut faults = Vec::new();
     for kind in kinds {
-        let every_ms = *EVERY_MS.choose(&mut rng).expect("there are some");
-        let shorter = *SHORTER.choose(&mut rng).expect("there are some");
-        let target = *TARGETS.choose(&mut rng).expect("there are some");
+        let every_ms = *EVERY_MS.choose(&mut rng).expect("the list is not empty");
+        let shorter = *SHORTER.choose(&mut rng).expect("the list is not empty");
+        let target = *TARGETS.choose(&mut rng).expect("the list is not empty");
         let count = usize::try_from((settings.time_ms / every_ms).max(1)).expect("a day has few faults");
         let seed = rng.random();
         let drawn = draw(&Settings { seed, faults: vec![kind], ..settings.clone() }).faults;

@@ -1,4 +1,4 @@
-//! Plans: the same seed is the same plan, every fault is undone, counts are kept.
+//! Tests of plan generation and of the schedule syntax.
 
 use super::*;
 
@@ -21,12 +21,12 @@ fn settings(seed: u64, nodes: u32, time_ms: u64) -> Settings {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_plan_and_another_seed_another() {
+fn the_seed_determines_the_plan() {
     let plan = draw(&settings(42, 5, 30_000));
     assert_eq!(plan, draw(&settings(42, 5, 30_000)));
     assert_ne!(plan.faults, draw(&settings(43, 5, 30_000)).faults);
     let text = serde_json::to_string(&plan).expect("plans serialise");
-    assert_eq!(serde_json::from_str::<Plan>(&text).expect("and come back"), plan);
+    assert_eq!(serde_json::from_str::<Plan>(&text).expect("plans deserialize"), plan);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn the_default_run_has_more_than_five_of_each_kind() {
 }
 
 #[test]
-fn everything_is_undone_in_time_and_two_of_a_kind_never_meet() {
+fn faults_end_in_time_and_never_overlap_within_a_kind() {
     for seed in 0..100 {
         for (nodes, time_ms) in [(1, 1_000), (1, 30_000), (2, 30_000), (3, 12_345), (5, 30_000), (7, 90_000)]
         {
@@ -68,7 +68,7 @@ fn everything_is_undone_in_time_and_two_of_a_kind_never_meet() {
 }
 
 #[test]
-fn somebody_is_left_at_every_moment() {
+fn at_least_one_node_always_runs() {
     for seed in 0..200 {
         for nodes in [3, 4, 5, 7] {
             let plan = draw(&settings(seed, nodes, 60_000));
@@ -94,7 +94,7 @@ fn leaders_and_majorities_are_hit_too_and_kinds_overlap() {
     assert!(faults().filter(|planned| planned.victims().is_some_and(|v| v.count(5) == 1)).count() > 100);
     let overlap =
         plans.iter().any(|plan| plan.faults.windows(2).any(|pair| pair[1].at_ms < pair[0].until_ms()));
-    assert!(overlap, "no two faults are in force at one time in twenty plans");
+    assert!(overlap, "no faults overlap in twenty plans");
     for shape in Shape::ALL {
         let drawn =
             faults().any(|planned| matches!(planned.fault, Fault::Partition { shape: s, .. } if s == shape));
@@ -103,7 +103,7 @@ fn leaders_and_majorities_are_hit_too_and_kinds_overlap() {
 }
 
 #[test]
-fn members_come_and_go_and_three_voters_stay() {
+fn membership_changes_keep_three_voters() {
     for seed in 0..50 {
         for nodes in [3, 4, 5, 15] {
             let plan = draw(&settings(seed, nodes, 30_000));
@@ -155,7 +155,7 @@ fn members_come_and_go_and_three_voters_stay() {
 }
 
 #[test]
-fn disks_lose_what_nobody_synced_first_of_all_and_everybody_s() {
+fn the_first_power_failure_loses_all_unsynced_data_on_every_node() {
     for seed in 0..50 {
         let plan = draw(&settings(seed, 5, 30_000));
         let mut losses = plan.faults.iter().filter_map(|planned| match &planned.fault {
@@ -168,7 +168,7 @@ fn disks_lose_what_nobody_synced_first_of_all_and_everybody_s() {
 }
 
 #[test]
-fn changes_leave_the_other_faults_of_a_seed_as_they_are() {
+fn admin_faults_do_not_change_the_other_faults_of_a_seed() {
     let all = draw(&settings(42, 5, 30_000));
     let mut fewer = settings(42, 5, 30_000);
     fewer.faults.retain(|kind| !kind.is_change());
@@ -177,7 +177,7 @@ fn changes_leave_the_other_faults_of_a_seed_as_they_are() {
 }
 
 #[test]
-fn packets_leave_the_other_faults_of_a_seed_as_they_are() {
+fn packet_faults_do_not_change_the_other_faults_of_a_seed() {
     let all = draw(&settings(42, 5, 30_000));
     let mut fewer = settings(42, 5, 30_000);
     fewer.faults.retain(|kind| *kind != FaultKind::Packets);
@@ -190,13 +190,13 @@ fn fault_sets_are_read_and_resolved() {
     assert_eq!("all".parse(), Ok(FaultSet::All));
     assert_eq!("none".parse(), Ok(FaultSet::Named(vec![])));
     assert_eq!("pause,kill,pause".parse(), Ok(FaultSet::Named(vec![FaultKind::Kill, FaultKind::Pause])));
-    let wrong = "kill,fire".parse::<FaultSet>().expect_err("no such fault").to_string();
+    let wrong = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
     assert!(wrong.contains("`fire`") && wrong.contains("hint:"), "{wrong}");
-    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(1, 1)).expect("all takes what there is");
+    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(1, 1)).expect("`all` skips unsupported kinds");
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
     assert_eq!(left_out[0], (FaultKind::Partition, "one node has no links".to_owned()));
-    assert_eq!(left_out.len(), 9, "members and leaders are changed in larger clusters only: {left_out:?}");
-    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(2, 1)).expect("all takes what there is");
+    assert_eq!(left_out.len(), 9, "admin faults need a larger cluster: {left_out:?}");
+    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(2, 1)).expect("`all` skips unsupported kinds");
     use FaultKind::{Disk, Kill, Packets, Partition, Pause, Power, Transfer};
     assert_eq!(kinds, [Kill, Pause, Partition, Transfer, Packets, Power, Disk]);
     assert_eq!(left_out[0], (FaultKind::Members, "three voters always stay".to_owned()));
@@ -204,7 +204,7 @@ fn fault_sets_are_read_and_resolved() {
     assert!(left_out[1..].iter().all(|(_, why)| why == all_down), "{left_out:?}");
     assert!(
         FaultSet::Named(vec![FaultKind::Partition]).resolve(&Means::of(1, 1)).is_err(),
-        "asked by name is required"
+        "a named kind is required"
     );
 }
 
@@ -232,7 +232,7 @@ fn settings_out_of_range_are_named() {
 }
 
 #[test]
-fn the_text_is_a_schedule_that_can_be_played() {
+fn a_printed_plan_is_a_valid_schedule() {
     let mut of_one_group = settings(42, 5, 30_000);
     of_one_group.faults.retain(|kind| !kind.is_of_groups());
     let told = "6 transfers, 6 packet faults, 6 power failures, 6 disk faults, 6 clock faults, \
@@ -255,7 +255,7 @@ fn the_text_is_a_schedule_that_can_be_played() {
 }
 
 #[test]
-fn a_late_fault_is_written_down_as_short_as_it_was() {
+fn a_late_fault_is_recorded_with_its_actual_duration() {
     let check = |text: &str, at_ms: u64, expected: &str| {
         let planned =
             PlannedFault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
@@ -268,9 +268,9 @@ fn a_late_fault_is_written_down_as_short_as_it_was() {
     check("1.000 on answer 5: kill n1 for 2.000", 1_500, "1.500 on answer 7: kill n1 for 2.000");
 }
 
-/// Also those that come later: a kind of fault that cannot be written down cannot be played again.
+/// Covers future fault kinds too: a kind that cannot be written to a schedule cannot be replayed.
 #[test]
-fn whatever_is_drawn_can_be_read_again() {
+fn every_generated_fault_round_trips() {
     for seed in 0..50 {
         for planned in draw(&settings(seed, 5, 60_000)).faults {
             let text = planned.to_string();
@@ -281,7 +281,7 @@ fn whatever_is_drawn_can_be_read_again() {
 }
 
 #[test]
-fn faults_written_by_hand_are_read_and_what_is_wrong_is_named() {
+fn handwritten_faults_are_parsed_and_errors_name_the_word() {
     let read = |text: &str| PlannedFault::read(&mut Words::of(text));
     for text in [
         "1.000 kill leader for 2.000",
@@ -319,7 +319,7 @@ fn faults_written_by_hand_are_read_and_what_is_wrong_is_named() {
 fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     let text =
         "# mine\nset nodes 3\nset node-arg --sync=never\n\n2 kill n1 for 1  # the second\n1 pause n2 for 1\n";
-    let script: Script = text.parse().expect("it is right");
+    let script: Script = text.parse().expect("a valid schedule");
     assert_eq!((script.asked.nodes, script.asked.node_args.len()), (Some(3), 1));
     assert_eq!(script.faults.iter().map(|planned| planned.at_ms).collect::<Vec<_>>(), [1_000, 2_000]);
     let check = |text: &str, expected: &str| {
@@ -333,7 +333,7 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     let settings = settings(1, 3, 10_000);
     let strange = |text: &str| check_written(&text.parse::<Script>().expect(text).faults, &settings);
     assert!(strange("1 kill n3 for 1\n1 add n4 for 1").is_ok());
-    let error = strange("1 kill n4 for 1").expect_err("there are three").to_string();
+    let error = strange("1 kill n4 for 1").expect_err("the cluster has three nodes").to_string();
     assert!(error.contains("cannot be about n4") && error.contains("n1, n2, n3"), "{error}");
     for (anchor, stranger) in
         [("when n9 leads g1", "n9"), ("when n1 leads g7", "g7"), ("before sync 1 of n8", "n8")]
@@ -355,7 +355,7 @@ fn a_schedule_keeps_paths_and_arguments_with_spaces() {
 }
 
 #[test]
-fn a_swarm_differs_from_seed_to_seed_and_leaves_somebody() {
+fn swarms_vary_by_seed_and_leave_a_node_running() {
     let (mut without, mut counts) = (0, std::collections::BTreeSet::new());
     for seed in 0..200 {
         let asked = settings(seed, 5, 30_000);

@@ -5,10 +5,10 @@ use std::fmt;
 use super::{Anchor, Asked, Fault, FaultKind, Plan, PlannedFault, Script, Unread, Words};
 
 impl PlannedFault {
-    /// Reads what is printed.
+    /// Parses a planned fault in its printed form.
     ///
     /// # Errors
-    /// [`Unread`], which names the word.
+    /// The first unexpected word.
     pub fn read(words: &mut Words<'_>) -> Result<PlannedFault, Unread> {
         if words.peek() == Some("episode") {
             let fault = Fault::read(words)?;
@@ -34,7 +34,7 @@ impl fmt::Display for PlannedFault {
     }
 }
 
-/// Milliseconds as seconds with three digits: `12.401 s`.
+/// Formats milliseconds as seconds with three decimals: `12.401 s`.
 #[must_use]
 pub fn seconds(ms: u64) -> String {
     format!("{} s", digits(ms))

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::lexer::{Unread, Words};
 use crate::lab::Link;
 
-/// Something that comes to be so.
+/// A condition that a fault waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Anchor {
-    /// So many operations of clients were answered.
+    /// Clients have completed this many operations.
     Answered(u64),
     /// A node leads a group.
     Leads {
@@ -25,26 +25,29 @@ pub enum Anchor {
         /// The group.
         group: u32,
     },
-    /// So many messages of a kind went over a link since the time of the fault. A segment counts as the first message in it.
+    /// `count` messages of a kind have crossed a link since the fault's start time. A TCP segment counts as
+    /// its first message.
     Passed {
-        /// How many.
+        /// The number of messages.
         count: u64,
-        /// The kind, as the protocol names it.
+        /// The message type, by its name in the protocol.
         message: String,
         /// The link.
         link: Link,
     },
-    /// A node waits for a sync, the so many-th since the time of the fault. It is kept waiting until the fault is there.
+    /// A node is waiting for its `count`th sync since the fault's start time. The sync is held until the
+    /// fault has been injected.
     BeforeSync {
-        /// Which, from 1.
+        /// The number of the sync, from 1.
         count: u64,
-        /// Whose.
+        /// The node.
         node: NodeId,
     },
 }
 
 impl Anchor {
-    /// Reads what is printed, if there is one: it begins with `on`, `when`, `after` or `before`, and ends with a colon.
+    /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
+    /// colon.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Anchor>, Unread> {
         let anchor = if words.take("on") {
             words.must("answer")?;
@@ -91,12 +94,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_read() {
+    fn triggers_round_trip() {
         for text in
             ["on answer 987:", "when n3 leads g1:", "after 5 AppendEntries n1 n2:", "before sync 3 of n1:"]
         {
             let read = Anchor::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
-            assert_eq!(read.expect("there is one").to_string(), text);
+            assert_eq!(read.expect("a trigger").to_string(), text);
         }
         let told = |text| Anchor::read(&mut Words::of(text)).unwrap_err().to_string();
         assert_eq!(told("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");

@@ -7,47 +7,47 @@ use serde::{Deserialize, Serialize};
 use super::lexer::{Unread, Words};
 use crate::node_id::NodeId;
 
-/// Whom a fault concerns.
+/// The nodes that a fault targets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Victims {
     /// These nodes.
     Nodes(Vec<NodeId>),
-    /// Whoever has a role when the moment has come.
+    /// The nodes that have a role when the fault is injected.
     Role {
-        /// Which.
+        /// The role.
         role: Role,
-        /// Who is taken where nobody has it, and who comes first where there is a choice.
+        /// The fallback if no node has the role, and the order of preference if several do.
         otherwise: Vec<NodeId>,
     },
 }
 
-/// What a node can be to a cluster.
+/// A node's role in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It leads most groups with data.
+    /// The leader of the most data groups.
     Leader,
-    /// It does not.
+    /// Any node other than the leader.
     Follower,
-    /// So many that the others are still a majority, and one more would be too many.
+    /// The largest set of nodes that leaves a majority.
     Minority,
-    /// So many that the others are none.
+    /// Enough nodes that the rest are not a majority.
     Majority,
-    /// It leads the controller's group.
+    /// The leader of the controller group.
     Controller,
-    /// It leads a group that gives a shard away just now.
+    /// The leader of a group that is donating a shard.
     Source,
-    /// It leads a group that gets one.
+    /// The leader of a group that is receiving a shard.
     Recipient,
-    /// It was started last.
+    /// The most recently started node.
     Fresh,
     /// Every node.
     All,
 }
 
 impl Role {
-    /// All of them.
+    /// All roles.
     pub const ALL: [Role; 9] = [
         Role::Leader,
         Role::Follower,
@@ -60,7 +60,7 @@ impl Role {
         Role::All,
     ];
 
-    /// How many nodes of a cluster have it at a time.
+    /// Returns how many nodes have this role in a cluster of `nodes`.
     #[must_use]
     pub fn count(self, nodes: usize) -> usize {
         match self {
@@ -78,13 +78,13 @@ impl Role {
 }
 
 impl Victims {
-    /// The leader, or this node where nobody leads.
+    /// Targets the leader, or `otherwise` if there is none.
     #[must_use]
     pub fn leader(otherwise: NodeId) -> Victims {
         Victims::Role { role: Role::Leader, otherwise: vec![otherwise] }
     }
 
-    /// How many they are of a cluster of so many nodes.
+    /// Returns the number of victims in a cluster of `nodes`.
     #[must_use]
     pub fn count(&self, nodes: usize) -> usize {
         match self {
@@ -93,7 +93,7 @@ impl Victims {
         }
     }
 
-    /// The nodes that are named: all, or those that stand in.
+    /// Returns the named nodes, or the fallbacks of a role.
     #[must_use]
     pub fn named(&self) -> &[NodeId] {
         match self {
@@ -101,7 +101,7 @@ impl Victims {
         }
     }
 
-    /// The same with these nodes in place, as they were found when the moment had come.
+    /// Returns a copy that names `nodes`, the result of resolving the victims at injection time.
     #[must_use]
     pub fn found(&self, nodes: &[NodeId]) -> Victims {
         match self {
@@ -110,7 +110,7 @@ impl Victims {
         }
     }
 
-    /// Reads what is printed.
+    /// Parses victims in their printed form.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Victims, Unread> {
         let role = Role::ALL.into_iter().find(|role| words.peek() == Some(role.to_string().as_str()));
         if let Some(role) = role {

@@ -3,14 +3,14 @@
 use crate::lab::{NetChoice, choose, clocks, disk};
 use crate::plan::{FaultKind, Means};
 
-/// For a cluster of so many nodes and groups, in this lab.
+/// Returns the capabilities for a cluster of this size on the selected network backend.
 #[must_use]
 pub fn means(nodes: u32, groups: u32, net: NetChoice) -> Means {
     let mut means = Means::of(nodes, groups);
     if let Some(why) = clocks::refused() {
         means.refused.insert(FaultKind::Clocks, why);
     }
-    // A lab that cannot be had is an error of the run, which says why.
+    // If the backend is unavailable, the run itself reports why.
     let Ok(choice) = choose(net) else { return means };
     if let Some(why) = disk::refused(choice.kind) {
         let of_disks = FaultKind::ALL.into_iter().filter(|kind| kind.is_of_disks());

@@ -11,10 +11,11 @@ use super::progress::say;
 use crate::exit::Cause;
 use crate::latch::Latch;
 
-/// Two signals closer than this are one: a terminal and a parent may both pass on the same Ctrl-C.
+/// Signals closer together than this count as one, since a terminal and a parent may both forward a Ctrl-C.
 const SAME_SIGNAL: Duration = Duration::from_millis(300);
 
-/// Whether the user wants the run to end. A process has one, whatever number of runs it carries out: each sets its own latch.
+/// Records whether the user has interrupted the process. All runs of a process share it, and each registers
+/// its own latch.
 #[derive(Debug, Clone, Default)]
 pub struct Interrupt {
     asked: Arc<AtomicBool>,
@@ -22,10 +23,10 @@ pub struct Interrupt {
 }
 
 impl Interrupt {
-    /// Watches for signals from now on, and sets `stop` at the first; at once if there was one already.
+    /// Watches for signals and sets `stop` at the first one, or immediately if one has already arrived.
     ///
     /// # Errors
-    /// When the system does not let us.
+    /// If the signal handler cannot be installed.
     pub fn watch(stop: Arc<Latch>) -> std::io::Result<Interrupt> {
         static WATCH: Mutex<Option<Interrupt>> = Mutex::new(None);
         let mut known = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +35,7 @@ impl Interrupt {
             interrupt.listen()?;
             *known = Some(interrupt);
         }
-        let interrupt = known.clone().expect("it was made a moment ago");
+        let interrupt = known.clone().expect("initialized above");
         *interrupt.stop() = stop;
         if interrupt.asked() {
             interrupt.stop().set();
@@ -56,7 +57,7 @@ impl Interrupt {
                         say("interrupted: healing and judging what is there; once more ends at once");
                     }
                     Some(first) if first.elapsed() < SAME_SIGNAL => {}
-                    // Nodes end with this process.
+                    // The nodes die with this process.
                     Some(_) => std::process::exit(i32::from(Cause::Interrupted.code())),
                 }
             }
@@ -68,7 +69,7 @@ impl Interrupt {
         self.stop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the user wants the run to end.
+    /// Returns whether the user has interrupted the run.
     #[must_use]
     pub fn asked(&self) -> bool {
         self.asked.load(Ordering::SeqCst)

@@ -4,26 +4,27 @@ use ordeal_history::Operation;
 
 use crate::plan::{Settings, WorkloadKind};
 
-/// An operation, its names and its values, as the judge of histories in parts reckons.
+/// The size of an operation with its names and values, as the partitioned checker estimates it.
 const OPERATION_BYTES: u64 = size_of::<Operation>() as u64 + 128;
-/// A transfer between accounts compares two, writes two and is told all five, whichever way it ends: some 18 parts of 128 bytes.
+/// A bank transfer compares two accounts, writes two, and reads all five in either branch: about 18 parts of
+/// 128 bytes.
 const TRANSFER_BYTES: u64 = 18 * 128;
 /// The lists that reads return, averaged over all operations.
 const LIST_BYTES: u64 = 300;
-/// Of the memory that is free the history may take so much; the other half is the search's and the report's.
+/// The history may use half of the free memory. The search and the report need the rest.
 const PART_OF_MEMORY: u64 = 2;
 
-/// Memory that programs can still have, in a container no more than it may have; `None` where the system does not tell.
+/// Returns the available memory, capped by the container's limit, or `None` if it is unknown.
 pub(super) fn free_bytes() -> Option<u64> {
     let told = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = told.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let free = line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1 << 10)?;
-    // Without a limit there is no such file, or a word in it.
+    // Without a limit, the file is missing or contains `max`.
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
     Some(limit.and_then(|limit| limit.trim().parse().ok()).map_or(free, |limit: u64| free.min(limit)))
 }
 
-/// What is to be said of a run that records more than this machine can judge at its end, if it does.
+/// Returns a warning if the run would record more than this machine can check at the end.
 pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
     let operations = u64::from(settings.rate).saturating_mul(settings.time_ms) / 1_000;
     let each = OPERATION_BYTES
@@ -52,7 +53,7 @@ mod tests {
     use crate::run::nemesis::schedule::tests::plan_of;
 
     #[test]
-    fn a_run_that_records_too_much_is_told_a_rate_that_fits() {
+    fn the_warning_suggests_a_rate_that_fits() {
         let free = 16 << 30;
         let day = |rate: u32| Settings { rate, time_ms: 24 * 3_600_000, ..plan_of(1, 5, vec![]).settings };
         let told = shortage(&day(1_000), free).expect("86 million operations are too many");

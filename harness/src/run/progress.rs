@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Between two plain lines of progress.
+/// The interval between progress lines if stderr is not a terminal.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// The screen.
+/// The progress display.
 #[derive(Debug)]
 pub struct Screen {
     spinner: Option<ProgressBar>,
@@ -18,7 +18,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// A spinner where stderr is a terminal that takes one.
+    /// Creates a display, with a spinner if stderr is a terminal that supports one.
     #[must_use]
     pub fn new() -> Self {
         let spinner = std::io::stderr().is_terminal().then(|| {
@@ -31,13 +31,13 @@ impl Screen {
         Screen { spinner, last_plain: Mutex::new(Instant::now()), silent: false }
     }
 
-    /// Of a run among many: what it has to say stands in its verdict.
+    /// Creates a display that prints nothing, for one of many runs. Its findings are in its verdict.
     #[must_use]
     pub fn silent() -> Self {
         Screen { spinner: None, last_plain: Mutex::new(Instant::now()), silent: true }
     }
 
-    /// A line that stays.
+    /// Prints a permanent line.
     pub fn say(&self, line: &str) {
         match &self.spinner {
             Some(spinner) => spinner.suspend(|| say(line)),
@@ -46,7 +46,7 @@ impl Screen {
         }
     }
 
-    /// How things stand.
+    /// Updates the progress line.
     pub fn progress(&self, line: impl FnOnce() -> String) {
         if let Some(spinner) = &self.spinner {
             return spinner.set_message(line());
@@ -54,14 +54,14 @@ impl Screen {
         if self.silent {
             return;
         }
-        let mut last = self.last_plain.lock().expect("nobody panics while looking at the clock");
+        let mut last = self.last_plain.lock().expect("the lock is not poisoned");
         if last.elapsed() >= PLAIN_EVERY {
             *last = Instant::now();
             say(&line());
         }
     }
 
-    /// Takes the spinner away.
+    /// Removes the spinner.
     pub fn clear(&self) {
         self.spinner.iter().for_each(ProgressBar::finish_and_clear);
     }
@@ -73,13 +73,13 @@ impl Default for Screen {
     }
 }
 
-/// A line on stderr.
+/// Prints a line to stderr.
 pub fn say(line: &str) {
-    // That nobody reads is no failure.
+    // A closed pipe is not an error.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// An error with its causes, each said once, and the hints at the end.
+/// Formats an error with each of its causes once, followed by the hints.
 #[must_use]
 pub fn explain(error: &anyhow::Error) -> String {
     let (mut said, mut hints) = (String::new(), String::new());
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn causes_are_said_once_and_hints_stand_last() {
+    fn causes_are_printed_once_and_hints_come_last() {
         let error = Err::<(), _>(anyhow::anyhow!("no such file")).context("a.json: no such file\nhint: look");
         assert_eq!(explain(&error.unwrap_err()), "a.json: no such file\nhint: look");
         let error = Err::<(), _>(anyhow::anyhow!("busy\nhint: wait")).context("open the lab").unwrap_err();

@@ -14,19 +14,19 @@ use rand_pcg::Pcg64Mcg;
 use super::keys::Known;
 use super::{Draw, Workload};
 
-/// Accounts of a bank: enough that two transfers often share one account and seldom both.
+/// Accounts per bank. With five, two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;
 
-/// What is on each at first. Five times this is the total, a number that a person adds up to.
+/// The initial balance, chosen so that the total is easy to check by eye.
 const BALANCE_AT_FIRST: u64 = 20;
 
-/// Moved at once at most: half of what is there at first, so that an account is empty now and then.
+/// The largest transfer: half the initial balance, so that accounts are sometimes empty.
 const AMOUNT_MAX: u64 = 10;
 
-/// What is on the accounts of a bank, with the versions, as an answer told it.
+/// The balance and version of each account, as a reply reported them.
 pub type Accounts = BTreeMap<Value, (Value, Option<Version>)>;
 
-/// Draws what to ask of a bank of which this is known; `None`: nothing.
+/// Draws the next operation on a bank, given its last known accounts, if any.
 pub fn draw(rng: &mut Pcg64Mcg, known: Option<&Accounts>) -> Call {
     let Some(known) = known else { return txn(open()) };
     if rng.random_range(0..100u32) < 25 {
@@ -39,13 +39,13 @@ pub fn draw(rng: &mut Pcg64Mcg, known: Option<&Accounts>) -> Call {
     }))
 }
 
-/// A look at all accounts.
+/// Returns a transaction that reads all accounts.
 #[must_use]
 pub fn look() -> Call {
     txn(Txn { compares: vec![], then: look_at_all(), or_else: vec![] })
 }
 
-/// What is on the accounts after an answer; `None`: it did not tell, or the bank is not open.
+/// Returns the accounts after a reply, or `None` if the reply lacks them or the bank is not open.
 #[must_use]
 pub fn accounts_after(call: &Call, answer: &Answer) -> Option<Accounts> {
     let (Call::Txn(txn), Answer::Txn(ret)) = (call, answer) else { return None };
@@ -99,13 +99,14 @@ fn open() -> KeyTxn {
     }
 }
 
-/// From an account that is not empty, as far as is known. (Where a broken store shows no numbers there is none.)
+/// Draws a transfer from an account with a known, non-zero balance. Returns `None` if a broken store has
+/// returned no numbers.
 fn transfer(rng: &mut Pcg64Mcg, known: &Accounts) -> Option<KeyTxn> {
     let balances: Vec<(&Value, u64)> =
         known.iter().filter_map(|(account, (value, _))| Some((account, value.parse().ok()?))).collect();
     let givers: Vec<&(&Value, u64)> = balances.iter().filter(|(_, balance)| *balance > 0).collect();
     let &&(from, known_there) = givers.get(rng.random_range(0..givers.len().max(1)))?;
-    // Now and then one more than is known, so that also a quiet store has to refuse.
+    // Sometimes expects one more than the known balance, so that even an idle store must refuse some.
     let there = known_there.saturating_add(u64::from(rng.random_bool(0.1)));
     let others: Vec<&(&Value, u64)> = balances.iter().filter(|(account, _)| *account != from).collect();
     let &&(to, here) = others.get(rng.random_range(0..others.len().max(1)))?;
@@ -148,16 +149,16 @@ mod tests {
             with_versions += usize::from(txn.versions().next().is_some());
             let call = Call::Txn(txn);
             known = accounts_after(&call, &Answer::Txn(Box::new(ret)));
-            let accounts = known.as_ref().unwrap_or_else(|| panic!("turn {turn}: all accounts are told of"));
+            let accounts = known.as_ref().unwrap_or_else(|| panic!("turn {turn}: the reply lists all accounts"));
             let total: u64 = accounts.values().map(|(value, _)| value.parse::<u64>().unwrap()).sum();
             assert_eq!(total, u64::from(ACCOUNTS) * BALANCE_AT_FIRST);
         }
         assert!(done > 250 && with_versions > 100, "{done} transfers, {with_versions} with versions");
-        assert!((10..80).contains(&refused), "{refused} that demanded what was not there");
+        assert!((10..80).contains(&refused), "{refused} transfers were refused");
     }
 
     #[test]
-    fn who_is_refused_knows_what_there_is() {
+    fn a_refused_transaction_returns_the_current_balances() {
         let mut rng = generator(1, Stream::Lane(0));
         let mut store: Store<Value, Value> = Store::default();
         let mut ask = |call: Call| {
@@ -166,7 +167,7 @@ mod tests {
             accounts_after(&call, &answer)
         };
         let first = ask(draw(&mut rng, None));
-        // Somebody else opens it as well, and moves money.
+        // Another client also opens the bank, and makes a transfer.
         let second = ask(draw(&mut rng, None));
         assert!(first.is_some() && first == second);
         assert_eq!(ask(look()), first);

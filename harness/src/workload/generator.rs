@@ -73,12 +73,13 @@ impl Draw<'_> {
     }
 }
 
-/// Mostly the newest value, so that some succeed; now and then an older one, or absence, which must fail.
+/// Usually expects the newest value, so that some operations succeed. Sometimes expects an older value or an
+/// absent key, which must fail.
 fn expected(rng: &mut Pcg64Mcg, seen: &VecDeque<Value>) -> Option<Value> {
     match rng.random_range(0..10u32) {
         0 => None,
         1 if !seen.is_empty() => {
-            let at = rng.random_range(0..u32::try_from(seen.len()).expect("a handful"));
+            let at = rng.random_range(0..u32::try_from(seen.len()).expect("bounded by SEEN_MAX"));
             seen.get(at as usize).cloned()
         }
         _ => seen.back().cloned(),
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn each_workload_asks_what_it_is_named_after_and_values_are_unique() {
+    fn each_workload_generates_its_operations_with_unique_values() {
         for (kind, is_its_own) in [
             (WorkloadKind::Register, (|call| matches!(call, Call::Write(_))) as fn(&Call) -> bool),
             (WorkloadKind::Append, |call| matches!(call, Call::Append(_))),
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_judge_knows_the_words_that_are_appended() {
+    fn the_checker_recognizes_appended_values() {
         let words: Vec<Call> =
             calls(WorkloadKind::Append).into_iter().filter(|call| *call != Call::Read).take(2).collect();
         let [Call::Append(first), Call::Append(second)] = &words[..] else { panic!("{words:?}") };

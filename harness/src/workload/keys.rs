@@ -248,7 +248,7 @@ mod tests {
         }
         let second = pool.draw(0, &mut rng);
         assert_ne!(first.key, second.key);
-        // What is learnt late about a retired key harms nobody.
+        // A late result for a retired key is ignored.
         pool.unknown(&first);
         pool.saw(&first, Value::from("late"));
         assert_eq!(pool.draw(0, &mut rng).known, Known::default());

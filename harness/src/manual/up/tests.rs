@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_crash_of_a_node_is_told_once() {
+fn every_crash_is_reported_once() {
     let crash = |node: u32, how: &str| (NodeId(node), how.to_owned());
     let mut told = BTreeMap::new();
     let first = vec![crash(1, "exit code 101")];
@@ -14,9 +14,9 @@ fn every_crash_of_a_node_is_told_once() {
     assert_eq!(unreported(all, &mut told), []);
 }
 
-/// A lab with places for two nodes, and a cluster that has started none.
+/// Returns a network for two nodes, and a cluster that has started neither.
 fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
-    let lab = crate::lab::open(LabKind::Proxy, &[1, 2].map(NodeId)).expect("a lab");
+    let lab = crate::lab::open(LabKind::Proxy, &[1, 2].map(NodeId)).expect("a network");
     let manifest =
         ClusterManifest { cluster: ClusterId(7).to_string(), nodes: 2, groups: 1, replicas: None, shards: 1 };
     let system = OrdealSystem::new(options(None, Vec::new(), &manifest).expect("options"));
@@ -29,43 +29,43 @@ fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
         clocks: false,
     };
     let cluster = Cluster::start(config, Arc::clone(&lab), Arc::new(system), Arc::new(|| 0_u64));
-    (lab, cluster.expect("nobody has to start"))
+    (lab, cluster.expect("no node has to start"))
 }
 
 #[test]
-fn what_is_refused_ends_nothing_that_is_in_force() {
+fn a_refused_request_keeps_the_active_faults() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let packets = "packets all: delay=20ms".to_owned();
     let mut in_force = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
-    let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("a treatment"));
+    let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("an impairment"));
     let (told, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
     assert!(matches!(&told, Response::Refused(why) if why.contains("is not in")), "{told:?}");
     let (Response::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Request::Status) else {
-        panic!("a status was asked for")
+        panic!("expected a status")
     };
     assert_eq!(lines.len(), 2);
     assert!(lines.iter().all(|line| line.in_force == [packets.clone()]), "{lines:?}");
 }
 
-/// What comes after it is told as if no packets were treated.
+/// Later status reports assume that no packets are impaired.
 #[test]
-fn a_treatment_that_the_lab_refuses_ends_the_one_before() {
+fn a_refused_impairment_clears_the_previous_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let links = all_links(&[1, 2].map(NodeId));
     let treat = |words: &str| {
-        let treatment = words.parse().expect("a treatment");
+        let treatment = words.parse().expect("an impairment");
         cluster.act(&Action::Treat { links: links.clone(), treatment, seed: 1 })
     };
-    treat("delay=20ms").expect("streams can be late");
-    treat("loss=10%").expect_err("streams lose nothing");
-    lab.prove_treated(&links, &Treatment::default()).expect("they are left alone");
+    treat("delay=20ms").expect("the proxy can delay streams");
+    treat("loss=10%").expect_err("the proxy cannot lose packets");
+    lab.prove_treated(&links, &Treatment::default()).expect("the links are not impaired");
 }
 
 #[test]
-fn whoever_asks_is_told_no_numbers_of_the_lab() {
-    let lab = crate::lab::open(LabKind::Proxy, &[NodeId(1)]).expect("a lab");
+fn responses_omit_the_pids_and_addresses_of_the_sandbox() {
+    let lab = crate::lab::open(LabKind::Proxy, &[NodeId(1)]).expect("a network");
     let (node, address) = (NodeId(1), lab.members()[&NodeId(1)].clone());
     let check = |action: Action, proof: &str, expected: &str| {
         assert_eq!(outside(lab.as_ref(), &action, proof), expected);
@@ -78,7 +78,7 @@ fn whoever_asks_is_told_no_numbers_of_the_lab() {
 }
 
 #[test]
-fn who_may_not_write_there_is_told_how_to_name_another_directory() {
+fn an_unwritable_directory_gives_a_hint() {
     let args = UpArgs {
         nodes: None,
         groups: None,
@@ -94,6 +94,6 @@ fn who_may_not_write_there_is_told_how_to_name_another_directory() {
         system: None,
         set: Vec::new(),
     };
-    let error = format!("{:#}", up(args).expect_err("no directory can be there"));
+    let error = format!("{:#}", up(args).expect_err("the directory cannot be created"));
     assert!(error.contains("create /dev/null/cluster") && error.contains("--dir"), "{error}");
 }

@@ -19,7 +19,7 @@ const PARTS: [Part; 3] = [Part::Source, Part::Recipient, Part::Controller];
 const MOMENTS: [Moment; 4] = [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over];
 
 impl Moment {
-    /// In a sentence.
+    /// Describes the stage, for use in a sentence.
     #[must_use]
     pub fn told(self) -> &'static str {
         match self {

@@ -22,7 +22,7 @@ pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), Unread> {
     let steps = words.peek().and_then(|word| word.strip_prefix('+')).and_then(|steps| steps.parse().ok());
     let steps = steps.filter(|&steps| steps > 0);
     let steps = steps.ok_or_else(|| words.wrong("how many groups on, like +1"))?;
-    words.next("it was seen a moment ago").map(|_| (shard, steps))
+    words.next("a distance").map(|_| (shard, steps))
 }
 
 pub(super) fn draw_route(slot: &mut Slot<'_>) -> (u32, u32) {

@@ -32,31 +32,31 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("packets", read)],
 };
 
-/// Which links of some nodes.
+/// Selects links relative to a fault's victims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reach {
-    /// Those to and from them: of all nodes, all links.
+    /// Links to and from the victims. If all nodes are victims, that is every link.
     Around,
-    /// Those from them.
+    /// Links from the victims.
     From,
-    /// Those to them.
+    /// Links to the victims.
     To,
-    /// From the first to the second.
+    /// The link from the first victim to the second.
     Along,
 }
 
-/// Links with their treatment, when it is known who is who.
+/// The links of a packet fault whose victims are resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Treated {
-    /// In words: `packets from leader n2: delay=40ms`.
+    /// A description, such as `packets from leader n2: delay=40ms`.
     pub name: String,
-    /// Which links.
+    /// The impaired links.
     pub links: BTreeSet<Link>,
 }
 
 impl Reach {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Reach; 4] = [Reach::Around, Reach::From, Reach::To, Reach::Along];
 
     fn links(self, cluster: &[NodeId], nodes: &[NodeId]) -> BTreeSet<Link> {
@@ -72,7 +72,7 @@ impl Reach {
 }
 
 impl Fault {
-    /// The links whose packets are treated in a cluster of these nodes, with its victims in place; `None` where the fault is another.
+    /// Returns the links that a packet fault with resolved victims impairs, or `None` for any other fault.
     #[must_use]
     pub fn treated(&self, cluster: &[NodeId]) -> Option<Treated> {
         let Fault::Packets { reach, victims, treatment, .. } = self else { return None };
@@ -86,7 +86,7 @@ impl Fault {
     }
 }
 
-/// Reads what follows `packets`.
+/// Parses the words after `packets`.
 fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
     let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
     let treatment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
@@ -105,17 +105,17 @@ impl fmt::Display for Reach {
     }
 }
 
-/// On how many links a treatment may be drawn.
+/// How many links a generated impairment may cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Breadth {
-    /// Also on all.
+    /// Up to all links.
     Any,
-    /// On those of one node: more would keep the cluster from doing anything.
+    /// The links of one node, because more would stop the cluster from making progress.
     OfOne,
 }
 
-/// What a network does to packets, one of these at a time: by turns each, so that a run of a minute has met them all. Strong enough to
-/// be seen by a few hundred probes, and weak enough that a cluster can go on.
+/// Returns one impairment of each kind. They are used in rotation, so a one-minute run covers them all. Each
+/// is strong enough to show in a few hundred probes, and weak enough for the cluster to make progress.
 fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
     let none = Treatment::default();
     let some = |delay_ms: u32, jitter_ms: u32| Treatment {
@@ -160,7 +160,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let times = times(settings.time_ms, count, rng);
     let mut treatments = treatments(rng).into_iter().cycle();
     let mut draw = |(at_ms, for_ms): (u64, u64)| {
-        let (treatment, breadth) = treatments.next().expect("a cycle has no end");
+        let (treatment, breadth) = treatments.next().expect("the cycle is infinite");
         let mut order = settings.node_ids();
         order.shuffle(rng);
         let (first, leads) = (order[0], rng.random());
@@ -190,13 +190,13 @@ mod tests {
 
     fn check(text: &str, name: &str, links: &str) {
         let fault = Fault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
-        let treated = fault.treated(&[1, 2, 3].map(NodeId)).expect("is one of packets");
+        let treated = fault.treated(&[1, 2, 3].map(NodeId)).expect("a packet fault");
         let found: Vec<String> = treated.links.iter().map(Link::to_string).collect();
         assert_eq!((treated.name.as_str(), found.join(" ").as_str()), (name, links), "{text}");
     }
 
     #[test]
-    fn names_say_whose_packets() {
+    fn names_describe_the_impaired_links() {
         let all = "n1→n2 n1→n3 n2→n1 n2→n3 n3→n1 n3→n2";
         check("packets around all n1 n2 n3 delay=5ms", "packets on all links: delay=5ms", all);
         check(

@@ -26,29 +26,29 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("partition", read_shape), ("cut", read_cut)],
 };
 
-/// A partition with its nodes in place.
+/// A partition whose victims are resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {
-    /// In words: `isolate leader n2 (n2 | n1 n3 n4 n5)`.
+    /// A description, such as `isolate leader n2 (n2 | n1 n3 n4 n5)`.
     pub name: String,
-    /// What is cut.
+    /// The links to cut.
     pub links: BTreeSet<Link>,
 }
 
-/// Which ways are cut between some nodes and the rest.
+/// The directions that are cut between the victims and the other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ways {
-    /// The rest hears nothing of them.
+    /// Packets from the victims are dropped.
     Out,
-    /// They hear nothing of the rest.
+    /// Packets to the victims are dropped.
     In,
-    /// Both.
+    /// Packets are dropped in both directions.
     Both,
 }
 
 impl Ways {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Ways; 3] = [Ways::Out, Ways::In, Ways::Both];
 }
 
@@ -63,8 +63,8 @@ impl fmt::Display for Ways {
 }
 
 impl Fault {
-    /// The links that it cuts in a cluster of these nodes, with its victims in place; `None` where the fault is another. The node that
-    /// comes and goes, if there is one, is cut from whom the last one is cut from: it may vote, and lead.
+    /// Returns the links that a partition with resolved victims cuts, or `None` for any other fault. The
+    /// spare node may vote and lead, so it is cut from the same nodes as the last node.
     #[must_use]
     pub fn cut(&self, cluster: &[NodeId], spare: Option<NodeId>) -> Option<Cut> {
         match self {
@@ -98,7 +98,7 @@ impl Fault {
     }
 }
 
-/// These links, and for each of the last node the same one of the spare.
+/// Adds the spare's counterpart of each link of the last node.
 fn beside_last(links: BTreeSet<Link>, order: &[NodeId], spare: NodeId) -> BTreeSet<Link> {
     let place = |node: NodeId| if order.last() == Some(&node) { spare } else { node };
     let beside: Vec<Link> =
@@ -178,12 +178,12 @@ mod tests {
             Some(leader) => Victims::leader(leader),
             None => Victims::Nodes(order.clone()),
         };
-        let cut = Fault::Partition { shape, around }.cut(&order, spare.map(NodeId)).expect("is a partition");
+        let cut = Fault::Partition { shape, around }.cut(&order, spare.map(NodeId)).expect("a partition");
         assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
     }
 
     #[test]
-    fn names_say_who_stands_where() {
+    fn names_describe_the_sides() {
         check(Shape::Isolate, Some(2), "isolate leader n2 (n2 | n1 n3 n4 n5)", 8);
         check(Shape::Isolate, None, "isolate n1 (n1 | n2 n3 n4 n5)", 8);
         check(Shape::Halves, Some(4), "halves around leader n4 (n1 n4 | n2 n3 n5)", 12);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_that_comes_and_goes_stands_beside_the_last_one() {
+    fn the_spare_is_on_the_side_of_the_last_node() {
         let check = |shape, leader, expected, links| check_with(Some(6), shape, leader, expected, links);
         check(Shape::Isolate, Some(2), "isolate leader n2 (n2 | n1 n3 n4 n5 n6)", 10);
         check(Shape::Isolate, Some(6), "isolate leader n6 (n6 | n1 n2 n3 n4 n5)", 10);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn some_nodes_are_cut_from_the_rest_in_one_way_or_both() {
+    fn a_cut_applies_to_one_direction_or_both() {
         let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
         for (ways, expected, links) in [
             (Ways::Out, "cut n1 n2 > rest", 6),
@@ -214,10 +214,10 @@ mod tests {
             (Ways::Both, "cut n1 n2 <> rest", 12),
         ] {
             let fault = Fault::Cut { victims: Victims::Nodes(nodes[..2].to_vec()), ways };
-            let cut = fault.cut(&nodes, None).expect("it is one");
+            let cut = fault.cut(&nodes, None).expect("a partition");
             assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
-            let with_spare = fault.cut(&nodes, Some(NodeId(6))).expect("it is one");
-            assert_eq!(with_spare.links.len(), links / 3 * 4, "of the rest there are four");
+            let with_spare = fault.cut(&nodes, Some(NodeId(6))).expect("a partition");
+            assert_eq!(with_spare.links.len(), links / 3 * 4, "the spare is a fourth node on the other side");
             let first = Link { from: NodeId(1), to: NodeId(3) };
             assert_eq!(cut.links.contains(&first), ways != Ways::In);
         }

@@ -49,7 +49,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
     if words.take("keep") {
         let percent = words.peek().and_then(|word| word.parse().ok()).filter(|&percent| percent <= 100);
         loss.keep_percent = percent.ok_or_else(|| words.wrong("how many of a hundred, like 40"))?;
-        words.next("it was seen a moment ago")?;
+        words.next("a percentage")?;
         words.must("torn")?;
         loss.torn =
             if words.take("512") { Torn::Sector } else { words.must("4096").map(|()| Torn::Block)? };

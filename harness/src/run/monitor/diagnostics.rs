@@ -14,16 +14,16 @@ use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::system::NodeView;
 
-/// Of what a node said: some 500 lines.
+/// How much of a node's output is saved: about 500 lines.
 const SAID_BYTES_MAX: u64 = 64 << 10;
-/// Of what is told of its log.
+/// How much of the dump of a node's write-ahead log is saved.
 const TOLD_BYTES_MAX: u64 = 1 << 20;
-/// How long the telling may take: a log of some gigabytes.
+/// The timeout for that dump, which allows for a log of several gigabytes.
 const TELL_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two looks whether it has ended.
+/// The interval at which the dump command is polled.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Keeps the end of what each node said, and of its log.
+/// Saves the end of each node's output and of its write-ahead log.
 pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
     for node in cluster.all_nodes() {
         let said = tail(&cluster.log_file(node), SAID_BYTES_MAX).unwrap_or_else(|error| not_had(&error));
@@ -34,7 +34,7 @@ pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
     }
 }
 
-/// Keeps how the nodes' processes were, and what those that answer say of themselves.
+/// Saves each node's process state, and the status of those that answer.
 pub(crate) fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId, NodeView>) {
     let mut text = String::from("when they stood still:\n");
     for (node, state) in states {
@@ -56,7 +56,7 @@ pub(crate) fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap
 
 fn keep(dir: &RunDir, name: &str, bytes: &[u8]) {
     let stopped = dir.stopped();
-    // A full disk shows where the history is written.
+    // A full disk is reported when the history is written.
     let _ = fs::create_dir_all(&stopped).and_then(|()| fs::write(stopped.join(name), bytes));
 }
 
@@ -64,10 +64,10 @@ fn not_had(error: &io::Error) -> Vec<u8> {
     format!("cannot be had: {error}\n").into_bytes()
 }
 
-/// What a command prints, in its time and at most so much.
+/// Returns a command's output, limited in time and size.
 fn tell(mut command: Command) -> io::Result<Vec<u8>> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let out = child.stdout.take().expect("it is piped");
+    let out = child.stdout.take().expect("stdout is piped");
     let reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         out.take(TOLD_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
@@ -76,7 +76,7 @@ fn tell(mut command: Command) -> io::Result<Vec<u8>> {
     while child.try_wait()?.is_none() && Instant::now() < deadline && !reader.is_finished() {
         std::thread::sleep(LOOK);
     }
-    // One that has ended says no, as it should.
+    // Fails harmlessly if the command has already exited.
     let _ = child.kill();
     child.wait()?;
     let told =
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_prints_without_end_is_ended() {
+    fn a_command_with_endless_output_is_killed() {
         let mut command = Command::new("cat");
         command.arg("/dev/zero");
         assert_eq!(tell(command).unwrap().len() as u64, TOLD_BYTES_MAX);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::node_id::NodeId;
 use crate::system::{GroupView, NodeView};
 
-/// States of a group that are remembered, the newest of them: 7 nodes looked at 20 times a second for ten minutes.
+/// How many of a group's newest states are kept: enough for 7 nodes polled 20 times a second for ten minutes.
 const STATES_MAX: usize = 100_000;
-/// Broken promises that are kept: replicas that differ go on to do so at every index.
+/// The most violations that are kept, since diverged replicas differ at every later index.
 const BROKEN_MAX: usize = 10;
 
 /// A leader is compared with this many preceding terms, which bounds the cost in a long run.
@@ -26,20 +26,20 @@ pub(crate) struct Ledger {
     applied: BTreeMap<(u32, u64), (u64, NodeId)>,
     /// By group and index: the voters according to a fully applied log that ends there.
     voters: BTreeMap<u32, BTreeMap<u64, (BTreeSet<NodeId>, NodeId)>>,
-    /// States of two nodes at one index that were found equal.
+    /// The number of times that two nodes had equal states at the same index.
     pub(crate) compared: u64,
-    /// The longest log of anybody, in bytes of commands.
+    /// The largest log of any node, in bytes of commands.
     pub(crate) log_bytes_max: u64,
-    /// The newest snapshot of anybody.
+    /// The newest snapshot of any node.
     pub(crate) snapshot_max: u64,
-    /// The longest that a look was late: this machine has other things to do then.
+    /// The longest delay of a poll, which indicates an overloaded machine.
     pub(crate) stall_max: Duration,
-    /// What is broken.
+    /// The violations found.
     pub(crate) broken: Vec<String>,
 }
 
 impl Ledger {
-    /// Adds what a node says of itself.
+    /// Records a node's status and checks it.
     pub(crate) fn note(&mut self, view: &NodeView) {
         for of in &view.groups {
             if of.leads {
@@ -122,12 +122,13 @@ impl Ledger {
     }
 }
 
-/// Whether all of these nodes answered, and the members of each group have applied as much as each other: so they were all compared.
+/// Returns whether all `nodes` answered and each group's members have the same applied index, which means
+/// that all of them were compared.
 pub(crate) fn are_level(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
     let mut applied: BTreeMap<u32, u64> = BTreeMap::new();
     nodes.iter().all(|node| {
         views.get(node).is_some_and(|view| {
-            // Where a node is no member of a group, its member of it waits, empty.
+            // A node keeps an empty, idle replica of each group that it does not belong to.
             let mut members = view.groups.iter().filter(|of| of.is_of(*node));
             members.all(|of| *applied.entry(of.group).or_insert(of.applied) == of.applied)
         })
@@ -180,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn members_are_level_when_all_answered_and_have_applied_as_much() {
+    fn replicas_are_level_when_all_answer_with_the_same_applied_index() {
         let check = |applied: &[(u32, u64)], expected: bool| {
             let of = |&(node, applied): &(u32, u64)| (NodeId(node), view(node, 1, false, applied, 7));
             let views: BTreeMap<_, _> = applied.iter().map(of).collect();
             assert_eq!(are_level(&views, &[1, 2, 3].map(NodeId)), expected, "{applied:?}");
         };
-        // n3 votes in no group here, and waits.
+        // n3 is not a voter of any group, so its replica is idle.
         check(&[(1, 10), (2, 10), (3, 0)], true);
         check(&[(1, 10), (2, 9), (3, 0)], false);
         check(&[(1, 10), (2, 10)], false);

@@ -16,28 +16,28 @@ use crate::latch::Latch;
 use crate::plan::WorkloadKind;
 use crate::run::Run;
 
-/// Events that may wait for the judge: half a second of the fastest recording, some 10 MB.
+/// The most events that may be queued for the checker: half a second at the highest rate, about 10 MB.
 const WAITING_MAX: usize = 1 << 16;
-/// Between two looks at what came: a twentieth of the time in which the nodes have to stand still.
+/// The polling interval: a twentieth of the time within which the nodes must be frozen.
 const TURN: Duration = Duration::from_millis(5);
 
-/// The judge and what it has seen.
+/// The online checker and its state.
 pub(crate) struct Meanwhile {
     tap: Arc<Tap>,
     online: Online,
     events: u64,
-    /// The longest time from an event until it was judged.
+    /// The longest delay between an event and its check.
     lag_ns_max: u64,
 }
 
-/// How a look at what came ended.
+/// The result of checking the queued events.
 #[derive(Debug, PartialEq, Eq)]
 enum Look {
-    /// Nothing wrong.
+    /// No violation.
     Fine,
     /// The first violation.
     Violation(Finding),
-    /// It cannot follow, and why.
+    /// The checker cannot keep up, with the reason.
     Lost(String),
 }
 
@@ -74,7 +74,7 @@ impl Meanwhile {
     }
 }
 
-/// Sets it when the work is over, however it ends.
+/// Sets the latch when dropped, including on a panic.
 struct Over<'a>(&'a Latch);
 
 impl Drop for Over<'_> {
@@ -84,17 +84,17 @@ impl Drop for Over<'_> {
 }
 
 impl Run<'_> {
-    /// A judge of what is recorded from now on, where it is wanted and the workload is one that it can judge: of values that are
-    /// each written once, by writes alone.
+    /// Creates a checker for the events recorded from now on, if one was requested and it supports the
+    /// workload. It requires unique values that only plain writes set.
     pub(crate) fn meanwhile(&self) -> Option<Meanwhile> {
         let can = self.order.settings.workload == WorkloadKind::Register;
         (can && self.order.stop_at_violation).then(|| Meanwhile::of(self.session.recorder.tap(WAITING_MAX)))
     }
 
-    /// Works while the judge looks on.
+    /// Runs `work` with the online checker in the background.
     ///
     /// # Errors
-    /// When what it saw could not be noted.
+    /// If a finding could not be logged.
     pub(crate) fn judged<T>(
         &self,
         cluster: &Cluster,
@@ -118,7 +118,7 @@ impl Run<'_> {
 
     fn look_on(&self, cluster: &Cluster, mut judge: Meanwhile, over: &Latch) -> Result<(), StoreError> {
         let lost = loop {
-            // What came before the end is looked at after it.
+            // Events that were queued before the end are still checked.
             let is_over = over.wait(TURN);
             match judge.look(|| self.session.now_ns()) {
                 Look::Fine if is_over => break None,
@@ -137,7 +137,7 @@ impl Run<'_> {
         self.session.events.write(&judge.event(self.session.now_ns(), lost))
     }
 
-    /// Has all nodes stand still, gathers what they leave to be seen, and ends the run.
+    /// Freezes all nodes, collects diagnostics, and stops the run.
     fn halt(&self, cluster: &Cluster, finding: &Finding) -> Result<(), StoreError> {
         let found_ns = self.session.now_ns();
         let frozen = cluster.freeze();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_violation_is_told_with_its_operation() {
+    fn the_first_violation_is_reported_with_its_operation() {
         let dir = tempfile::tempdir().unwrap();
         let recorder = recorder(&dir);
         let mut judge = Meanwhile::of(recorder.tap(100));
@@ -193,11 +193,11 @@ mod tests {
         ask(&recorder, Call::Read, 50, Answer::Value(Some(value("a"))));
         let Look::Violation(finding) = judge.look(|| 500) else { panic!("a stale read") };
         assert_eq!((finding.op, finding.time_ns), (stale, 41));
-        assert_eq!(judge.look(|| 500), Look::Fine, "what came after it is not looked at");
+        assert_eq!(judge.look(|| 500), Look::Fine, "later events are not checked");
     }
 
     #[test]
-    fn who_cannot_follow_says_so_and_the_recording_goes_on() {
+    fn a_checker_that_falls_behind_reports_it_and_recording_continues() {
         let dir = tempfile::tempdir().unwrap();
         let recorder = recorder(&dir);
         let mut judge = Meanwhile::of(recorder.tap(3));
@@ -206,7 +206,7 @@ mod tests {
         let Look::Lost(why) = judge.look(|| 500) else { panic!("four events are too many") };
         assert_eq!(why, "more than 3 events waited");
         let Event::JudgedMeanwhile { events: 0, lost: Some(said), .. } = judge.event(7, Some(why)) else {
-            panic!("it is told");
+            panic!("the checker must report that it fell behind");
         };
         assert!(said.contains("3 events"));
     }

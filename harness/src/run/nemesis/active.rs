@@ -3,15 +3,15 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// So long after a fault is undone the cluster may still be busy with it: connections that were cut go on when the kernel
-/// sends again, after as long again as the cut, which is 3 s at most.
+/// How long a fault may still affect the cluster after it is undone. A cut connection resumes at the kernel's
+/// next retransmission, which can take as long as the cut did: at most 3 s.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 
-/// The kills, pauses and partitions of a run, as far as others have to know.
+/// The active kills, pauses and partitions, shared by the nemesis threads.
 #[derive(Debug, Default)]
 pub struct Trouble {
     state: Mutex<State>,
-    /// Held by whoever chooses a process and stops it: so nobody stops one that somebody else has just chosen.
+    /// Held while a thread chooses a process and stops it, so that two threads never choose the same one.
     turn: Mutex<()>,
 }
 
@@ -22,26 +22,26 @@ struct State {
 }
 
 impl Trouble {
-    /// A fault begins.
+    /// Records the start of a fault.
     pub fn begins(&self) {
         self.state().in_force += 1;
     }
 
-    /// A fault that began is over.
+    /// Records the end of a fault.
     pub fn ends(&self) {
         let mut state = self.state();
-        state.in_force = state.in_force.checked_sub(1).expect("what ends has begun");
+        state.in_force = state.in_force.checked_sub(1).expect("only an active fault can end");
         state.last_end = Some(Instant::now());
     }
 
-    /// Whether there was any since then, or so shortly before that it may still be felt.
+    /// Returns whether any fault was active since `moment`, or recently enough to still have had an effect.
     #[must_use]
     pub fn since(&self, moment: Instant) -> bool {
         let state = self.state();
         state.in_force > 0 || state.last_end.is_some_and(|end| end + AFTERWARDS >= moment)
     }
 
-    /// Waits for the turn to choose a process and stop it.
+    /// Acquires the lock for choosing a process and stopping it.
     pub fn turn(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,15 +56,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_is_what_is_in_force_and_what_ended_lately() {
+    fn active_and_recently_ended_faults_count() {
         let (trouble, start) = (Trouble::default(), Instant::now());
         assert!(!trouble.since(start));
         trouble.begins();
         trouble.begins();
         trouble.ends();
-        assert!(trouble.since(Instant::now() + 2 * AFTERWARDS), "one is in force");
+        assert!(trouble.since(Instant::now() + 2 * AFTERWARDS), "a fault is active");
         trouble.ends();
         assert!(trouble.since(start) && trouble.since(Instant::now()));
-        assert!(!trouble.since(Instant::now() + 2 * AFTERWARDS), "long after the last");
+        assert!(!trouble.since(Instant::now() + 2 * AFTERWARDS), "the last fault ended long ago");
     }
 }

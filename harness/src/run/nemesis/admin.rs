@@ -22,35 +22,37 @@ use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 use crate::system::leaders;
 
-/// For a change that nothing hinders: 100 × what it takes, so that a busy machine is no reason.
+/// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
+/// machine.
 pub const CALM_TIME_MAX: Duration = Duration::from_secs(10);
-/// For undoing, from the end of the last planned fault on: then it is left to the end of the run, where all is healed.
+/// How long undoing is retried after the last planned fault. It is then left to the end of the run, when the
+/// cluster is healed.
 const UNDO_TIME_MAX: Duration = Duration::from_secs(10);
-/// The same when the run is to end.
+/// The same limit for a run that is stopping.
 const STOPPED_TIME_MAX: Duration = Duration::from_secs(2);
-/// Between two attempts: an election takes longer than one that is refused.
+/// The pause between attempts, since an election takes longer than a rejected request.
 const PAUSE: Duration = Duration::from_millis(50);
-/// With so many planned, one at least must happen, whatever else is in force.
+/// If this many changes are planned, at least one must succeed, whatever other faults are active.
 const SURE: usize = 3;
 
-/// The changes of one kind.
+/// Runs the admin faults of one kind.
 #[derive(Clone, Copy)]
 pub struct Changes<'a> {
-    /// All faults of the run.
+    /// The run's plan.
     pub plan: &'a Plan,
     /// The cluster.
     pub stage: &'a dyn Stage,
-    /// Where it is noted.
+    /// The event log.
     pub events: &'a EventLog,
-    /// Nanoseconds of the run.
+    /// Returns the nanoseconds since the run began.
     pub now_ns: &'a (dyn Fn() -> u64 + Sync),
-    /// What excuses.
+    /// The other active faults, which may excuse a failed change.
     pub trouble: &'a Trouble,
-    /// When the clients began.
+    /// When the workload started.
     pub start: Instant,
-    /// How long a change may take that nothing hinders.
+    /// The timeout of a change with no other fault active.
     pub calm: Duration,
-    /// Set when the run is to end.
+    /// Set when the run must stop.
     pub stop: &'a Latch,
 }
 
@@ -59,7 +61,7 @@ pub struct Changes<'a> {
 pub struct Pending {
     /// Its number in the plan.
     pub fault: usize,
-    /// Whether it was proven to be in force.
+    /// Whether the change was verified.
     pub began: bool,
 }
 
@@ -70,24 +72,24 @@ pub(crate) struct Change {
     pub(crate) name: String,
     pub(crate) undo: Vec<Action>,
     evidence: Vec<Evidence>,
-    /// Who was killed for it: that hinders others until it is started again.
+    /// The node that was killed for this change. It counts as an active fault until it restarts.
     pub(crate) killed: Option<NodeId>,
-    /// As it would be written in a schedule, to come again in the same way.
+    /// The schedule entry that replays this change.
     done: PlannedFault,
 }
 
-/// How the attempts ended.
+/// The result of the attempts.
 enum Ended {
     Proven,
     Missed(NotVerified),
 }
 
 impl Changes<'_> {
-    /// Carries out the changes of a kind one after the other, until the last is undone. When the run is to end it begins no
-    /// more, and undoes what it can. Gives what is left to be undone.
+    /// Applies and undoes the changes of one kind in order. Once the run is stopping, starts no more and
+    /// undoes what it can. Returns a change that still has to be undone.
     ///
     /// # Errors
-    /// At the first change that was not made although nothing hindered the cluster; or when none was made of many.
+    /// If a change fails with no other fault active, or if several were planned and none succeeded.
     pub fn run(self, kind: FaultKind) -> Result<Option<Pending>, ScheduleError> {
         self.run_numbered(kind, 0)
     }
@@ -142,7 +144,7 @@ impl Changes<'_> {
         }
     }
 
-    /// Waits until its moment has come, and gives it; `None`: the run ends before.
+    /// Waits for the fault's start time and trigger, and returns that time, or `None` if the run ends first.
     fn wait_for(&self, planned: &PlannedFault) -> Option<Instant> {
         let due = self.start + Duration::from_millis(planned.at_ms);
         let end = self.end();
@@ -160,12 +162,12 @@ impl Changes<'_> {
         Some(if planned.anchor.is_some() { Instant::now() } else { due })
     }
 
-    /// When the clients end.
+    /// Returns the time at which the workload ends.
     fn end(&self) -> Instant {
         self.start + Duration::from_millis(self.plan.settings.time_ms)
     }
 
-    /// Tries until it is so, or has to be given up.
+    /// Retries a change until it is verified or must be given up.
     fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Ended, ScheduleError> {
         let ended = match fault {
             Fault::Members { change: MembersChange::Joins(node) } => self.join(*node, change, until)?,
@@ -217,7 +219,7 @@ impl Changes<'_> {
         change.undo = vec![Action::Remove { node }, Action::Kill { node }];
         match self.stage.act(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
-            // Nothing else that is in force concerns it.
+            // Other active faults cannot explain this failure.
             Err(reason) => {
                 return Err(self.refuse(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
             }
@@ -225,12 +227,12 @@ impl Changes<'_> {
         self.insist(change, until, |_| self.stage.act(&Action::Add { node }))
     }
 
-    /// Leadership of a group goes to the first who may have it.
+    /// Transfers a group's leadership to the first eligible node in `order`.
     fn transfer(&self, order: &[NodeId], change: &mut Change) -> Result<Evidence, NotVerified> {
         let refuse = |reason: &str| Err(NotVerified::new("transfer", reason));
         let views = self.stage.views();
         let leaders = leaders(&views);
-        // Another group every time, the last one first: the controller's, which has number 0, is not the first to come.
+        // Rotates through the groups from the last one, so that the controller (group 0) does not come first.
         let before = self.plan.faults.iter().take(change.fault);
         let turn = before.filter(|planned| planned.fault.kind() == change.kind).count();
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
@@ -252,7 +254,7 @@ impl Changes<'_> {
         self.stage.act(&Action::Transfer { group, to })
     }
 
-    /// One of the first members: a node that came goes by itself.
+    /// Chooses an initial member to remove. A node that joined is removed when its own fault is undone.
     fn who_leaves(&self, victims: &Victims) -> NodeId {
         let first = self.plan.settings.node_ids();
         let found = roles::find(victims, self.stage, &first).nodes;
@@ -277,7 +279,7 @@ impl Changes<'_> {
                 Err(reason) => reason,
             };
             if reason.waits {
-                // Its time begins when it can be made, if that is still in this run.
+                // The timeout starts once the change is possible, if that happens within this run.
                 since = Instant::now();
                 if self.stop.wait(PAUSE) || since >= end {
                     return Ok(Ended::Missed(reason));
@@ -293,11 +295,12 @@ impl Changes<'_> {
         }
     }
 
-    /// Makes it as it was, in force or not: what was asked for may have happened late. Whether that is done.
+    /// Undoes a change even if it was not verified, because it may have taken effect late. Returns whether
+    /// that succeeded.
     fn undo(&self, change: &Change, began: bool) -> Result<bool, ScheduleError> {
         let mut evidence = Vec::new();
         if change.undo.is_empty() {
-            // It was over as soon as it had happened.
+            // The change was instantaneous, so there is nothing to undo.
             evidence.extend(change.evidence.iter().cloned());
         }
         for action in &change.undo {
@@ -342,7 +345,7 @@ impl Changes<'_> {
                     reason,
                 )?);
             }
-            // A set latch does not wait.
+            // Waiting on a latch that is already set would return immediately.
             std::thread::sleep(PAUSE);
         }
     }
@@ -359,7 +362,7 @@ impl Changes<'_> {
     }
 }
 
-/// Makes who belongs to the cluster as it was at first, whatever changes left behind. Gives what could not be made so in time.
+/// Restores the initial membership. Returns the step that did not succeed within `limit`, if any.
 #[must_use]
 pub fn restore(stage: &dyn Stage, plan: &Plan, limit: Duration) -> Option<NotVerified> {
     let since = Instant::now();
@@ -378,7 +381,7 @@ pub fn restore(stage: &dyn Stage, plan: &Plan, limit: Duration) -> Option<NotVer
     }
 }
 
-/// What is next on the way to the first members; `None`: it is as it was.
+/// Returns the next step towards the initial membership, or `None` if it is restored.
 fn next_step(stage: &dyn Stage, plan: &Plan) -> Option<Result<Action, NotVerified>> {
     let refuse = |reason: String| Some(Err(NotVerified::new("restore members", reason)));
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());

@@ -12,12 +12,12 @@ use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::plan::{Moment, Part};
 use crate::system::{Moving, NodeView, leaders};
 
-/// A small shard has moved long before.
+/// How long a migration is polled. A small shard migrates much faster.
 const STALK_TIME_MAX: Duration = Duration::from_secs(2);
-/// Between two looks, which take as long themselves.
+/// The pause between polls, about as long as a poll itself.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Whom to kill, and when.
+/// The leader to kill, and the migration stage at which to kill it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hunt {
     pub(crate) shard: u32,
@@ -29,7 +29,7 @@ pub(crate) struct Hunt {
 type Views = BTreeMap<NodeId, NodeView>;
 
 impl Changes<'_> {
-    /// One attempt. A move that is open already will do.
+    /// Makes one attempt, reusing a migration that is already in progress.
     pub(crate) fn hunt(&self, hunt: Hunt, change: &mut Change) -> Result<Evidence, NotVerified> {
         let moving = self.stage.open_move(hunt.shard, hunt.steps)?;
         let (moment, views) = self.stalk(&moving, hunt.moment);
@@ -52,7 +52,7 @@ impl Changes<'_> {
             return refuse(format!("without {node}, who led g{group}, nobody would be left"));
         }
         let proof = self.stage.act(&Action::Kill { node })?;
-        // It hinders others until it is started again.
+        // The node counts as an active fault until it restarts.
         self.trouble.begins();
         let Moving { shard, from, to } = moving;
         let (part, when) = (hunt.part, moment.told());
@@ -62,7 +62,7 @@ impl Changes<'_> {
         Ok(proof)
     }
 
-    /// Watches a move until that moment or a later one has come; what was seen of all nodes then.
+    /// Polls a migration until it reaches `until` or a later stage. Returns the stage and the nodes' status.
     fn stalk(&self, moving: &Moving, until: Moment) -> (Moment, Views) {
         let since = Instant::now();
         let mut begun = false;
@@ -77,7 +77,7 @@ impl Changes<'_> {
     }
 }
 
-/// How a move stands, as the leaders of its groups say.
+/// Returns a migration's stage, according to the leaders of its groups.
 fn moment(views: &Views, moving: &Moving, begun: &mut bool) -> Moment {
     let leaders = leaders(views);
     let says = |group: u32| -> Option<Option<MoveStage>> {

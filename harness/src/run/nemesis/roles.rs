@@ -9,16 +9,16 @@ use crate::cluster::NodeState;
 use crate::plan::{Role, Victims};
 use crate::system::{NodeView, leaders};
 
-/// Whom a fault concerns now.
+/// The resolved victims of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
     /// The nodes.
     pub(crate) nodes: Vec<NodeId>,
-    /// Whether they have the role that was asked for; else they only stand in.
+    /// Whether the nodes have the requested role. Otherwise they are fallbacks.
     pub(crate) by_role: bool,
 }
 
-/// Looks who it is among the nodes of the cluster.
+/// Resolves victims to nodes of the cluster.
 pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> Found {
     let (role, named) = match victims {
         Victims::Nodes(nodes) => return Found { nodes: nodes.clone(), by_role: false },
@@ -26,7 +26,7 @@ pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> 
     };
     let states = stage.states();
     let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
-    // Those that are named first, and of the others those that run.
+    // Named nodes come first, then running ones.
     let mut order = named.clone();
     order.extend(cluster.iter().filter(|node| !named.contains(node) && is_up(node)));
     let one = |node: Option<NodeId>| node.into_iter().collect();
@@ -39,7 +39,7 @@ pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> 
         Role::Controller => one(leaders(&stage.views()).get(&0).map(|(_, node)| *node)),
         Role::Source => one(mover(&stage.views(), &[MoveStage::Leaving, MoveStage::Frozen])),
         Role::Recipient => one(mover(&stage.views(), &[MoveStage::Arriving])),
-        // Process ids ascend; that they begin anew after millions of starts is no matter here.
+        // Assumes that pids ascend. Wrap-around takes millions of starts and is harmless here.
         Role::Fresh => one(youngest(&states)),
         Role::Minority | Role::Majority => order.iter().copied().take(role.count(cluster.len())).collect(),
         Role::All => cluster.iter().copied().filter(is_up).collect(),
@@ -50,7 +50,7 @@ pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> 
     Found { nodes, by_role: true }
 }
 
-/// Who leads a group that has a shard on its way at one of these stages.
+/// Returns the leader of a group with a migration at one of these stages.
 fn mover(views: &BTreeMap<NodeId, NodeView>, stages: &[MoveStage]) -> Option<NodeId> {
     let moves = |group: u32, node: NodeId| {
         let known = views.get(&node)?.groups.iter().find(|of| of.group == group)?;
@@ -73,13 +73,13 @@ mod tests {
     use crate::cluster::{Action, Evidence, NotVerified};
     use crate::system::{GroupView, Moving};
 
-    /// Five nodes: n2 leads g1 and gives a shard away, n3 leads the controller, n4 leads g2 and gets the shard; n5 is down, n1 was
+    /// Five nodes: n2 leads the donor g1, n3 the controller, and n4 the recipient g2. n5 is down, and n1 was
     /// started last.
     struct Still;
 
     impl Stage for Still {
         fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
-            panic!("nobody asks for {action}")
+            panic!("unexpected action: {action}")
         }
 
         fn states(&self) -> BTreeMap<NodeId, NodeState> {
@@ -100,12 +100,12 @@ mod tests {
         }
 
         fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
-            panic!("nobody moves s{shard} here")
+            panic!("unexpected migration of s{shard}")
         }
     }
 
     #[test]
-    fn every_role_finds_who_has_it() {
+    fn every_role_resolves_to_its_nodes() {
         let cluster: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let check = |role: Role, expected: &[u32]| {
             let found = find(&Victims::Role { role, otherwise: vec![NodeId(4)] }, &Still, &cluster);
@@ -124,11 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_has_a_role_somebody_stands_in() {
+    fn a_role_that_no_node_has_uses_a_fallback() {
         struct Silent;
         impl Stage for Silent {
             fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
-                panic!("nobody asks for {action}")
+                panic!("unexpected action: {action}")
             }
 
             fn states(&self) -> BTreeMap<NodeId, NodeState> {
@@ -140,7 +140,7 @@ mod tests {
             }
 
             fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
-                panic!("nobody moves s{shard} here")
+                panic!("unexpected migration of s{shard}")
             }
         }
         let cluster: Vec<NodeId> = (1..=3).map(NodeId).collect();

@@ -23,12 +23,12 @@ pub struct Schedule<'a> {
     plan: &'a Plan,
     stage: &'a dyn Stage,
     events: &'a EventLog,
-    /// Nanoseconds of the run.
+    /// Returns the nanoseconds since the run began.
     now_ns: &'a (dyn Fn() -> u64 + Sync),
-    /// Who else must know of faults in force.
+    /// The active faults, shared with the admin threads.
     trouble: &'a Trouble,
     injector: Injector<'a>,
-    /// What faults wait for whose time has come.
+    /// The triggers of faults whose start time has passed.
     watches: BTreeMap<usize, Watch>,
 }
 
@@ -40,7 +40,7 @@ enum Step {
 }
 
 impl<'a> Schedule<'a> {
-    /// A schedule that has not begun.
+    /// Creates a schedule.
     pub fn new(
         plan: &'a Plan,
         stage: &'a dyn Stage,
@@ -59,11 +59,11 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Carries out all faults, counting from `start`, until the last is undone. When `stop` is set it begins no more
-    /// and undoes at once what is in force.
+    /// Injects and undoes all faults, with times relative to `start`. Once `stop` is set, injects no more and
+    /// undoes the active ones immediately.
     ///
     /// # Errors
-    /// At the first fault that could not be proven; what is in force then is left to [`heal_all`].
+    /// At the first fault that could not be verified. Active faults are then left to [`heal_all`].
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
         let now_ms = || ms(start.elapsed());
         let mut steps = beginnings(self.plan);
@@ -82,7 +82,8 @@ impl<'a> Schedule<'a> {
                 }
                 Step::Begin => {
                     self.trouble.begins();
-                    // What waited lasts as long as it should have; what was only late ends at its time, before the next of its kind.
+                    // A triggered fault keeps its full duration. A late one ends on time, before the next of
+                    // its kind.
                     let from_ms = if planned.anchor.is_some() { at_ms } else { planned.at_ms };
                     steps.insert((from_ms + planned.for_ms, Step::Undo, fault));
                     self.begin(fault, now_ms())?;
@@ -101,7 +102,7 @@ impl<'a> Schedule<'a> {
         Ok(())
     }
 
-    /// Whether what a fault waits for is so.
+    /// Returns whether a fault's trigger has fired.
     fn has_come(&mut self, fault: usize) -> bool {
         let anchor = self.plan.faults[fault].anchor.as_ref();
         // Packet faults that did not overlap in the recorded run do not overlap in a replay that runs late.
@@ -116,7 +117,7 @@ impl<'a> Schedule<'a> {
         self.watches.entry(fault).or_default().has_come(anchor, self.stage)
     }
 
-    /// Nothing is held any more for a fault that is there, or will not come.
+    /// Releases anything held for a fault that has been injected or missed.
     fn let_go(&mut self, fault: usize) {
         let anchor = self.plan.faults[fault].anchor.as_ref();
         self.watches.remove(&fault).unwrap_or_default().ends(anchor, self.stage);
@@ -135,13 +136,13 @@ impl<'a> Schedule<'a> {
         let is_instant = done.for_ms == 0;
         self.injector.inject(number, &fault, Some(done))?;
         if is_instant {
-            // Still holding the turn, so that no other thread looks for a victim while the nodes are down.
+            // The lock is still held, so that no other thread chooses a victim while the nodes are down.
             self.injector.undo(number)?;
         }
         Ok(())
     }
 
-    /// The same as a schedule can tell it: the node that comes and goes may have had a role, but cannot be named.
+    /// Removes the spare from the victims. It may have had the role, but a schedule cannot name it.
     fn without_spare(&self, mut fault: Fault) -> Fault {
         if let Some(Victims::Role { otherwise, .. }) = fault.victims_mut() {
             otherwise.retain(|node| Some(*node) != self.plan.settings.spare());
@@ -150,7 +151,7 @@ impl<'a> Schedule<'a> {
     }
 }
 
-/// When faults begin, in the order of their time; changes are not among them.
+/// Returns the start of each fault in time order, without admin faults.
 fn beginnings(plan: &Plan) -> BTreeSet<(u64, Step, usize)> {
     let faults = plan.faults.iter().enumerate();
     let steps = faults.filter(|(_, planned)| !planned.fault.kind().is_change());
@@ -161,11 +162,11 @@ fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Makes the cluster whole, whatever the schedule left behind: remedies, heals, resumes, starts. It goes on after a failure, so that
-/// as much as possible is whole, and gives all failures.
+/// Heals the cluster: clears remaining faults, restores links, and resumes and starts nodes. Continues after
+/// a failure, to heal as much as possible, and returns all failures.
 ///
 /// # Errors
-/// When something could not be noted.
+/// If the event log cannot be written.
 pub fn heal_all(
     stage: &dyn Stage,
     events: &EventLog,
@@ -189,7 +190,7 @@ pub(crate) fn heal(
             noted
         }
     };
-    // Some of them start a node.
+    // Some of these actions start a node.
     stage.remedies().into_iter().try_for_each(&mut act)?;
     let states = stage.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();

@@ -9,12 +9,12 @@ use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
 use crate::workload::Tally;
 
-/// A cluster, as the schedule of faults sees it.
+/// The cluster operations that the nemesis uses.
 pub trait Stage: Send + Sync {
-    /// Does it, and proves that it took effect.
+    /// Performs an action and verifies its effect.
     ///
     /// # Errors
-    /// [`NotVerified`] when it could not be done or proven.
+    /// If the action failed or could not be verified.
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified>;
 
     /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to `after`.
@@ -33,44 +33,45 @@ pub trait Stage: Send + Sync {
     /// The state of every node's process.
     fn states(&self) -> BTreeMap<NodeId, NodeState>;
 
-    /// What the nodes that run say of themselves.
+    /// Returns the status of the running nodes.
     fn views(&self) -> BTreeMap<NodeId, NodeView>;
 
-    /// Has a shard go to a group so many groups on, and does not wait.
+    /// Starts migrating a shard to the group `steps` after its owner, without waiting.
     ///
     /// # Errors
-    /// [`NotVerified`] when nobody agreed to it.
+    /// If the migration does not start.
     fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified>;
 
-    /// What undoes all that is still wrong with clocks and resources of nodes.
+    /// Returns the actions that clear all remaining clock and resource faults.
     fn remedies(&self) -> Vec<Action> {
         Vec::new()
     }
 
-    /// When a node was started for the first time after this moment, both in nanoseconds of the run.
+    /// Returns the time of a node's first start after the given time, both in nanoseconds since the run
+    /// began.
     fn born_since(&self, _node: NodeId, _since_ns: u64) -> Option<u64> {
         None
     }
 
-    /// How many operations of clients were answered so far, where anybody counts them.
+    /// Returns the number of completed client operations, if they are counted.
     fn answered(&self) -> u64 {
         0
     }
 
-    /// How many messages of a kind went over a link so far, where anybody counts them.
+    /// Returns how many messages of a kind have crossed a link, if they are counted.
     fn passed(&self, _link: Link, _message: &str) -> u64 {
         0
     }
 
-    /// Keeps this sync of a node waiting, counted from 1 and from now on, and all behind it; `None`: they go on.
+    /// Blocks a node's syncs from the `count`th next one on, or releases them with `None`.
     fn hold_sync(&self, _node: NodeId, _count: Option<u64>) {}
 
-    /// Whether a node waits for a sync that is held.
+    /// Returns whether a node is blocked on a held sync.
     fn holds_sync(&self, _node: NodeId) -> bool {
         false
     }
 
-    /// Who leads most groups, if anybody says that it leads.
+    /// Returns the leader of the most groups, if any node claims to lead.
     fn leader(&self) -> Option<NodeId> {
         leader_of_most(&leaders(&self.views()))
     }
@@ -124,7 +125,7 @@ impl Stage for Cluster {
     }
 }
 
-/// A cluster whose clients are counted along.
+/// A cluster together with the count of its clients' operations.
 pub(crate) struct Observed<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) tally: &'a Tally,
@@ -181,7 +182,7 @@ impl Stage for Observed<'_> {
     }
 }
 
-/// The node that leads most groups with data; of several the one with the lowest number.
+/// Returns the node that leads the most data groups. The lowest id wins a tie.
 fn leader_of_most(leaders: &BTreeMap<u32, (u64, NodeId)>) -> Option<NodeId> {
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (_, (_, node)) in leaders.iter().filter(|(group, _)| **group > 0) {
@@ -210,7 +211,7 @@ mod tests {
         let views = BTreeMap::from([
             view(1, &[(0, 2, true), (1, 3, true), (2, 7, false), (3, 1, true)]),
             view(2, &[(1, 4, true), (2, 7, true), (3, 1, false)]),
-            // The controller holds no data, and counts for nothing.
+            // The controller holds no data, so it does not count.
             view(3, &[(0, 5, true)]),
         ]);
         let leaders = leaders(&views);

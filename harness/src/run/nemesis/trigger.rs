@@ -7,23 +7,23 @@ use crate::artifacts::{Event, EventLog, StoreError};
 use crate::plan::{Anchor, PlannedFault};
 use crate::system::leaders;
 
-/// Why a fault did not come whose time had come.
+/// The reason recorded for a fault whose trigger never fired.
 pub(crate) const IN_VAIN: &str = "what it waited for did not come to be";
 
-/// Between two looks whether the moment of a fault has come.
+/// The interval at which triggers are polled.
 pub(crate) const LOOK: Duration = Duration::from_millis(2);
 
-/// What a fault waits for, from the moment on at which its time has come.
+/// The state of a trigger, from its fault's start time on.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// How many messages there had been by then.
+    /// The message count at the start time.
     passed: Option<u64>,
-    /// Whether a sync is to be held.
+    /// Whether the trigger holds a sync.
     holds: bool,
 }
 
 impl Watch {
-    /// Whether it is so now.
+    /// Returns whether the trigger has fired.
     pub(crate) fn has_come(&mut self, anchor: Option<&Anchor>, stage: &dyn Stage) -> bool {
         match anchor {
             None => true,
@@ -44,7 +44,7 @@ impl Watch {
         }
     }
 
-    /// The fault is there, or will not come: what was held for it goes on.
+    /// Releases a held sync once the fault has been injected or missed.
     pub(crate) fn ends(&mut self, anchor: Option<&Anchor>, stage: &dyn Stage) {
         if let Some(Anchor::BeforeSync { node, .. }) = anchor {
             stage.hold_sync(*node, None);
@@ -52,7 +52,7 @@ impl Watch {
     }
 }
 
-/// Notes that a fault did not come, and why.
+/// Logs a missed fault with the reason.
 pub(crate) fn note_missed(
     events: &EventLog,
     at_ns: u64,

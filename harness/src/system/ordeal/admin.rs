@@ -1,4 +1,5 @@
-//! Shards of our own cluster on their way: asked for, waited for, proven by the configuration that says so.
+//! Shard migrations in the built-in store: requests them, waits, and verifies them by the controller's
+//! configuration.
 
 use ordeal_client::wire::{
     AdminChange, CommandId, Configuration, Decision, GroupId, Objection, Owner, ShardId,
@@ -7,7 +8,7 @@ use ordeal_client::{Client, members_of};
 
 use crate::system::{Administrator, Moving, Unmoved};
 
-/// Looks at the configuration, at most: each look waits for news, up to a second.
+/// The most polls of the configuration. Each waits up to a second for a change.
 const LOOKS_MAX: u32 = 20;
 
 impl Administrator for Client {
@@ -24,7 +25,7 @@ impl Administrator for Client {
     }
 }
 
-/// A group so many groups on from where the shard is, of those that stay.
+/// Migrates a shard to the group `steps` after its owner, skipping groups that are leaving.
 pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Result<String, Unmoved> {
     let before = newest(client)?;
     let (from, to) = destination(&before, shard, steps)?;
@@ -38,7 +39,7 @@ pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Res
     ))
 }
 
-/// Opens a move, or finds one open.
+/// Starts a migration, or returns the one in progress.
 pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Result<Moving, Unmoved> {
     let before = newest(client)?;
     let moving = |from: GroupId, to: GroupId| Moving { shard: shard.0, from: from.0, to: to.0 };
@@ -50,7 +51,7 @@ pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Resu
     Ok(moving(from.group, to))
 }
 
-/// A shard is on its way no more.
+/// Waits until a shard's migration has ended.
 pub(crate) fn settle(client: &mut Client, shard: ShardId) -> Result<String, String> {
     let before = newest(client)?;
     let now = wait(client, before, |now| !now.moves.contains_key(&shard))
@@ -59,7 +60,7 @@ pub(crate) fn settle(client: &mut Client, shard: ShardId) -> Result<String, Stri
     Ok(format!("configuration {}: {shard} is of {} in epoch {}", now.number, owner.group, owner.epoch))
 }
 
-/// Whose a shard is, and the group so many on from there.
+/// Returns a shard's owner and the group `steps` after it.
 fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner, GroupId), Unmoved> {
     let from = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
     let staying: Vec<GroupId> =
@@ -74,7 +75,7 @@ fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner
     Ok((from, to))
 }
 
-/// A group owns nothing. One that has left is no mistake.
+/// Migrates all shards away from a group. Succeeds if the group has already left.
 pub(crate) fn leave(client: &mut Client, group: GroupId) -> Result<String, String> {
     let before = newest(client)?;
     if before.groups.get(&group).is_some_and(|info| !info.leaving) {
@@ -85,7 +86,7 @@ pub(crate) fn leave(client: &mut Client, group: GroupId) -> Result<String, Strin
     Ok(format!("configuration {}: {group} owns no shard", now.number))
 }
 
-/// A group owns its share. One that has not left is no mistake.
+/// Rebalances shards to a group. Succeeds if the group never left.
 pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Result<String, String> {
     let before = newest(client)?;
     if before.groups.get(&group).is_none_or(|info| info.leaving) {
@@ -106,11 +107,11 @@ fn newest(client: &mut Client) -> Result<Configuration, String> {
     client.configuration(None).map_err(|error| error.to_string())
 }
 
-/// One command, as often as it is needed. That somebody else has just changed something is told as what it is.
+/// Sends one command, retrying as needed. A concurrent change is reported as a conflict.
 fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) -> Result<(), String> {
     let id = CommandId::new();
     match client.reshape(id, before.number, change).map_err(|error| error.to_string())? {
-        // Asked for before, by a try of which no answer came.
+        // An earlier attempt succeeded, but its reply was lost.
         Decision::Done { .. }
         | Decision::Refused(Objection::GroupThere { .. } | Objection::GroupLeaving { .. }) => Ok(()),
         Decision::Conflict { current } => Err(format!("configuration {current} came in between")),
@@ -118,7 +119,7 @@ fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) ->
     }
 }
 
-/// Waits until it is so; else gives the newest configuration.
+/// Waits for a configuration that satisfies the condition. The error is the latest configuration.
 fn wait(
     client: &mut Client,
     mut now: Configuration,
@@ -130,7 +131,7 @@ fn wait(
         }
         match client.watch(now.number) {
             Ok(next) if next.number > now.number => now = next,
-            // A second without news, or without an answer: whoever insists asks again.
+            // No change or no reply for a second. The caller may retry.
             Ok(_) | Err(_) => return Err(Box::new(now)),
         }
     }

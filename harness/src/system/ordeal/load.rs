@@ -1,4 +1,4 @@
-//! Many writes under way at once, for those who care what a log does with them and not what comes of each.
+//! Pipelined bulk writes, for scenarios that need to fill a log and do not check individual outcomes.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use ordeal_client::{ClientConfig, Operation, Pipeline, Prefer};
 use super::OrdealSystem;
 use crate::system::{ClientSetup, Flood};
 
-/// Between two looks at what came.
+/// The interval at which replies are polled.
 const TURN: Duration = Duration::from_millis(20);
-/// Nobody floods for so long.
+/// A limit that no bulk load reaches.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Of which the first attempt gets 6 s: a write is not sent again while it is poured, and the opening of a session that was
-/// lost is, in time for those who wait for it.
+/// The first attempt gets 6 s of this. That is long enough not to resend a write during the load, and short
+/// enough to retry a lost session request before the caller gives up.
 const ATTEMPT: Duration = Duration::from_secs(20);
 
-/// Clients with a session each, whose window bounds what one of them may have under way.
+/// Clients with one session each. The session's window limits a client's writes in flight.
 struct Clients(Vec<Pipeline>);
 
 impl OrdealSystem {

@@ -28,24 +28,24 @@ use certificates::Certificates;
 /// Frames shown from the end of a log: the last half second of a busy one.
 const FRAMES_SHOWN: &str = "200";
 
-/// How our nodes are started, and how they are asked.
+/// The options for starting the built-in store's nodes and connecting to them.
 #[derive(Debug, Clone)]
 pub struct OrdealOptions {
     /// The executable: the harness's own, or another build.
     pub exe: PathBuf,
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// Arguments that are handed through to every node.
+    /// Arguments passed to every node.
     pub node_args: Vec<String>,
     /// Data groups.
     pub groups: u32,
-    /// Nodes that belong to each; `None`: all.
+    /// Nodes per data group, or `None` for all.
     pub replicas: Option<u32>,
     /// Shards.
     pub shards: u32,
 }
 
-/// Our own cluster.
+/// The built-in store as a system under test.
 #[derive(Debug, Clone)]
 pub struct OrdealSystem {
     options: OrdealOptions,
@@ -55,7 +55,7 @@ pub struct OrdealSystem {
 }
 
 impl OrdealSystem {
-    /// A cluster of our nodes.
+    /// Creates the adapter.
     #[must_use]
     pub fn new(options: OrdealOptions) -> Self {
         OrdealSystem { options, old: Arc::default(), certificates: None }
@@ -245,7 +245,7 @@ impl OrdealSystem {
         config.seed = setup.seed;
         config.deadline = setup.deadline;
         config.attempt_timeout = attempt_timeout(setup.deadline);
-        // Nodes advertise what other nodes may dial; where clients reach them is what the lab says.
+        // Nodes advertise the addresses for their peers. The network backend supplies those for clients.
         config.dial = setup.dial.clone();
         config
     }
@@ -265,7 +265,8 @@ impl OrdealSystem {
     }
 }
 
-/// A quarter of the deadline, so that a dead node costs one attempt of four; never beyond half a second, many commits long.
+/// A quarter of the deadline, so that a dead node costs one attempt in four. Capped at half a second, which
+/// is many commits long.
 fn attempt_timeout(deadline: Duration) -> Duration {
     (deadline / 4).clamp(Duration::from_millis(1), Duration::from_millis(500))
 }
@@ -319,7 +320,7 @@ fn cas_done(answer: CasAnswer) -> (Answer, Claim, NodeId) {
             let claim = Claim::seen(Some(version(seen)));
             (Answer::CasFailed(Some(text(&value))), claim, node)
         }
-        // Recorded as it was said, also of one that expected absence: the judge finds that this contradicts itself.
+        // Recorded as reported, even if the call expected an absent key. The checker finds the contradiction.
         CasAnswer::Failed { found: None, node } => (Answer::CasFailedAbsent, Claim::default(), node),
     }
 }
@@ -332,7 +333,7 @@ pub(super) fn version(of: WireVersion) -> Version {
     Version { epoch: of.epoch, index: of.index }
 }
 
-/// Our clients write text only. Bytes that are none were written by nobody, and the judge will say so.
+/// Clients write only text, so the checker will report any other bytes as a value that was never written.
 pub(super) fn text(bytes: &[u8]) -> Value {
     Value::from(String::from_utf8_lossy(bytes).into_owned())
 }
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_names_everything_that_a_node_must_know() {
+    fn the_command_has_every_required_flag() {
         let place = Place {
             node: NodeId(2),
             dir: PathBuf::from("/tmp/n2"),
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_ready_line_is_ready() {
+    fn only_the_ready_line_signals_readiness() {
         let system = system();
         assert_eq!(system.ready("ready n1 127.0.0.1:43117"), Some("127.0.0.1:43117".parse().unwrap()));
         for line in
@@ -398,13 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_found_nothing_says_so_whatever_was_expected() {
+    fn a_failed_cas_on_an_absent_key_is_recorded_whatever_it_expected() {
         let (answer, ..) = cas_done(CasAnswer::Failed { found: None, node: NodeId(1) });
-        assert_eq!(answer, Answer::CasFailedAbsent, "it was told: it is not unknown");
+        assert_eq!(answer, Answer::CasFailedAbsent, "the outcome is known");
     }
 
     #[test]
-    fn outcomes_are_kept_apart() {
+    fn outcomes_are_distinguished() {
         let wrong = ClientError::Config("no".to_owned());
         assert!(matches!(outcome_of(Err(wrong)), (Outcome::Failed(_), None)));
         let tries = ordeal_client::Tries { attempts: 3, after: Duration::from_secs(2), last: None };

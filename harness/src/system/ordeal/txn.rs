@@ -1,4 +1,4 @@
-//! Transactions as our clients ask them, and their answers as the judge takes them.
+//! Converts the history's transactions to client requests, and their replies to the checker's answers.
 
 use ordeal_client::TxnAnswer;
 use ordeal_client::wire::txn::{Compare, Operand, Relation, Txn, TxnOp, TxnResult};
@@ -7,7 +7,7 @@ use ordeal_history::{Answer, KeyTxn, Value, Version};
 
 use super::{text, version};
 
-/// A transaction on the keys behind a tag.
+/// Builds a transaction on the keys that share a tag.
 pub(crate) fn asked(tag: &[u8], txn: &KeyTxn) -> Txn {
     let ops = |ops: &[Asked<Value, Value>]| ops.iter().map(|op| operation(tag, op)).collect();
     Txn {
@@ -44,8 +44,8 @@ fn key(tag: &[u8], name: &str) -> Vec<u8> {
     [tag, name.as_bytes()].concat()
 }
 
-/// What it was answered. Where an answer says nothing of a read, or not what a read is told, that is taken for an absent key, as it
-/// was said; the judge will know better.
+/// Converts a reply. A read whose result is missing or of the wrong type is recorded as an absent key, which
+/// the checker will detect.
 pub(crate) fn answered(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
     let made = Some(version(answer.made));
     let results = answer.results.iter().map(Some).chain(std::iter::repeat(None));
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_is_asked_of_the_accounts_of_its_bank_and_an_answer_fits_it() {
+    fn a_transfer_uses_the_accounts_of_its_bank_and_its_reply_converts() {
         let (account, other) = (Value::from("a0"), Value::from("a1"));
         let open = KeyTxn {
             compares: vec![Compared { key: account.clone(), test: Test::Is(None) }],

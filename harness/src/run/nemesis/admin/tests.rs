@@ -1,4 +1,5 @@
-//! Changes against a played cluster: made and undone, missed beside other faults, and red where nothing excuses them.
+//! Tests of admin faults against a fake cluster: applied and undone, missed during other faults, and failed
+//! otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -9,10 +10,10 @@ use crate::plan::{PlannedFault, Settings, draw};
 use crate::run::nemesis::schedule::tests::plan_of;
 use crate::system::{GroupView, Moving, NodeView};
 
-/// A cluster in memory that does as it is told, but for so many attempts first.
+/// An in-memory cluster that rejects a given number of attempts and then accepts every change.
 struct Played {
     refuses: Mutex<usize>,
-    /// For so many looks no group stays that a shard could go to.
+    /// The number of attempts for which no group can receive a shard.
     away: Mutex<usize>,
     inner: Mutex<Inner>,
 }
@@ -31,7 +32,7 @@ impl Played {
         Played { refuses: Mutex::new(refuses), away: Mutex::new(0), inner: Mutex::new(inner) }
     }
 
-    fn is_as_at_first(&self, nodes: u32) -> bool {
+    fn has_initial_members(&self, nodes: u32) -> bool {
         let (now, first) = (self.inner.lock().unwrap(), Played::new(nodes, 0));
         let first = first.inner.lock().unwrap();
         now.voters == first.voters && now.up == first.up
@@ -93,7 +94,7 @@ impl Stage for Played {
             | Action::Join { .. } => false,
         };
         if !done {
-            return refuse("it does not fit");
+            return refuse("invalid in this state");
         }
         Ok(Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned() })
     }
@@ -114,7 +115,7 @@ impl Stage for Played {
     }
 
     fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
-        panic!("nobody moves s{shard} here")
+        panic!("unexpected migration of s{shard}")
     }
 }
 
@@ -122,7 +123,7 @@ fn plan(seed: u64, nodes: u32) -> Plan {
     plan_of(seed, nodes, vec![FaultKind::Members, FaultKind::Transfer])
 }
 
-/// Plays the changes of a kind, whose time has long come, so that nothing waits.
+/// Runs the changes of one kind with a start time in the past, so that nothing waits.
 fn play(
     plan: &Plan,
     stage: &Played,
@@ -132,7 +133,7 @@ fn play(
     play_after(Duration::from_secs(60), plan, stage, kind, trouble)
 }
 
-/// Plays them when clients have been at work for so long.
+/// Runs the changes as if the workload had started `time` ago.
 fn play_after(
     time: Duration,
     plan: &Plan,
@@ -143,7 +144,7 @@ fn play_after(
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let log = EventLog::create(&path).unwrap();
-    let start = Instant::now().checked_sub(time).expect("the machine runs for a minute");
+    let start = Instant::now().checked_sub(time).expect("the machine has been up for a minute");
     let (stop, calm) = (Latch::new(), Duration::from_secs(1));
     let changes = Changes { plan, stage, events: &log, now_ns: &|| 7, trouble, start, calm, stop: &stop };
     (changes.run(kind), read_events(&path).unwrap())
@@ -167,25 +168,25 @@ fn every_change_is_made_and_undone() {
                 assert_eq!(spans.len(), plan.count(kind), "seed {seed}, {nodes} nodes");
                 assert!(spans.iter().all(|span| !span.began.is_empty() && !span.undone.is_empty()));
             }
-            assert!(stage.is_as_at_first(nodes), "seed {seed}");
+            assert!(stage.has_initial_members(nodes), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_change_is_asked_for_until_it_is_made() {
+fn a_change_is_retried_until_it_succeeds() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
         let (mut plan, stage) = (plan(1, 5), Played::new(5, 1));
         plan.faults.retain(|planned| planned.fault.kind() == kind);
         plan.faults.truncate(1);
         let (ended, events) = play(&plan, &stage, kind, &Trouble::default());
         assert_eq!((ended.unwrap(), spans(&events).len()), (None, 1), "{kind}");
-        assert!(stage.is_as_at_first(5), "{kind}");
+        assert!(stage.has_initial_members(5), "{kind}");
     }
 }
 
 #[test]
-fn beside_other_faults_a_change_may_be_missed_and_is_undone_all_the_same() {
+fn a_change_may_be_missed_during_other_faults_and_is_still_undone() {
     let (mut plan, stage) = (plan(1, 5), Played::new(5, 1));
     plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
     plan.faults.truncate(2);
@@ -195,31 +196,31 @@ fn beside_other_faults_a_change_may_be_missed_and_is_undone_all_the_same() {
         matches!(&events[0], Event::FaultMissed { fault: 0, reason, .. } if reason.contains("no majority"))
     );
     assert_eq!(spans(&events).len(), 1, "the other one was made");
-    assert!(stage.is_as_at_first(5));
+    assert!(stage.has_initial_members(5));
 }
 
 #[test]
-fn what_cannot_be_undone_is_left_to_the_end() {
+fn a_change_that_cannot_be_undone_is_left_to_the_end() {
     let (mut plan, stage) = (plan(1, 5), Played::new(5, 100));
     plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
     plan.faults.truncate(2);
     let (ended, _) = play(&plan, &stage, FaultKind::Members, &hindered());
     assert_eq!(ended.unwrap(), Some(Pending { fault: 0, began: false }));
-    assert!(!stage.is_as_at_first(5), "the node that was to join runs");
+    assert!(!stage.has_initial_members(5), "the joining node is still running");
     *stage.refuses.lock().unwrap() = 0;
     assert_eq!(restore(&stage, &plan, Duration::from_secs(5)), None);
-    assert!(stage.is_as_at_first(5));
+    assert!(stage.has_initial_members(5));
     stage.act(&Action::Remove { node: NodeId(2) }).unwrap();
     *stage.refuses.lock().unwrap() = 1;
     assert_eq!(restore(&stage, &plan, Duration::from_secs(5)), None);
-    assert!(stage.is_as_at_first(5));
+    assert!(stage.has_initial_members(5));
     stage.act(&Action::Remove { node: NodeId(2) }).unwrap();
     *stage.refuses.lock().unwrap() = 100;
     assert!(restore(&stage, &plan, Duration::ZERO).is_some_and(|failed| failed.action == "add n2"));
 }
 
 #[test]
-fn nothing_excuses_a_change_that_nothing_hindered() {
+fn a_failed_change_without_other_faults_is_an_error() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
         let (ended, events) = play(&plan(1, 5), &Played::new(5, 100), kind, &Trouble::default());
         assert!(matches!(ended, Err(ScheduleError::NotVerified { .. })), "{kind}");
@@ -228,7 +229,7 @@ fn nothing_excuses_a_change_that_nothing_hindered() {
 }
 
 #[test]
-fn other_faults_do_not_excuse_all_of_many() {
+fn other_faults_do_not_excuse_missing_every_change() {
     let (ended, events) = play(&plan(1, 5), &Played::new(5, 100), FaultKind::Transfer, &hindered());
     let error = ended.expect_err("six were planned").to_string();
     assert!(error.starts_with("none of 6 transfers: "), "{error}");
@@ -244,7 +245,7 @@ fn other_faults_do_not_excuse_all_of_many() {
 }
 
 #[test]
-fn a_shard_waits_for_a_group_that_comes_back_and_that_excuses_it() {
+fn a_migration_waits_for_a_group_to_rejoin() {
     let few = plan_of(1, 6, vec![FaultKind::MoveShards]).settings;
     let mut plan = draw(&Settings { groups: 2, shards: 8, ..few });
     plan.faults.iter_mut().for_each(|planned| (planned.at_ms, planned.for_ms) = (0, 1));
@@ -256,10 +257,10 @@ fn a_shard_waits_for_a_group_that_comes_back_and_that_excuses_it() {
     assert_eq!(
         (ended.unwrap(), made(&events)),
         (None, plan.faults.len()),
-        "all are made, the first one late"
+        "all succeed, the first one late"
     );
     *stage.away.lock().unwrap() = usize::MAX;
     let (ended, events) = play(&plan, &stage, FaultKind::MoveShards, &hindered());
     assert!(plan.faults.len() >= SURE);
-    assert_eq!((ended.unwrap(), made(&events)), (None, 0), "missed, and no mistake of anybody");
+    assert_eq!((ended.unwrap(), made(&events)), (None, 0), "missed without an error");
 }

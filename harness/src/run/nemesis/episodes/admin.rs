@@ -14,7 +14,7 @@ use crate::run::nemesis::admin::{CALM_TIME_MAX, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
 use crate::system::Contact;
 
-/// For a healed cluster to finish a change.
+/// How long a healed cluster may take to finish a change.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.

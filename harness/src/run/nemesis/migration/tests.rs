@@ -1,4 +1,4 @@
-//! Hunts in a played cluster: who is killed, when, and that it is whole afterwards.
+//! Tests of kills during a migration, against a fake cluster: the victim, the timing and the restart.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -12,13 +12,13 @@ use crate::run::nemesis::schedule::tests::plan_of;
 use crate::run::nemesis::target::Stage;
 use crate::system::GroupView;
 
-/// n1 leads the controller, n2 the group that gives, n3 the one that takes. A move goes on by a step at each look.
+/// n1 leads the controller, n2 the donor and n3 the recipient. A migration advances one stage per poll.
 struct Played {
     steps: Mutex<Option<usize>>,
     down: Mutex<BTreeSet<NodeId>>,
 }
 
-/// What the two groups say, look by look.
+/// The stages that the donor and the recipient report at each poll.
 const COURSE: [(Option<MoveStage>, Option<MoveStage>); 5] = [
     (None, None),
     (Some(MoveStage::Leaving), None),
@@ -33,10 +33,10 @@ impl Stage for Played {
             Action::Kill { node } => self.down.lock().unwrap().insert(*node),
             Action::Start { node } => self.down.lock().unwrap().remove(node),
             Action::Settle { shard: 4 } => self.down.lock().unwrap().is_empty(),
-            other => panic!("{other} is no part of a hunt"),
+            other => panic!("unexpected action: {other}"),
         };
         if !done {
-            return Err(NotVerified::new(action, "it does not fit"));
+            return Err(NotVerified::new(action, "invalid in this state"));
         }
         Ok(Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned() })
     }
@@ -88,13 +88,13 @@ fn hunt_once(part: Part, moment: Moment) -> Vec<Event> {
         stop: &stop,
     };
     assert_eq!(changes.run(FaultKind::KillMover).unwrap_or_else(|error| panic!("{error}")), None);
-    assert!(stage.down.lock().unwrap().is_empty(), "it runs again");
-    assert!(!trouble.since(Instant::now() + Duration::from_secs(60)), "nothing is in force any more");
+    assert!(stage.down.lock().unwrap().is_empty(), "the node was restarted");
+    assert!(!trouble.since(Instant::now() + Duration::from_secs(60)), "no fault is still active");
     read_events(&path).unwrap()
 }
 
 #[test]
-fn who_has_that_part_is_killed_at_that_moment_and_started_again() {
+fn the_chosen_leader_is_killed_at_the_chosen_stage_and_restarted() {
     for (part, node) in [(Part::Controller, 1), (Part::Source, 2), (Part::Recipient, 3)] {
         for moment in [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over] {
             let spans = spans(&hunt_once(part, moment));
@@ -108,12 +108,12 @@ fn who_has_that_part_is_killed_at_that_moment_and_started_again() {
 }
 
 #[test]
-fn a_group_without_a_leader_says_nothing_of_a_move() {
+fn a_group_without_a_leader_does_not_advance_the_stage() {
     let moving = Moving { shard: 4, from: 1, to: 2 };
     let stage = Played { steps: Mutex::new(Some(4)), down: Mutex::default() };
     let mut views = stage.views();
     let mut begun = true;
     assert_eq!(moment(&views, &moving, &mut begun), Moment::Over);
     views.remove(&NodeId(3));
-    assert_eq!(moment(&views, &moving, &mut begun), Moment::Opened, "who knows what it would say");
+    assert_eq!(moment(&views, &moving, &mut begun), Moment::Opened, "the group's stage is unknown");
 }

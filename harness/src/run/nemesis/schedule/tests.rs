@@ -1,4 +1,4 @@
-//! The schedule against a played stage: every fault carried out, proven, undone.
+//! Tests that a schedule injects, verifies and undoes every fault, against a fake cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -12,10 +12,10 @@ use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
 use crate::run::nemesis::injector::{ANOTHER, NO_LINK};
 use crate::system::{Moving, NodeView};
 
-/// When nodes are started again here, if they are.
+/// The time that the fake cluster reports for every restart.
 const BORN_NS: u64 = 9;
 
-/// A cluster in memory, strict about what may follow what.
+/// An in-memory cluster that rejects invalid state transitions.
 struct FakeStage {
     states: Mutex<BTreeMap<NodeId, NodeState>>,
     cut: Mutex<BTreeSet<Link>>,
@@ -23,7 +23,7 @@ struct FakeStage {
     leader: Option<NodeId>,
     /// The number of the action, from 1, that has no effect.
     fails_at: Option<usize>,
-    /// Who syncs nothing.
+    /// A node that never syncs.
     calm: Option<NodeId>,
     acted: Mutex<Vec<String>>,
 }
@@ -104,7 +104,7 @@ impl Stage for FakeStage {
             | Action::Settle { .. }
             | Action::Leave { .. }
             | Action::Join { .. } => {
-                return Err(refuse("no step of a schedule"));
+                return Err(refuse("not a step of a schedule"));
             }
         };
         let is = match states[node] {
@@ -136,7 +136,7 @@ impl Stage for FakeStage {
     }
 
     fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
-        panic!("nobody moves s{shard} here")
+        panic!("unexpected migration of s{shard}")
     }
 }
 
@@ -149,7 +149,7 @@ fn plan(seed: u64, nodes: u32) -> Plan {
     plan_of(seed, nodes, FaultKind::ALL.into_iter().filter(supported).collect())
 }
 
-/// A plan of these faults for half a minute.
+/// Returns a 30 s plan with these fault kinds.
 pub(in crate::run) fn plan_of(seed: u64, nodes: u32, faults: Vec<FaultKind>) -> Plan {
     draw(&Settings {
         seed,
@@ -173,19 +173,19 @@ struct Played {
     events: Vec<Event>,
 }
 
-/// Plays a plan whose time has long come, so that nothing waits.
+/// Runs a plan with a start time in the past, so that nothing waits.
 fn play(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Played {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let log = EventLog::create(&path).unwrap();
     let long_ago =
-        Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine runs for a minute");
+        Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
     let result = Schedule::new(plan, stage, &log, &|| 7, &Trouble::default()).run(long_ago, stop);
     Played { result, events: read_events(&path).unwrap() }
 }
 
 #[test]
-fn every_fault_is_carried_out_and_undone_whoever_leads() {
+fn every_fault_is_injected_and_undone_with_any_leader() {
     for seed in 0..50 {
         for nodes in [1, 2, 3, 5] {
             for leader in [None, Some(1), Some(nodes)] {
@@ -203,7 +203,7 @@ fn every_fault_is_carried_out_and_undone_whoever_leads() {
 }
 
 #[test]
-fn a_fault_without_effect_ends_the_schedule_and_is_noted() {
+fn a_fault_without_effect_ends_the_schedule_and_is_logged() {
     let plan = plan(1, 5);
     for fails_at in 1..20 {
         let stage = FakeStage::new(5, Some(1), Some(fails_at));
@@ -215,7 +215,7 @@ fn a_fault_without_effect_ends_the_schedule_and_is_noted() {
 }
 
 #[test]
-fn a_stopped_schedule_begins_nothing_more() {
+fn a_stopped_schedule_injects_no_more_faults() {
     let (stop, stage) = (Latch::new(), FakeStage::new(5, None, None));
     stop.set();
     let played = play(&plan(1, 5), &stage, &stop);
@@ -224,7 +224,7 @@ fn a_stopped_schedule_begins_nothing_more() {
 }
 
 #[test]
-fn a_victim_that_is_down_gives_way_and_with_too_few_the_fault_is_missed() {
+fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
     let mut one = plan(1, 3);
     one.faults.truncate(1);
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(3)]) };
@@ -239,7 +239,7 @@ fn a_victim_that_is_down_gives_way_and_with_too_few_the_fault_is_missed() {
     assert!(played.events.iter().any(told), "{:?}", played.events);
 }
 
-/// Plays these faults on five nodes and one that comes and goes; what was done, and why faults were missed.
+/// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
 fn play_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
     let played = play(&Plan { faults: script.faults, ..plan(1, 5) }, stage, &Latch::new());
@@ -254,7 +254,7 @@ fn play_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
 }
 
 #[test]
-fn links_of_the_node_that_comes_and_goes_are_cut_and_treated_when_it_leads() {
+fn a_leading_spare_has_its_links_cut_and_impaired() {
     let stage = FakeStage::new(5, Some(6), None);
     let text = "1 packets from leader n1 delay=5ms for 1\n3 cut leader n1 > rest for 1\n";
     let (events, missed) = play_written(text, &stage);
@@ -266,12 +266,12 @@ fn links_of_the_node_that_comes_and_goes_are_cut_and_treated_when_it_leads() {
         Event::FaultBegan { done, .. } => done.clone(),
         _ => None,
     });
-    let fault = done.expect("it came").fault.to_string();
+    let fault = done.expect("the fault was injected").fault.to_string();
     assert_eq!(fault, "packets from leader delay=5ms seed 0", "a schedule cannot name n6");
 }
 
 #[test]
-fn a_fault_of_no_link_is_missed() {
+fn a_fault_without_links_is_missed() {
     let stage = FakeStage::new(5, Some(1), None);
     let (events, missed) = play_written("1 packets along leader n1 hold for 1\n", &stage);
     assert_eq!((missed, events.len()), (vec![NO_LINK.to_owned()], 1));
@@ -289,16 +289,16 @@ fn a_fault_that_would_end_another_is_missed() {
 }
 
 #[test]
-fn a_fault_that_its_victim_never_met_is_missed() {
+fn a_fault_that_its_victim_never_encountered_is_missed() {
     let stage = FakeStage { calm: Some(NodeId(1)), ..FakeStage::new(5, None, None) };
     let (events, missed) = play_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &stage);
     assert_eq!(missed, ["it synced nothing"]);
     let spans = spans(&events);
-    assert_eq!((spans.len(), spans[0].began.len(), spans[0].undone.len()), (1, 1, 1), "n2 met it");
+    assert_eq!((spans.len(), spans[0].began.len(), spans[0].undone.len()), (1, 1, 1), "n2 encountered it");
 }
 
 #[test]
-fn what_ends_with_a_restart_was_in_force_until_then() {
+fn a_fault_that_a_restart_clears_is_active_until_the_restart() {
     let stage = FakeStage::new(5, None, None);
     let text =
         "1 clocks n1 pace=0% for 5\n1 strain n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
@@ -307,7 +307,7 @@ fn what_ends_with_a_restart_was_in_force_until_then() {
     let as_told = evidence().applied_ns;
     let expected = [
         (FaultKind::Clocks, BORN_NS),
-        // Whoever takes its time takes it from the next process, too.
+        // CPU throttling continues after a restart.
         (FaultKind::Resources, as_told),
         (FaultKind::Kill, as_told),
         (FaultKind::Disk, as_told),
@@ -316,7 +316,7 @@ fn what_ends_with_a_restart_was_in_force_until_then() {
 }
 
 #[test]
-fn healing_makes_whole_whatever_is_left() {
+fn healing_clears_all_remaining_faults() {
     let stage = FakeStage::new(5, None, None);
     stage.states.lock().unwrap().insert(NodeId(1), NodeState::Paused { pid: 1 });
     stage.states.lock().unwrap().insert(NodeId(2), NodeState::Down);
