@@ -41,7 +41,7 @@ fn between(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
         let names = part.split([',', ' ']).filter(|name| !name.is_empty());
         let side = names.map(|name| node(name, nodes)).collect::<anyhow::Result<Vec<_>>>()?;
         if let Some(twice) = side.iter().find(|node| sides.iter().any(|other| other.contains(node))) {
-            bail!("{twice} stands on two sides of `{text}`");
+            bail!("{twice} is on two sides of `{text}`");
         }
         sides.push(side);
     }

@@ -435,7 +435,7 @@ fn action_of(ask: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
             let links = if links == "all" { all_links(nodes) } else { split::links_of(&links, nodes)? };
             Action::Treat { links, treatment, seed: fresh_seed() }
         }
-        Request::Status | Request::Down => bail!("{ask:?} does nothing to a node"),
+        Request::Status | Request::Down => bail!("{ask:?} is not an action on a node"),
     })
 }
 

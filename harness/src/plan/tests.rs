@@ -301,8 +301,8 @@ fn handwritten_faults_are_parsed_and_errors_name_the_word() {
         assert!(error.starts_with(expected), "{text}: {error}");
     };
     check("soon kill n1 for 1", "word 1: `soon`, expected seconds");
-    check("1 disk n1 fails 0 for 0", "word 5: `0`, expected which sync");
-    check("1 power n1 keep 140 torn 512 draw 1 for 0", "word 5: `140`, expected how many of a hundred");
+    check("1 disk n1 fails 0 for 0", "word 5: `0`, expected a sync number");
+    check("1 power n1 keep 140 torn 512 draw 1 for 0", "word 5: `140`, expected a percentage");
     check("1 burn n1 for 1", "word 2: `burn`, expected a fault: one of kill, pause, ");
     check("1 kill for 1", "word 3: `for`, expected a node like n3, or a role");
     check("1 on answer 7 kill n1 for 1", "word 4: `7`, expected the number of an answer, like 987:");
@@ -311,7 +311,7 @@ fn handwritten_faults_are_parsed_and_errors_name_the_word() {
     check("1 kill n1 for ever", "word 5: `ever`, expected seconds");
     check("1 kill n1 for 1 or 2", "word 6: `or`, expected the end");
     check("1 cut n1 > n2 for 1", "word 5: `n2`, expected `rest`");
-    check("1 move s1 +0 for 1", "word 4: `+0`, expected how many groups on");
+    check("1 move s1 +0 for 1", "word 4: `+0`, expected a distance in groups");
     check("1 partition square n1 for 1", "word 3: `square`, expected one of halves, minority, ");
 }
 

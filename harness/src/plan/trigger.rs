@@ -58,7 +58,7 @@ impl Anchor {
             let GroupId(group) = words.before_colon("a group like g1:")?;
             Anchor::Leads { node, group }
         } else if words.take("after") {
-            let count = words.read::<NonZeroU64>("how many messages, like 5")?.get();
+            let count = words.read::<NonZeroU64>("a message count, like 5")?.get();
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
             let message = message.ok_or_else(|| words.wrong("a message like AppendEntries"))?;
@@ -66,7 +66,7 @@ impl Anchor {
             Anchor::Passed { count, message, link: Link { from, to } }
         } else if words.take("before") {
             words.must("sync")?;
-            let count = words.read::<NonZeroU64>("which sync, like 3")?.get();
+            let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
             Anchor::BeforeSync { count, node: words.before_colon("a node like n1:")? }
         } else {
@@ -103,6 +103,6 @@ mod tests {
         }
         let told = |text| Anchor::read(&mut Words::of(text)).unwrap_err().to_string();
         assert_eq!(told("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
-        assert_eq!(told("before sync 0 of n1:"), "word 3: `0`, expected which sync, like 3");
+        assert_eq!(told("before sync 0 of n1:"), "word 3: `0`, expected a sync number, like 3");
     }
 }

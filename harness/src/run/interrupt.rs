@@ -54,7 +54,7 @@ impl Interrupt {
                         first = Some(Instant::now());
                         watch.asked.store(true, Ordering::SeqCst);
                         watch.stop().set();
-                        say("interrupted: healing and judging what is there; once more ends at once");
+                        say("interrupted: healing the cluster and checking the history so far; interrupt again to exit now");
                     }
                     Some(first) if first.elapsed() < SAME_SIGNAL => {}
                     // The nodes die with this process.

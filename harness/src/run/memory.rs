@@ -40,8 +40,8 @@ pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
     let rate = (room / each * 1_000 / settings.time_ms).max(1);
     let gb = |bytes: u64| bytes as f64 / 1e9;
     Some(format!(
-        "{operations} operations take about {:.1} GB when they are judged, and {:.1} GB are free: the run may end without a verdict\n\
-         hint: --rate {rate} fits; `ordeal check latest` judges also what does not",
+        "{operations} operations need about {:.1} GB to check, and {:.1} GB are free: the run may end without a verdict\n\
+         hint: --rate {rate} fits; `ordeal check latest` can also check a history that does not fit",
         gb(bytes),
         gb(free_bytes)
     ))

@@ -149,7 +149,8 @@ mod tests {
             with_versions += usize::from(txn.versions().next().is_some());
             let call = Call::Txn(txn);
             known = accounts_after(&call, &Answer::Txn(Box::new(ret)));
-            let accounts = known.as_ref().unwrap_or_else(|| panic!("turn {turn}: the reply lists all accounts"));
+            let accounts =
+                known.as_ref().unwrap_or_else(|| panic!("turn {turn}: the reply lists all accounts"));
             let total: u64 = accounts.values().map(|(value, _)| value.parse::<u64>().unwrap()).sum();
             assert_eq!(total, u64::from(ACCOUNTS) * BALANCE_AT_FIRST);
         }

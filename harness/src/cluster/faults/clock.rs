@@ -20,7 +20,7 @@ impl Cluster {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
         }
         let state = self.seat(node)?.process.state();
-        let NodeState::Up { pid } = state else { anyhow::bail!("it does not run: {}", in_words(&state)) };
+        let NodeState::Up { pid } = state else { anyhow::bail!("it is not running: {}", in_words(&state)) };
         let pages = self.clocks(node)?;
         pages.iter().try_for_each(|page| page.set(Some(wrong)))?;
         // A thread that is blocked on a held sync does not read the clock.

@@ -48,7 +48,7 @@ impl Cluster {
             Ok((pid, address)) => format!("pid {pid} listens on {address} with corrupted files"),
             Err(refusal) => {
                 corruption::mend(&dir)?;
-                let (pid, address) = self.start_node(node, false).context("with its files as they were")?;
+                let (pid, address) = self.start_node(node, false).context("with its files restored")?;
                 format!(
                     "with corrupted files {refusal:#}; pid {pid} listens on {address} with its files restored"
                 )

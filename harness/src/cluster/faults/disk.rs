@@ -21,7 +21,7 @@ impl Cluster {
         let seat = self.seat(node)?;
         let disk = seat.disk()?;
         let state = seat.process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it does not run: {}", in_words(&state));
+        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", in_words(&state));
         match trouble {
             Trouble::Errors { .. } => return self.fail_syncs(node, disk, trouble),
             Trouble::Full => seat.process.excuse(Excuse::Disk),
@@ -101,7 +101,7 @@ impl Cluster {
                 let left = this.seat(node)?.process.has_failed_late();
                 if left { this.start_again(node) } else { Ok((0, String::new())) }
             })
-            .with_context(|| format!("start {node}, which had ended because of a failed sync"))?;
+            .with_context(|| format!("start {node}, which had exited because of a failed sync"))?;
         }
         Ok(())
     }

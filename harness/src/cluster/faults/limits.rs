@@ -78,7 +78,7 @@ impl Cluster {
                 let (throttle, proven) = Throttle::start(seat, percent)?;
 
                 let applied = (self.clock)();
-                let proof = proven.recv().context("the thread that stops it has ended")??;
+                let proof = proven.recv().context("the throttling thread has exited")??;
                 *taken = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
@@ -241,7 +241,7 @@ fn running(seat: &Seat) -> anyhow::Result<i32> {
     match seat.process.state() {
         NodeState::Up { pid } => Ok(pid),
         state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-            bail!("it does not run: {}", in_words(&state))
+            bail!("it is not running: {}", in_words(&state))
         }
     }
 }
@@ -259,7 +259,7 @@ fn address_space(pid: i32) -> anyhow::Result<u64> {
         .with_context(|| format!("memory of pid {pid}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmSize:"));
     let kb = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    Ok(kb.with_context(|| format!("no size of pid {pid}"))? << 10)
+    Ok(kb.with_context(|| format!("cannot read the size of pid {pid}"))? << 10)
 }
 
 /// Reads a limit from `/proc`.

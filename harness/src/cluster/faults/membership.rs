@@ -33,8 +33,8 @@ impl Cluster {
                 Ok(())
             })?;
             let own = views.get(&node).with_context(|| format!("{node} does not answer"))?;
-            ensure!(own.groups.iter().all(votes), "{node} does not know yet that it votes");
-            Ok((applied, format!("{proof}; {node} says so too")))
+            ensure!(own.groups.iter().all(votes), "{node} does not yet know that it is a voter");
+            Ok((applied, format!("{proof}; {node} confirms it")))
         })
     }
 
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     fn steward(&self) -> anyhow::Result<&dyn Steward> {
-        self.system.steward().with_context(|| format!("{} takes no orders", self.system.name()))
+        self.system.steward().with_context(|| format!("{} has no admin API", self.system.name()))
     }
 
     fn contact(&self) -> Contact {
@@ -111,7 +111,7 @@ impl Cluster {
         let views = self.views();
         let groups: BTreeSet<u32> =
             views.values().flat_map(|view| &view.groups).map(|group| group.group).collect();
-        ensure!(!groups.is_empty(), "no node says which groups there are");
+        ensure!(!groups.is_empty(), "no node reports any groups");
         let (steward, contact) = (self.steward()?, self.contact());
         for group in groups {
             change(steward, &contact, group)
@@ -146,7 +146,7 @@ fn by_leaders(
         let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead g{group}") };
         let known = views.get(leader).and_then(|view| view.groups.iter().find(|known| known.group == group));
         let known = known.with_context(|| format!("{leader} does not know g{group}"))?;
-        so(known).with_context(|| format!("says {leader}, who leads g{group} in term {term}"))?;
+        so(known).with_context(|| format!("according to {leader}, the leader of g{group} in term {term}"))?;
         let voters: Vec<String> = known.voters.iter().map(NodeId::to_string).collect();
         proofs.push(format!("{leader} leads g{group} in term {term} with voters {}", voters.join(" ")));
     }

@@ -60,7 +60,7 @@ impl Cluster {
             let ended: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
             ended
                 .into_iter()
-                .map(|ended| ended.unwrap_or_else(|_| bail!("a thread of it panicked")))
+                .map(|ended| ended.unwrap_or_else(|_| bail!("a worker thread panicked")))
                 .collect()
         })
     }
@@ -100,6 +100,6 @@ impl Cluster {
 
 impl Seat {
     pub(crate) fn disk(&self) -> anyhow::Result<&Disk> {
-        self.disk.as_ref().context("its disk is the machine's own, which forgets nothing")
+        self.disk.as_ref().context("the node is not on a simulated disk")
     }
 }

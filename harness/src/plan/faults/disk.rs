@@ -49,7 +49,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
     } else if words.take("slow") {
         Trouble::Slow { ms: words.read("milliseconds like 120")? }
     } else if words.take("fails") {
-        Trouble::Errors { from: words.read::<NonZeroU64>("which sync, like 1")?.get() }
+        Trouble::Errors { from: words.read::<NonZeroU64>("a sync number, like 1")?.get() }
     } else {
         return Err(words.wrong("`full`, `slow` or `fails`"));
     };

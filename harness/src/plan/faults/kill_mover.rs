@@ -23,10 +23,10 @@ impl Moment {
     #[must_use]
     pub fn told(self) -> &'static str {
         match self {
-            Moment::Opened => "as soon as the move is open",
-            Moment::Copied => "while it is copied",
-            Moment::Frozen => "while it is frozen",
-            Moment::Over => "as soon as it is served again",
+            Moment::Opened => "at the start of the migration",
+            Moment::Copied => "while the shard is copied",
+            Moment::Frozen => "while the shard is frozen",
+            Moment::Over => "as soon as the shard is served again",
         }
     }
 }

@@ -48,7 +48,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
     let mut loss = Loss::ALL;
     if words.take("keep") {
         let percent = words.peek().and_then(|word| word.parse().ok()).filter(|&percent| percent <= 100);
-        loss.keep_percent = percent.ok_or_else(|| words.wrong("how many of a hundred, like 40"))?;
+        loss.keep_percent = percent.ok_or_else(|| words.wrong("a percentage, like 40"))?;
         words.next("a percentage")?;
         words.must("torn")?;
         loss.torn =

@@ -15,32 +15,32 @@ use crate::node_id::NodeId;
 use crate::system::NodeView;
 
 /// How much of a node's output is saved: about 500 lines.
-const SAID_BYTES_MAX: u64 = 64 << 10;
+const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 /// How much of the dump of a node's write-ahead log is saved.
-const TOLD_BYTES_MAX: u64 = 1 << 20;
+const DUMP_BYTES_MAX: u64 = 1 << 20;
 /// The timeout for that dump, which allows for a log of several gigabytes.
-const TELL_TIME_MAX: Duration = Duration::from_secs(5);
+const DUMP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The interval at which the dump command is polled.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Saves the end of each node's output and of its write-ahead log.
 pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
     for node in cluster.all_nodes() {
-        let said = tail(&cluster.log_file(node), SAID_BYTES_MAX).unwrap_or_else(|error| not_had(&error));
+        let said = tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| not_had(&error));
         keep(dir, &format!("{node}.said"), &said);
         if let Some(command) = cluster.system().inspect(&cluster.data_dir(node)) {
-            keep(dir, &format!("{node}.log"), &tell(command).unwrap_or_else(|error| not_had(&error)));
+            keep(dir, &format!("{node}.log"), &capture(command).unwrap_or_else(|error| not_had(&error)));
         }
     }
 }
 
 /// Saves each node's process state, and the status of those that answer.
 pub(crate) fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId, NodeView>) {
-    let mut text = String::from("when they stood still:\n");
+    let mut text = String::from("while frozen:\n");
     for (node, state) in states {
         let _ = writeln!(text, "  {node}: {state}");
     }
-    text += "as soon as they went on:\n";
+    text += "just after resuming:\n";
     for view in views.values() {
         for group in &view.groups {
             let role = if group.leads { ", leads" } else { "" };
@@ -61,27 +61,26 @@ fn keep(dir: &RunDir, name: &str, bytes: &[u8]) {
 }
 
 fn not_had(error: &io::Error) -> Vec<u8> {
-    format!("cannot be had: {error}\n").into_bytes()
+    format!("unavailable: {error}\n").into_bytes()
 }
 
 /// Returns a command's output, limited in time and size.
-fn tell(mut command: Command) -> io::Result<Vec<u8>> {
+fn capture(mut command: Command) -> io::Result<Vec<u8>> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let out = child.stdout.take().expect("stdout is piped");
     let reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
-        out.take(TOLD_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
+        out.take(DUMP_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
     });
-    let deadline = Instant::now() + TELL_TIME_MAX;
+    let deadline = Instant::now() + DUMP_TIME_MAX;
     while child.try_wait()?.is_none() && Instant::now() < deadline && !reader.is_finished() {
         std::thread::sleep(LOOK);
     }
     // Fails harmlessly if the command has already exited.
     let _ = child.kill();
     child.wait()?;
-    let told =
-        reader.join().unwrap_or_else(|_| Err(io::Error::other("the thread that reads it panicked")))?;
-    if told.is_empty() { Err(io::Error::other("it says nothing")) } else { Ok(told) }
+    let told = reader.join().unwrap_or_else(|_| Err(io::Error::other("the reader thread panicked")))?;
+    if told.is_empty() { Err(io::Error::other("no output")) } else { Ok(told) }
 }
 
 #[cfg(test)]
@@ -92,11 +91,11 @@ mod tests {
     fn a_command_with_endless_output_is_killed() {
         let mut command = Command::new("cat");
         command.arg("/dev/zero");
-        assert_eq!(tell(command).unwrap().len() as u64, TOLD_BYTES_MAX);
+        assert_eq!(capture(command).unwrap().len() as u64, DUMP_BYTES_MAX);
         let mut command = Command::new("echo");
         command.arg("last frame");
-        assert_eq!(tell(command).unwrap(), b"last frame\n");
-        let silent = not_had(&tell(Command::new("true")).unwrap_err());
-        assert_eq!(silent, b"cannot be had: it says nothing\n");
+        assert_eq!(capture(command).unwrap(), b"last frame\n");
+        let silent = not_had(&capture(Command::new("true")).unwrap_err());
+        assert_eq!(silent, b"unavailable: no output\n");
     }
 }

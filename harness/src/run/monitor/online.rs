@@ -111,7 +111,7 @@ impl Run<'_> {
             match thread.map(std::thread::ScopedJoinHandle::join) {
                 None => Ok(done),
                 Some(Ok(noted)) => Ok(noted.map(|()| done)?),
-                Some(Err(_)) => anyhow::bail!("the judge of the run panicked, its message stands above"),
+                Some(Err(_)) => anyhow::bail!("the online checker panicked; see its message above"),
             }
         })
     }
@@ -128,7 +128,9 @@ impl Run<'_> {
                     break None;
                 }
                 Look::Lost(why) => {
-                    self.session.screen.say(&format!("the run is judged at its end only: {why}"));
+                    self.session.screen.say(&format!(
+                        "warning: online checking is off, so the run is checked only at its end: {why}"
+                    ));
                     break Some(why);
                 }
             }
@@ -151,7 +153,7 @@ impl Run<'_> {
             found_ns,
             frozen_ns,
         };
-        self.session.screen.say(&format!("a violation: {stop}"));
+        self.session.screen.say(&format!("violation found: {stop}"));
         let states = frozen.told.clone();
         diagnostics::logs(&self.session.dir, cluster);
         drop(frozen);

@@ -172,25 +172,25 @@ impl Changes<'_> {
         let ended = match fault {
             Fault::Members { change: MembersChange::Joins(node) } => self.join(*node, change, until)?,
             Fault::Members { change: MembersChange::Leaves(victims) } => {
-                let node = self.who_leaves(victims);
+                let node = self.node_to_remove(victims);
                 change.name = format!("members minus {node}");
                 let found = MembersChange::Leaves(victims.found(&[node]));
                 change.done.fault = Fault::Members { change: found };
                 change.undo = vec![Action::Add { node }];
-                self.insist(change, until, |_| self.stage.act(&Action::Remove { node }))?
+                self.retry(change, until, |_| self.stage.act(&Action::Remove { node }))?
             }
-            Fault::Transfer { order } => self.insist(change, until, |change| self.transfer(order, change))?,
+            Fault::Transfer { order } => self.retry(change, until, |change| self.transfer(order, change))?,
             Fault::MoveShards { shard, steps } => {
                 let action = Action::MoveShard { shard: *shard, steps: *steps };
-                self.insist(change, until, |_| self.stage.act(&action))?
+                self.retry(change, until, |_| self.stage.act(&action))?
             }
             Fault::JoinLeave { group } => {
                 change.undo = vec![Action::Join { group: *group }];
-                self.insist(change, until, |_| self.stage.act(&Action::Leave { group: *group }))?
+                self.retry(change, until, |_| self.stage.act(&Action::Leave { group: *group }))?
             }
             &Fault::KillMover { shard, steps, part, moment } => {
                 let hunt = Hunt { shard, steps, part, moment };
-                self.insist(change, until, |change| self.hunt(hunt, change))?
+                self.retry(change, until, |change| self.kill_during_migration(hunt, change))?
             }
             _ => unreachable!("{fault} does not use the admin API"),
         };
@@ -224,7 +224,7 @@ impl Changes<'_> {
                 return Err(self.refuse(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
             }
         }
-        self.insist(change, until, |_| self.stage.act(&Action::Add { node }))
+        self.retry(change, until, |_| self.stage.act(&Action::Add { node }))
     }
 
     /// Transfers a group's leadership to the first eligible node in `order`.
@@ -236,7 +236,7 @@ impl Changes<'_> {
         let before = self.plan.faults.iter().take(change.fault);
         let turn = before.filter(|planned| planned.fault.kind() == change.kind).count();
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
-            return refuse("nobody says that it leads");
+            return refuse("no node claims to lead");
         };
         let known = views.get(&leader).and_then(|view| view.groups.iter().find(|of| of.group == group));
         let Some(known) = known else { return refuse("its leader does not know the group") };
@@ -246,7 +246,7 @@ impl Changes<'_> {
             is_up && **node != leader && known.voters.contains(node)
         };
         let Some(&to) = order.iter().find(may) else {
-            return refuse("nobody runs and votes who does not lead already");
+            return refuse("no running voter can take over");
         };
         change.name = format!("transfer g{group} from {leader} to {to}");
         let others = order.iter().copied().filter(|node| *node != to);
@@ -255,7 +255,7 @@ impl Changes<'_> {
     }
 
     /// Chooses an initial member to remove. A node that joined is removed when its own fault is undone.
-    fn who_leaves(&self, victims: &Victims) -> NodeId {
+    fn node_to_remove(&self, victims: &Victims) -> NodeId {
         let first = self.plan.settings.node_ids();
         let found = roles::find(victims, self.stage, &first).nodes;
         let stand_ins = victims.named().iter().chain(&first);
@@ -263,7 +263,7 @@ impl Changes<'_> {
         node.expect("a cluster has nodes")
     }
 
-    fn insist(
+    fn retry(
         &self,
         change: &mut Change,
         until: Instant,
@@ -392,7 +392,7 @@ fn next_step(stage: &dyn Stage, plan: &Plan) -> Option<Result<Action, NotVerifie
     for group in groups {
         let leader = leaders.get(&group).and_then(|(_, leader)| views.get(leader));
         let Some(known) = leader.and_then(|view| view.groups.iter().find(|of| of.group == group)) else {
-            return refuse(format!("nobody says that it leads g{group}"));
+            return refuse(format!("no node claims to lead g{group}"));
         };
         if let Some(&node) = first.iter().find(|node| !known.voters.contains(node)) {
             return Some(Ok(Action::Add { node }));
@@ -402,7 +402,7 @@ fn next_step(stage: &dyn Stage, plan: &Plan) -> Option<Result<Action, NotVerifie
             return Some(Ok(Action::Remove { node }));
         }
         if known.changing {
-            return refuse(format!("who votes in g{group} is still being changed"));
+            return refuse(format!("a membership change of g{group} is still in progress"));
         }
     }
     let node = spare.filter(|spare| views.contains_key(spare))?;

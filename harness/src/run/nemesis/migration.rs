@@ -13,7 +13,7 @@ use crate::plan::{Moment, Part};
 use crate::system::{Moving, NodeView, leaders};
 
 /// How long a migration is polled. A small shard migrates much faster.
-const STALK_TIME_MAX: Duration = Duration::from_secs(2);
+const POLL_TIME_MAX: Duration = Duration::from_secs(2);
 /// The pause between polls, about as long as a poll itself.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -30,9 +30,13 @@ type Views = BTreeMap<NodeId, NodeView>;
 
 impl Changes<'_> {
     /// Makes one attempt, reusing a migration that is already in progress.
-    pub(crate) fn hunt(&self, hunt: Hunt, change: &mut Change) -> Result<Evidence, NotVerified> {
+    pub(crate) fn kill_during_migration(
+        &self,
+        hunt: Hunt,
+        change: &mut Change,
+    ) -> Result<Evidence, NotVerified> {
         let moving = self.stage.open_move(hunt.shard, hunt.steps)?;
-        let (moment, views) = self.stalk(&moving, hunt.moment);
+        let (moment, views) = self.poll_until(&moving, hunt.moment);
         let group = match hunt.part {
             Part::Source => moving.from,
             Part::Recipient => moving.to,
@@ -40,16 +44,16 @@ impl Changes<'_> {
         };
         let refuse = |reason: String| Err(NotVerified::new("kill-mover", reason));
         let Some(&(_, node)) = leaders(&views).get(&group) else {
-            return refuse(format!("nobody says that it leads g{group}"));
+            return refuse(format!("no node claims to lead g{group}"));
         };
         let _turn = self.trouble.turn();
         let states = self.stage.states();
         let is_up = |state: &NodeState| matches!(state, NodeState::Up { .. });
         if !states.get(&node).is_some_and(is_up) {
-            return refuse(format!("{node}, who led g{group}, does not run any more"));
+            return refuse(format!("{node}, the leader of g{group}, is no longer running"));
         }
         if states.values().filter(|state| is_up(state)).count() < 2 {
-            return refuse(format!("without {node}, who led g{group}, nobody would be left"));
+            return refuse(format!("{node}, the leader of g{group}, is the last running node"));
         }
         let proof = self.stage.act(&Action::Kill { node })?;
         // The node counts as an active fault until it restarts.
@@ -63,13 +67,13 @@ impl Changes<'_> {
     }
 
     /// Polls a migration until it reaches `until` or a later stage. Returns the stage and the nodes' status.
-    fn stalk(&self, moving: &Moving, until: Moment) -> (Moment, Views) {
+    fn poll_until(&self, moving: &Moving, until: Moment) -> (Moment, Views) {
         let since = Instant::now();
         let mut begun = false;
         loop {
             let views = self.stage.views();
             let now = moment(&views, moving, &mut begun);
-            if now >= until || since.elapsed() >= STALK_TIME_MAX {
+            if now >= until || since.elapsed() >= POLL_TIME_MAX {
                 return (now, views);
             }
             std::thread::sleep(LOOK);

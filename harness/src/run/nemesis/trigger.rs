@@ -8,7 +8,7 @@ use crate::plan::{Anchor, PlannedFault};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
-pub(crate) const IN_VAIN: &str = "what it waited for did not come to be";
+pub(crate) const IN_VAIN: &str = "its trigger never fired";
 
 /// The interval at which triggers are polled.
 pub(crate) const LOOK: Duration = Duration::from_millis(2);

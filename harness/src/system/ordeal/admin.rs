@@ -2,7 +2,7 @@
 //! configuration.
 
 use ordeal_client::wire::{
-    AdminChange, CommandId, Configuration, Decision, GroupId, Objection, Owner, ShardId,
+    AdminChange, CommandId, Configuration, Decision, GroupId, Owner, RejectReason, ShardId,
 };
 use ordeal_client::{Client, members_of};
 
@@ -31,10 +31,10 @@ pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Res
     let (from, to) = destination(&before, shard, steps)?;
     reshape(client, &before, &AdminChange::Move { shard, to })?;
     let so = |now: &Configuration| now.owner(shard).is_some_and(|owner| owner.epoch > from.epoch);
-    let now = wait(client, before, so).map_err(|_| format!("{shard} is still of {}", from.group))?;
-    let owner = now.owner(shard).ok_or_else(|| format!("there is no {shard} any more"))?;
+    let now = wait(client, before, so).map_err(|_| format!("{shard} is still owned by {}", from.group))?;
+    let owner = now.owner(shard).ok_or_else(|| format!("{shard} no longer exists"))?;
     Ok(format!(
-        "configuration {}: {shard} is of {} in epoch {}, as it was of {} in epoch {}",
+        "configuration {}: {shard} is owned by {} in epoch {}, previously by {} in epoch {}",
         now.number, owner.group, owner.epoch, from.group, from.epoch
     ))
 }
@@ -55,9 +55,9 @@ pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Resu
 pub(crate) fn settle(client: &mut Client, shard: ShardId) -> Result<String, String> {
     let before = newest(client)?;
     let now = wait(client, before, |now| !now.moves.contains_key(&shard))
-        .map_err(|_| format!("{shard} is still on its way"))?;
+        .map_err(|_| format!("{shard} is still migrating"))?;
     let owner = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
-    Ok(format!("configuration {}: {shard} is of {} in epoch {}", now.number, owner.group, owner.epoch))
+    Ok(format!("configuration {}: {shard} is owned by {} in epoch {}", now.number, owner.group, owner.epoch))
 }
 
 /// Returns a shard's owner and the group `steps` after it.
@@ -66,11 +66,14 @@ fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner
     let staying: Vec<GroupId> =
         now.groups.iter().filter(|(_, info)| !info.leaving).map(|(&group, _)| group).collect();
     let at = staying.iter().position(|group| *group == from.group);
-    let at =
-        at.ok_or_else(|| Unmoved::NowhereToGo(format!("{shard} is of {}, which is leaving", from.group)))?;
+    let at = at.ok_or_else(|| {
+        Unmoved::NowhereToGo(format!("{shard} is owned by {}, which is leaving", from.group))
+    })?;
     let to = staying[(at + steps as usize) % staying.len()];
     if to == from.group {
-        return Err(Unmoved::NowhereToGo(format!("{shard} has nowhere to go: no group but {to} stays")));
+        return Err(Unmoved::NowhereToGo(format!(
+            "{shard} has nowhere to go: all groups but {to} are leaving"
+        )));
     }
     Ok((from, to))
 }
@@ -95,7 +98,7 @@ pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Res
     }
     let least = before.owners.len() / (before.groups.len() + 1);
     let now = wait(client, before, |now| owned(now, group) >= least.max(1))
-        .map_err(|now| format!("{group} owns {} shards only", owned(&now, group)))?;
+        .map_err(|now| format!("{group} owns only {} shards", owned(&now, group)))?;
     Ok(format!("configuration {}: {group} owns {} shards", now.number, owned(&now, group)))
 }
 
@@ -107,14 +110,14 @@ fn newest(client: &mut Client) -> Result<Configuration, String> {
     client.configuration(None).map_err(|error| error.to_string())
 }
 
-/// Sends one command, retrying as needed. A concurrent change is reported as a conflict.
+/// Sends one command, which the client retries as needed. A concurrent change is reported as a conflict.
 fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) -> Result<(), String> {
     let id = CommandId::new();
     match client.reshape(id, before.number, change).map_err(|error| error.to_string())? {
         // An earlier attempt succeeded, but its reply was lost.
         Decision::Done { .. }
-        | Decision::Refused(Objection::GroupThere { .. } | Objection::GroupLeaving { .. }) => Ok(()),
-        Decision::Conflict { current } => Err(format!("configuration {current} came in between")),
+        | Decision::Refused(RejectReason::GroupThere { .. } | RejectReason::GroupLeaving { .. }) => Ok(()),
+        Decision::Conflict { current } => Err(format!("conflict with the newer configuration {current}")),
         Decision::Refused(objection) => Err(objection.to_string()),
     }
 }

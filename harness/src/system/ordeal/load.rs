@@ -47,7 +47,7 @@ impl Flood for Clients {
                 threads.push(scope.spawn(move || one_pours(client, number, writes, until)));
             }
             let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(anyhow::anyhow!("a thread of the flood panicked")))
+                thread.join().unwrap_or_else(|_| Err(anyhow::anyhow!("a bulk write thread panicked")))
             };
             threads.into_iter().map(join).collect()
         });
@@ -59,7 +59,7 @@ fn one_pours(client: &mut Pipeline, number: usize, writes: usize, until: Instant
     let key = format!("flood-{number}").into_bytes();
     for token in 0..writes {
         let operation = Operation::Write { key: key.clone(), op: WriteOp::Put(b"x".to_vec()) };
-        ensure!(client.submit(token as u64, operation).is_ok(), "more writes than one client takes");
+        ensure!(client.submit(token as u64, operation).is_ok(), "the writes exceed a client's window");
     }
     let mut acknowledged = 0;
     while client.under_way() > 0 && Instant::now() < until {

@@ -11,7 +11,7 @@ use crate::run::nemesis::schedule::tests::plan_of;
 use crate::system::{GroupView, Moving, NodeView};
 
 /// An in-memory cluster that rejects a given number of attempts and then accepts every change.
-struct Played {
+struct FakeCluster {
     refuses: Mutex<usize>,
     /// The number of attempts for which no group can receive a shard.
     away: Mutex<usize>,
@@ -25,21 +25,21 @@ struct Inner {
     leader: (u64, NodeId),
 }
 
-impl Played {
+impl FakeCluster {
     fn new(nodes: u32, refuses: usize) -> Self {
         let nodes: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
         let inner = Inner { voters: nodes.clone(), up: nodes, leader: (1, NodeId(1)) };
-        Played { refuses: Mutex::new(refuses), away: Mutex::new(0), inner: Mutex::new(inner) }
+        FakeCluster { refuses: Mutex::new(refuses), away: Mutex::new(0), inner: Mutex::new(inner) }
     }
 
     fn has_initial_members(&self, nodes: u32) -> bool {
-        let (now, first) = (self.inner.lock().unwrap(), Played::new(nodes, 0));
+        let (now, first) = (self.inner.lock().unwrap(), FakeCluster::new(nodes, 0));
         let first = first.inner.lock().unwrap();
         now.voters == first.voters && now.up == first.up
     }
 }
 
-impl Stage for Played {
+impl Stage for FakeCluster {
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let refuse = |reason: &str| Err(NotVerified::new(action, reason));
         let mut refuses = self.refuses.lock().unwrap();
@@ -124,20 +124,20 @@ fn plan(seed: u64, nodes: u32) -> Plan {
 }
 
 /// Runs the changes of one kind with a start time in the past, so that nothing waits.
-fn play(
+fn run(
     plan: &Plan,
-    stage: &Played,
+    stage: &FakeCluster,
     kind: FaultKind,
     trouble: &Trouble,
 ) -> (Result<Option<Pending>, ScheduleError>, Vec<Event>) {
-    play_after(Duration::from_secs(60), plan, stage, kind, trouble)
+    run_after(Duration::from_secs(60), plan, stage, kind, trouble)
 }
 
 /// Runs the changes as if the workload had started `time` ago.
-fn play_after(
+fn run_after(
     time: Duration,
     plan: &Plan,
-    stage: &Played,
+    stage: &FakeCluster,
     kind: FaultKind,
     trouble: &Trouble,
 ) -> (Result<Option<Pending>, ScheduleError>, Vec<Event>) {
@@ -160,9 +160,9 @@ fn hindered() -> Trouble {
 fn every_change_is_made_and_undone() {
     for seed in 0..50 {
         for nodes in [3, 4, 5, 15] {
-            let (plan, stage) = (plan(seed, nodes), Played::new(nodes, 0));
+            let (plan, stage) = (plan(seed, nodes), FakeCluster::new(nodes, 0));
             for kind in [FaultKind::Members, FaultKind::Transfer] {
-                let (ended, events) = play(&plan, &stage, kind, &Trouble::default());
+                let (ended, events) = run(&plan, &stage, kind, &Trouble::default());
                 assert_eq!(ended.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}")), None);
                 let spans = spans(&events);
                 assert_eq!(spans.len(), plan.count(kind), "seed {seed}, {nodes} nodes");
@@ -176,10 +176,10 @@ fn every_change_is_made_and_undone() {
 #[test]
 fn a_change_is_retried_until_it_succeeds() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
-        let (mut plan, stage) = (plan(1, 5), Played::new(5, 1));
+        let (mut plan, stage) = (plan(1, 5), FakeCluster::new(5, 1));
         plan.faults.retain(|planned| planned.fault.kind() == kind);
         plan.faults.truncate(1);
-        let (ended, events) = play(&plan, &stage, kind, &Trouble::default());
+        let (ended, events) = run(&plan, &stage, kind, &Trouble::default());
         assert_eq!((ended.unwrap(), spans(&events).len()), (None, 1), "{kind}");
         assert!(stage.has_initial_members(5), "{kind}");
     }
@@ -187,10 +187,10 @@ fn a_change_is_retried_until_it_succeeds() {
 
 #[test]
 fn a_change_may_be_missed_during_other_faults_and_is_still_undone() {
-    let (mut plan, stage) = (plan(1, 5), Played::new(5, 1));
+    let (mut plan, stage) = (plan(1, 5), FakeCluster::new(5, 1));
     plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
     plan.faults.truncate(2);
-    let (ended, events) = play(&plan, &stage, FaultKind::Members, &hindered());
+    let (ended, events) = run(&plan, &stage, FaultKind::Members, &hindered());
     assert_eq!(ended.unwrap(), None);
     assert!(
         matches!(&events[0], Event::FaultMissed { fault: 0, reason, .. } if reason.contains("no majority"))
@@ -201,10 +201,10 @@ fn a_change_may_be_missed_during_other_faults_and_is_still_undone() {
 
 #[test]
 fn a_change_that_cannot_be_undone_is_left_to_the_end() {
-    let (mut plan, stage) = (plan(1, 5), Played::new(5, 100));
+    let (mut plan, stage) = (plan(1, 5), FakeCluster::new(5, 100));
     plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
     plan.faults.truncate(2);
-    let (ended, _) = play(&plan, &stage, FaultKind::Members, &hindered());
+    let (ended, _) = run(&plan, &stage, FaultKind::Members, &hindered());
     assert_eq!(ended.unwrap(), Some(Pending { fault: 0, began: false }));
     assert!(!stage.has_initial_members(5), "the joining node is still running");
     *stage.refuses.lock().unwrap() = 0;
@@ -222,7 +222,7 @@ fn a_change_that_cannot_be_undone_is_left_to_the_end() {
 #[test]
 fn a_failed_change_without_other_faults_is_an_error() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
-        let (ended, events) = play(&plan(1, 5), &Played::new(5, 100), kind, &Trouble::default());
+        let (ended, events) = run(&plan(1, 5), &FakeCluster::new(5, 100), kind, &Trouble::default());
         assert!(matches!(ended, Err(ScheduleError::NotVerified { .. })), "{kind}");
         assert!(matches!(events.last(), Some(Event::NotVerified { fault: Some(_), .. })), "{kind}");
     }
@@ -230,7 +230,7 @@ fn a_failed_change_without_other_faults_is_an_error() {
 
 #[test]
 fn other_faults_do_not_excuse_missing_every_change() {
-    let (ended, events) = play(&plan(1, 5), &Played::new(5, 100), FaultKind::Transfer, &hindered());
+    let (ended, events) = run(&plan(1, 5), &FakeCluster::new(5, 100), FaultKind::Transfer, &hindered());
     let error = ended.expect_err("six were planned").to_string();
     assert!(error.starts_with("none of 6 transfers: "), "{error}");
     assert!(matches!(events.last(), Some(Event::NotVerified { fault: None, .. })));
@@ -241,7 +241,7 @@ fn other_faults_do_not_excuse_missing_every_change() {
         .take(2)
         .collect();
     let few = Plan { faults: two, ..plan(1, 5) };
-    assert_eq!(play(&few, &Played::new(5, 100), FaultKind::Transfer, &hindered()).0.unwrap(), None);
+    assert_eq!(run(&few, &FakeCluster::new(5, 100), FaultKind::Transfer, &hindered()).0.unwrap(), None);
 }
 
 #[test]
@@ -249,18 +249,14 @@ fn a_migration_waits_for_a_group_to_rejoin() {
     let few = plan_of(1, 6, vec![FaultKind::MoveShards]).settings;
     let mut plan = draw(&Settings { groups: 2, shards: 8, ..few });
     plan.faults.iter_mut().for_each(|planned| (planned.at_ms, planned.for_ms) = (0, 1));
-    let stage = Played::new(6, 0);
+    let stage = FakeCluster::new(6, 0);
     *stage.away.lock().unwrap() = 3;
     let made =
         |events: &[Event]| events.iter().filter(|event| matches!(event, Event::FaultBegan { .. })).count();
-    let (ended, events) = play_after(Duration::ZERO, &plan, &stage, FaultKind::MoveShards, &hindered());
-    assert_eq!(
-        (ended.unwrap(), made(&events)),
-        (None, plan.faults.len()),
-        "all succeed, the first one late"
-    );
+    let (ended, events) = run_after(Duration::ZERO, &plan, &stage, FaultKind::MoveShards, &hindered());
+    assert_eq!((ended.unwrap(), made(&events)), (None, plan.faults.len()), "all succeed, the first one late");
     *stage.away.lock().unwrap() = usize::MAX;
-    let (ended, events) = play(&plan, &stage, FaultKind::MoveShards, &hindered());
+    let (ended, events) = run(&plan, &stage, FaultKind::MoveShards, &hindered());
     assert!(plan.faults.len() >= SURE);
     assert_eq!((ended.unwrap(), made(&events)), (None, 0), "missed without an error");
 }

@@ -13,13 +13,13 @@ use crate::run::nemesis::target::Stage;
 use crate::system::GroupView;
 
 /// n1 leads the controller, n2 the donor and n3 the recipient. A migration advances one stage per poll.
-struct Played {
+struct FakeCluster {
     steps: Mutex<Option<usize>>,
     down: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The stages that the donor and the recipient report at each poll.
-const COURSE: [(Option<MoveStage>, Option<MoveStage>); 5] = [
+const STAGES: [(Option<MoveStage>, Option<MoveStage>); 5] = [
     (None, None),
     (Some(MoveStage::Leaving), None),
     (Some(MoveStage::Leaving), Some(MoveStage::Arriving)),
@@ -27,7 +27,7 @@ const COURSE: [(Option<MoveStage>, Option<MoveStage>); 5] = [
     (None, None),
 ];
 
-impl Stage for Played {
+impl Stage for FakeCluster {
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let done = match action {
             Action::Kill { node } => self.down.lock().unwrap().insert(*node),
@@ -49,7 +49,7 @@ impl Stage for Played {
 
     fn views(&self) -> BTreeMap<NodeId, NodeView> {
         let mut steps = self.steps.lock().unwrap();
-        let (from, to) = steps.map_or(COURSE[0], |step| COURSE[step.min(COURSE.len() - 1)]);
+        let (from, to) = steps.map_or(STAGES[0], |step| STAGES[step.min(STAGES.len() - 1)]);
         *steps = steps.map(|step| step + 1);
         let view = |node: u32, stage: Option<MoveStage>| {
             let moves = stage.map(|stage| (4, stage)).into_iter().collect();
@@ -65,13 +65,13 @@ impl Stage for Played {
     }
 }
 
-fn hunt_once(part: Part, moment: Moment) -> Vec<Event> {
+fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
     let fault = Fault::KillMover { shard: 4, steps: 1, part, moment };
     let plan = Plan {
         faults: vec![PlannedFault { at_ms: 0, for_ms: 1, anchor: None, fault }],
         ..plan_of(1, 3, vec![FaultKind::Kill])
     };
-    let stage = Played { steps: Mutex::new(None), down: Mutex::default() };
+    let stage = FakeCluster { steps: Mutex::new(None), down: Mutex::default() };
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let events = EventLog::create(&path).unwrap();
@@ -97,7 +97,7 @@ fn hunt_once(part: Part, moment: Moment) -> Vec<Event> {
 fn the_chosen_leader_is_killed_at_the_chosen_stage_and_restarted() {
     for (part, node) in [(Part::Controller, 1), (Part::Source, 2), (Part::Recipient, 3)] {
         for moment in [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over] {
-            let spans = spans(&hunt_once(part, moment));
+            let spans = spans(&kill_once(part, moment));
             assert_eq!(spans.len(), 1);
             let when = moment.told();
             let expected = format!("kill n{node}, the {part}'s leader of s4 from g1 to g2, {when}");
@@ -110,7 +110,7 @@ fn the_chosen_leader_is_killed_at_the_chosen_stage_and_restarted() {
 #[test]
 fn a_group_without_a_leader_does_not_advance_the_stage() {
     let moving = Moving { shard: 4, from: 1, to: 2 };
-    let stage = Played { steps: Mutex::new(Some(4)), down: Mutex::default() };
+    let stage = FakeCluster { steps: Mutex::new(Some(4)), down: Mutex::default() };
     let mut views = stage.views();
     let mut begun = true;
     assert_eq!(moment(&views, &moving, &mut begun), Moment::Over);

@@ -168,20 +168,20 @@ pub(in crate::run) fn plan_of(seed: u64, nodes: u32, faults: Vec<FaultKind>) -> 
     })
 }
 
-struct Played {
+struct Executed {
     result: Result<(), ScheduleError>,
     events: Vec<Event>,
 }
 
 /// Runs a plan with a start time in the past, so that nothing waits.
-fn play(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Played {
+fn run(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Executed {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let log = EventLog::create(&path).unwrap();
     let long_ago =
         Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
     let result = Schedule::new(plan, stage, &log, &|| 7, &Trouble::default()).run(long_ago, stop);
-    Played { result, events: read_events(&path).unwrap() }
+    Executed { result, events: read_events(&path).unwrap() }
 }
 
 #[test]
@@ -190,10 +190,10 @@ fn every_fault_is_injected_and_undone_with_any_leader() {
         for nodes in [1, 2, 3, 5] {
             for leader in [None, Some(1), Some(nodes)] {
                 let (plan, stage) = (plan(seed, nodes), FakeStage::new(nodes, leader, None));
-                let played = play(&plan, &stage, &Latch::new());
-                played.result.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}"));
+                let executed = run(&plan, &stage, &Latch::new());
+                executed.result.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}"));
                 assert!(stage.is_whole(), "seed {seed}");
-                let spans = spans(&played.events);
+                let spans = spans(&executed.events);
                 let steps = plan.faults.iter().filter(|planned| !planned.fault.kind().is_change()).count();
                 assert_eq!(spans.len(), steps, "seed {seed}");
                 assert!(spans.iter().all(|span| !span.began.is_empty() && !span.undone.is_empty()));
@@ -207,9 +207,9 @@ fn a_fault_without_effect_ends_the_schedule_and_is_logged() {
     let plan = plan(1, 5);
     for fails_at in 1..20 {
         let stage = FakeStage::new(5, Some(1), Some(fails_at));
-        let played = play(&plan, &stage, &Latch::new());
-        assert!(matches!(played.result, Err(ScheduleError::NotVerified { .. })), "action {fails_at}");
-        assert!(matches!(played.events.last(), Some(Event::NotVerified { fault: Some(_), .. })));
+        let executed = run(&plan, &stage, &Latch::new());
+        assert!(matches!(executed.result, Err(ScheduleError::NotVerified { .. })), "action {fails_at}");
+        assert!(matches!(executed.events.last(), Some(Event::NotVerified { fault: Some(_), .. })));
         assert_eq!(stage.acted.lock().unwrap().len(), fails_at, "nothing is done after it");
     }
 }
@@ -218,8 +218,8 @@ fn a_fault_without_effect_ends_the_schedule_and_is_logged() {
 fn a_stopped_schedule_injects_no_more_faults() {
     let (stop, stage) = (Latch::new(), FakeStage::new(5, None, None));
     stop.set();
-    let played = play(&plan(1, 5), &stage, &stop);
-    assert!(played.result.is_ok() && played.events.is_empty());
+    let executed = run(&plan(1, 5), &stage, &stop);
+    assert!(executed.result.is_ok() && executed.events.is_empty());
     assert!(stage.is_whole());
 }
 
@@ -230,34 +230,34 @@ fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(3)]) };
     let stage = FakeStage::new(3, None, None);
     stage.states.lock().unwrap().insert(NodeId(3), NodeState::Paused { pid: 1 });
-    assert!(play(&one, &stage, &Latch::new()).result.is_ok());
+    assert!(run(&one, &stage, &Latch::new()).result.is_ok());
     assert_eq!(*stage.acted.lock().unwrap(), ["kill n1", "start n1"]);
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)]) };
-    let played = play(&one, &stage, &Latch::new());
-    assert!(played.result.is_ok());
+    let executed = run(&one, &stage, &Latch::new());
+    assert!(executed.result.is_ok());
     let told = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
-    assert!(played.events.iter().any(told), "{:?}", played.events);
+    assert!(executed.events.iter().any(told), "{:?}", executed.events);
 }
 
 /// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
-fn play_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
+fn run_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
-    let played = play(&Plan { faults: script.faults, ..plan(1, 5) }, stage, &Latch::new());
-    played.result.unwrap_or_else(|error| panic!("{text}: {error}"));
+    let executed = run(&Plan { faults: script.faults, ..plan(1, 5) }, stage, &Latch::new());
+    executed.result.unwrap_or_else(|error| panic!("{text}: {error}"));
     assert!(stage.is_whole(), "{text}");
     let reason = |event: &Event| match event {
         Event::FaultMissed { reason, .. } => Some(reason.clone()),
         _ => None,
     };
-    let missed = played.events.iter().filter_map(reason).collect();
-    (played.events, missed)
+    let missed = executed.events.iter().filter_map(reason).collect();
+    (executed.events, missed)
 }
 
 #[test]
 fn a_leading_spare_has_its_links_cut_and_impaired() {
     let stage = FakeStage::new(5, Some(6), None);
     let text = "1 packets from leader n1 delay=5ms for 1\n3 cut leader n1 > rest for 1\n";
-    let (events, missed) = play_written(text, &stage);
+    let (events, missed) = run_written(text, &stage);
     assert_eq!(missed, Vec::<String>::new());
     let acted = stage.acted.lock().unwrap().clone();
     let links = "n6→n1 n6→n2 n6→n3 n6→n4 n6→n5";
@@ -273,7 +273,7 @@ fn a_leading_spare_has_its_links_cut_and_impaired() {
 #[test]
 fn a_fault_without_links_is_missed() {
     let stage = FakeStage::new(5, Some(1), None);
-    let (events, missed) = play_written("1 packets along leader n1 hold for 1\n", &stage);
+    let (events, missed) = run_written("1 packets along leader n1 hold for 1\n", &stage);
     assert_eq!((missed, events.len()), (vec![NO_LINK.to_owned()], 1));
     assert!(stage.acted.lock().unwrap().is_empty());
 }
@@ -283,7 +283,7 @@ fn a_fault_that_would_end_another_is_missed() {
     let text = "1 clocks n1 pace=0% for 5\n2 clocks n2 pace=0% for 5\n3 clocks n1 n3 pace=0% for 1\n\
                 1 packets from n1 delay=5ms for 5\n2 packets from n2 delay=5ms for 1\n\
                 1 partition isolate n1 for 5\n2 partition isolate n2 for 1\n";
-    let (events, missed) = play_written(text, &FakeStage::new(5, None, None));
+    let (events, missed) = run_written(text, &FakeStage::new(5, None, None));
     assert_eq!(missed, [ANOTHER], "network faults are merged, and each node has its own clock");
     assert_eq!(spans(&events).len(), 6);
 }
@@ -291,7 +291,7 @@ fn a_fault_that_would_end_another_is_missed() {
 #[test]
 fn a_fault_that_its_victim_never_encountered_is_missed() {
     let stage = FakeStage { calm: Some(NodeId(1)), ..FakeStage::new(5, None, None) };
-    let (events, missed) = play_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &stage);
+    let (events, missed) = run_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &stage);
     assert_eq!(missed, ["it synced nothing"]);
     let spans = spans(&events);
     assert_eq!((spans.len(), spans[0].began.len(), spans[0].undone.len()), (1, 1, 1), "n2 encountered it");
@@ -302,7 +302,7 @@ fn a_fault_that_a_restart_clears_is_active_until_the_restart() {
     let stage = FakeStage::new(5, None, None);
     let text =
         "1 clocks n1 pace=0% for 5\n1 strain n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
-    let (events, _) = play_written(text, &stage);
+    let (events, _) = run_written(text, &stage);
     let ends: Vec<_> = spans(&events).iter().map(|span| (span.kind, span.undone_ns())).collect();
     let as_told = evidence().applied_ns;
     let expected = [
