@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_stays_bounded_and_remembers_the_end() {
+    fn a_log_stays_bounded_and_keeps_its_tail() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let mut log = NodeLog::open(&path).unwrap();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reopened_log_goes_on_behind_a_line() {
+    fn a_reopened_log_continues_after_a_marker() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         for life in ["first", "second"] {

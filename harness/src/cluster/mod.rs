@@ -1,8 +1,8 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
 //! [`running`] starts, queries and stops the cluster; `external` does the start-up for system files, and
-//! `routed` for Maelstrom nodes. `faults` performs each [`Action`]. `process` supervises one node, using `spawner`, `tree`, `log` and the `/proc`
-//! readers in `proof`. `freeze` stops all nodes for inspection.
+//! `routed` for Maelstrom nodes. `faults` performs each [`Action`]. `process` supervises one node, using
+//! `spawner`, `tree`, `log` and the `/proc` readers in `proof`. `freeze` stops all nodes for inspection.
 
 mod external;
 mod faults;
@@ -290,7 +290,7 @@ impl fmt::Display for Action {
             Action::Add { node } => write!(f, "add {node}"),
             Action::Remove { node } => write!(f, "remove {node}"),
             Action::Transfer { group, to } => write!(f, "transfer g{group} to {to}"),
-            Action::MoveShard { shard, steps } => write!(f, "move s{shard} {steps} groups on"),
+            Action::MoveShard { shard, steps } => write!(f, "move s{shard} +{steps}"),
             Action::Settle { shard } => write!(f, "settle s{shard}"),
             Action::Leave { group } => write!(f, "g{group} leaves"),
             Action::Join { group } => write!(f, "g{group} joins"),

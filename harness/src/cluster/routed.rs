@@ -30,7 +30,7 @@ impl Cluster {
             ensure!(!give_up(), "interrupted during start-up");
             let process = &self.seat(node)?.process;
             let Some(status) = process.wait_for_end(Duration::ZERO) else { return Ok(()) };
-            // What it printed last may be the better explanation.
+            // The node's last output may explain the failure better.
             system.router().check()?;
             bail!(
                 "{node} exited during start-up: {}{}\n\

@@ -97,7 +97,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   ordeal cluster partition \"n1 | n2 n3\"   # n1 alone
-  ordeal cluster partition \"n1>n2\"        # lost is what n1 sends to n2")]
+  ordeal cluster partition \"n1>n2\"        # drop packets from n1 to n2")]
     Partition(PartitionArgs),
     /// Delay, drop, duplicate, reorder, corrupt, throttle or hold packets; replaces an earlier impairment.
     ///

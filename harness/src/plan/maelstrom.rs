@@ -168,8 +168,8 @@ impl Parameters {
         Ok(ids.unwrap_or_else(|| (1..=count).map(NodeId).collect()).into_iter().zip(names).collect())
     }
 
-    /// Draws timed faults of the kinds in `settings`. Partitions, message faults and process faults each have a track,
-    /// on which faults and quiet times alternate.
+    /// Draws timed faults of the kinds in `settings`. Partitions, message faults and process faults each have
+    /// a track, on which faults and quiet times alternate.
     pub(crate) fn draw(&self, settings: &Settings, nodes: &[NodeId]) -> Vec<PlannedFault> {
         use Nemesis::{Duplicate, Kill, Loss, OneWay, Partition, Pause, Reorder};
         let (mut rng, mut faults) = (generator(settings.seed, Stream::Faults), Vec::new());

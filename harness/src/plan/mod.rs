@@ -47,148 +47,148 @@ pub use victims::{Role, Victims};
 /// The version of `plan.json`.
 pub const PLAN_VERSION: u32 = 2;
 
-/// A plan.
+/// The settings and faults of a run.
 ///
-/// * Faults ascend by the time at which they begin, and each is undone before the time of the run is over.
-/// * One that lasts no time at all is undone at once, before anything else is begun.
-/// * Two faults of one kind never overlap; faults of different kinds may, by intention.
-/// * At least three voters stay whoever goes; a node that comes is none of the cluster's first ones.
-/// * With three nodes or more, the killed and the paused nodes together are fewer than all nodes at every moment; with
-///   one or two, kills and pauses take turns. Whoever kills a mover looks first whether anybody is left.
+/// * Faults are sorted by start time, and each is undone before the run's time is over.
+/// * A fault of zero duration is undone immediately, before the next one starts.
+/// * Faults of one kind never overlap. Faults of different kinds may, on purpose.
+/// * At least three voters remain after any removal, and a joining node is not an initial member.
+/// * With three nodes or more, at least one is neither killed nor paused at any time. With fewer, kills and
+///   pauses alternate. A kill during a migration first checks that another node is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// [`PLAN_VERSION`].
     pub version: u32,
-    /// The scenario whose script takes the place of faults, if it is one.
+    /// The scenario that runs in place of the faults, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
-    /// What it was drawn for.
+    /// The settings for which it was generated.
     pub settings: Settings,
     /// The faults.
     pub faults: Vec<PlannedFault>,
 }
 
-/// A fault with its time.
+/// A fault and its timing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedFault {
-    /// When it begins, in milliseconds since the clients began.
+    /// The start time, in milliseconds since the workload began.
     pub at_ms: u64,
-    /// How long it lasts.
+    /// The duration in milliseconds.
     pub for_ms: u64,
-    /// What it waits for when its time has come.
+    /// The trigger that the fault waits for after its start time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Anchor>,
-    /// What it is.
+    /// The fault.
     pub fault: Fault,
 }
 
-/// What is done to the cluster.
+/// A fault and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Fault {
-    /// SIGKILL; undone by a start.
+    /// SIGKILL; undone by a restart.
     Kill {
-        /// Whom.
+        /// The target nodes.
         victims: Victims,
     },
     /// SIGSTOP; undone by SIGCONT.
     Pause {
-        /// Whom.
+        /// The target nodes.
         victims: Victims,
     },
-    /// The power fails, and with it goes what was not synced; undone by a start.
+    /// A power failure that loses unsynced data; undone by a restart.
     Power {
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// What is lost.
+        /// How much unsynced data is lost.
         loss: Loss,
     },
-    /// A disk gets into trouble; undone by mending it, and by a start where the node ended because of it.
+    /// A disk fault; undone by clearing it, and by a restart if the node exited because of it.
     Disk {
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// What is wrong with it.
+        /// The disk fault.
         trouble: Trouble,
     },
-    /// Nodes are killed, and a file of each is damaged; undone by a start.
+    /// Kills nodes and corrupts one file of each; undone by a restart.
     Damage {
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// How.
+        /// The kind of corruption.
         harm: Harm,
-        /// Decides where.
+        /// Selects the file and the offset.
         seed: u64,
     },
-    /// Clocks go wrong; undone by having them go right.
+    /// A clock fault; undone by resetting the clocks.
     Clocks {
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// What is wrong with them.
+        /// The clock fault.
         wrong: Wrong,
     },
-    /// Something runs short; undone by giving it back.
+    /// A resource limit; undone by lifting it.
     Resources {
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// What.
+        /// The resource and its limit.
         strain: Strain,
     },
-    /// Links are cut; undone by healing all.
+    /// Cuts links in a given shape; undone by healing all links.
     Partition {
-        /// Which links, as soon as it is known who is who.
+        /// The shape, which determines the links once the victims are resolved.
         shape: Shape,
-        /// Who stands first in the shape, and the nodes in the order in which they follow.
+        /// The node in the shape's first position, and the order of the others.
         around: Victims,
     },
-    /// Links between some nodes and the others are cut; undone by healing all.
+    /// Cuts links between some nodes and the rest; undone by healing all links.
     Cut {
-        /// Which nodes.
+        /// The target nodes.
         victims: Victims,
-        /// Which ways.
+        /// The directions to cut.
         ways: Ways,
     },
-    /// Packets are late, lost, doubled, changed …; undone by leaving them alone.
+    /// A network impairment, such as delay, loss or duplication; undone by clearing it.
     Packets {
-        /// On which of their links.
+        /// Which links of the victims are impaired.
         reach: Reach,
-        /// Whose.
+        /// The target nodes.
         victims: Victims,
-        /// What becomes of them.
+        /// The impairment.
         treatment: Treatment,
-        /// Where the chance of each packet comes from.
+        /// Seeds the decisions about individual packets.
         seed: u64,
     },
-    /// Who belongs to the cluster changes; undone by the change the other way.
+    /// A membership change; undone by the opposite change.
     Members {
-        /// How.
+        /// The change.
         change: MembersChange,
     },
-    /// A leader hands over. Nothing is left to be undone.
+    /// A leadership transfer. There is nothing to undo.
     Transfer {
-        /// To whom: the first of these that votes, runs, and does not lead already.
+        /// The candidates. The first one that is a running voter and not already the leader is chosen.
         order: Vec<NodeId>,
     },
-    /// A shard moves to another group. Nothing is left to be undone.
+    /// A shard migration. There is nothing to undo.
     MoveShards {
-        /// Which.
+        /// The shard.
         shard: u32,
-        /// So many groups on from where it is.
+        /// The distance from the current owner to the recipient, in group order.
         steps: u32,
     },
-    /// A group leaves; undone by joining again.
+    /// A group leaves; undone by rejoining.
     JoinLeave {
-        /// Which.
+        /// The group.
         group: u32,
     },
-    /// A shard moves to another group, and a leader that has a part in it is killed on the way; undone by a start.
+    /// A shard migration during which one of the leaders involved is killed; undone by a restart.
     KillMover {
-        /// Which shard.
+        /// The shard.
         shard: u32,
-        /// So many groups on from where it is.
+        /// The distance from the current owner to the recipient, in group order.
         steps: u32,
-        /// Which leader.
+        /// The leader to kill.
         part: Part,
-        /// When.
+        /// The stage at which to kill it.
         moment: Moment,
     },
     /// A short sequence of faults that reacts to the cluster. Episodes run one after another.
@@ -200,25 +200,25 @@ pub enum Fault {
     },
 }
 
-/// Which leader has a part in a move.
+/// A leader that is involved in a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
-    /// That of the group that gives the shard away.
+    /// The leader of the donor group.
     Source,
-    /// That of the group that is to have it.
+    /// The leader of the recipient group.
     Recipient,
-    /// That of the controller.
+    /// The leader of the controller.
     Controller,
 }
 
-/// A moment of a move.
+/// A stage of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Moment {
-    /// The controller has opened it.
+    /// The controller has started the migration.
     Opened,
-    /// The copy is on its way.
+    /// The shard is being copied.
     Copied,
     /// The shard is frozen.
     Frozen,
@@ -226,24 +226,25 @@ pub enum Moment {
     Over,
 }
 
-/// How who belongs to the cluster changes.
+/// A membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MembersChange {
-    /// A node beyond the cluster is started, and becomes a voter by way of a learner.
+    /// A new node starts, joins as a learner, and becomes a voter.
     Joins(NodeId),
-    /// A voter is removed. Its process goes on, as one that belongs to nobody.
+    /// A voter is removed. Its process keeps running, outside any group.
     Leaves(Victims),
 }
 
 impl PlannedFault {
-    /// The same as it came, to come again at the same point: of what clients did, unless it had one of its own to wait for. What
-    /// waited lasted as long as it should have; what was only late ended at its time, and lasted for what was left.
+    /// Returns the fault as it was injected, so that a replay injects it at the same point: after `answered`
+    /// client operations, unless it has another trigger. A triggered fault keeps its full duration. A late
+    /// one ended on time, so its duration is shortened.
     #[must_use]
     pub fn as_it_came(&self, at_ms: u64, answered: u64) -> PlannedFault {
         match self.anchor {
             None => {
-                // Something always lasts for a moment.
+                // A non-zero duration stays non-zero.
                 let for_ms = self.until_ms().saturating_sub(at_ms).clamp(self.for_ms.min(1), self.for_ms);
                 PlannedFault { at_ms, for_ms, anchor: Some(Anchor::Answered(answered)), ..self.clone() }
             }
@@ -254,7 +255,7 @@ impl PlannedFault {
         }
     }
 
-    /// When it is undone.
+    /// Returns the time at which the fault is undone.
     #[must_use]
     pub fn until_ms(&self) -> u64 {
         self.at_ms + self.for_ms
@@ -262,7 +263,7 @@ impl PlannedFault {
 }
 
 impl Fault {
-    /// Its kind.
+    /// Returns the fault's kind.
     #[must_use]
     pub fn kind(&self) -> FaultKind {
         match self {
@@ -284,7 +285,7 @@ impl Fault {
         }
     }
 
-    /// Whether it is undone as soon as it is proven.
+    /// Returns whether the fault is undone as soon as it is verified.
     #[must_use]
     pub fn is_moment(&self) -> bool {
         matches!(
@@ -293,14 +294,14 @@ impl Fault {
         )
     }
 
-    /// Whom it concerns, where that is said by names or by a role.
+    /// Returns the victims, if the fault names nodes or a role.
     #[must_use]
     pub fn victims(&self) -> Option<Victims> {
-        // Of a copy, so that there is one list of those that have any.
+        // Uses a copy, so that the faults with victims are listed only once.
         self.clone().victims_mut().cloned()
     }
 
-    /// The same, to be changed.
+    /// Like [`Fault::victims`], but mutable.
     pub fn victims_mut(&mut self) -> Option<&mut Victims> {
         match self {
             Fault::Kill { victims }
@@ -323,7 +324,7 @@ impl Fault {
         }
     }
 
-    /// Whether its victims are away while it lasts, or may be, and others must be there.
+    /// Returns whether the fault may stop its victims, so that other nodes must keep running.
     #[must_use]
     pub fn stops_nodes(&self) -> bool {
         matches!(
@@ -334,20 +335,20 @@ impl Fault {
 }
 
 impl Plan {
-    /// What has to lie under the nodes' data directories.
+    /// Returns the file system that the nodes' data directories need.
     #[must_use]
     pub fn disks(&self) -> Disks {
         let holds = |planned: &PlannedFault| matches!(planned.anchor, Some(Anchor::BeforeSync { .. }));
         if self.faults.iter().any(holds) { Disks::Forgetting } else { self.settings.disks() }
     }
 
-    /// Whether some fault waits for messages, which have to be counted.
+    /// Returns whether any trigger needs messages to be counted.
     #[must_use]
     pub fn counts_messages(&self) -> bool {
         self.faults.iter().any(|planned| matches!(planned.anchor, Some(Anchor::Passed { .. })))
     }
 
-    /// How many faults of a kind there are.
+    /// Returns the number of faults of a kind.
     #[must_use]
     pub fn count(&self, kind: FaultKind) -> usize {
         self.faults.iter().filter(|planned| planned.fault.kind() == kind).count()

@@ -26,8 +26,8 @@ pub enum Strategy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[non_exhaustive]
 pub struct Options {
-    /// Test another system: a preset (etcd, postgres, redis, zookeeper), a system file (see `ordeal system`), or
-    /// maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
+    /// Test another system: a preset (etcd, postgres, redis, zookeeper), a system file (see `ordeal system`),
+    /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
     #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster")]
     pub system: Option<String>,
     /// Set a parameter of the system file; can be repeated

@@ -13,23 +13,23 @@ use crate::node_id::NodeId;
 /// A schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Script {
-    /// What is set.
+    /// The values of the `set` lines.
     pub asked: Asked,
     /// The faults, by ascending time.
     pub faults: Vec<PlannedFault>,
 }
 
-/// A line that cannot be read.
+/// An invalid line of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {what}\nhint: {hint}")]
 pub struct ScriptError {
-    /// Which, from 1.
+    /// The line number, from 1.
     line: usize,
     what: String,
     hint: &'static str,
 }
 
-/// The kinds of these faults, ascending, none twice.
+/// Returns the kinds of these faults, sorted and without duplicates.
 #[must_use]
 pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
     let mut kinds: Vec<FaultKind> = faults.iter().map(|planned| planned.fault.kind()).collect();
@@ -38,10 +38,10 @@ pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
     kinds
 }
 
-/// That a cluster of these settings has whom the faults name, and what they wait for.
+/// Checks that the nodes and groups that faults and triggers name exist with these settings.
 ///
 /// # Errors
-/// [`SettingsError`] that names the first that it has not.
+/// The first node or group that does not exist.
 pub fn check_written(faults: &[PlannedFault], settings: &Settings) -> Result<(), SettingsError> {
     check_written_for(faults, settings, &settings.node_ids())
 }
@@ -66,14 +66,14 @@ pub(crate) fn check_written_for(
         check_anchor(planned, settings, cluster)?;
         if let Some(stranger) = named.iter().find(|node| !known.contains(node)) {
             let known: Vec<String> = known.iter().map(NodeId::to_string).collect();
-            let hint = format!("of {} nodes it can be {}", settings.nodes, known.join(", "));
-            return wrong(format!("`{planned}` cannot be about {stranger}"), hint);
+            let hint = format!("with {} nodes, the choices are {}", settings.nodes, known.join(", "));
+            return wrong(format!("`{planned}` cannot target {stranger}"), hint);
         }
     }
     Ok(())
 }
 
-/// What waits for somebody who is not there never comes.
+/// A trigger that names a missing node or group would never fire.
 fn check_anchor(
     planned: &PlannedFault,
     settings: &Settings,

@@ -12,47 +12,47 @@ use super::faults::Needs;
 use super::{FaultKind, maelstrom};
 use crate::lab::disk::Disks;
 
-/// A laboratory on one machine: more processes than this measure the scheduler, not the cluster.
+/// The largest cluster. On one machine, more processes would measure the scheduler rather than the cluster.
 pub const NODES_MAX: u32 = 15;
-/// So many voters stay whoever goes: with fewer a majority is all of them, and nothing more can fail.
+/// The fewest voters after a removal. With fewer, a majority is all of them and no failure is tolerated.
 pub const VOTERS_MIN: u32 = 3;
-/// One thread each.
+/// The most clients. Each has a thread.
 pub const CLIENTS_MAX: u32 = 256;
-/// Operations a second in total: what a recorder with one write(2) an event keeps up with.
+/// The highest total rate per second that the recorder sustains with one write(2) per event.
 pub const RATE_MAX: u32 = 100_000;
-/// Keys live at once.
+/// The most keys that are live at once.
 pub const KEYS_MAX: u32 = 100_000;
-/// A key has at most this many clients at a time, so that the checker's search decides.
+/// The most concurrent clients per key, so that the checker's search reaches a verdict.
 pub const CLIENTS_PER_KEY_MAX: u32 = 4;
-/// The shortest run: room for one short fault of each kind.
+/// The shortest run, which fits one short fault of each kind.
 pub const TIME_MS_MIN: u64 = 1_000;
 /// The longest run: a day.
 pub const TIME_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// What a run is asked to be. Together with the build under test it decides everything but time.
+/// The settings of a run. Together with the build under test, they determine everything but timing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Where all chance comes from.
+    /// The seed of every random choice.
     pub seed: u64,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u32,
-    /// How many clients, one thread each.
+    /// The number of clients, one thread each.
     pub clients: u32,
-    /// How long clients and faults go on, in milliseconds.
+    /// The duration of the workload and the faults, in milliseconds.
     pub time_ms: u64,
-    /// What clients ask.
+    /// The operations that clients send.
     pub workload: WorkloadKind,
-    /// Kinds of faults, ascending, none twice.
+    /// The fault kinds, sorted and without duplicates.
     pub faults: Vec<FaultKind>,
-    /// Operations a second, all clients together.
+    /// Operations per second over all clients.
     pub rate: u32,
     /// Keys live at once.
     pub keys: u32,
-    /// How fresh reads must be.
+    /// The consistency level of reads.
     pub read_level: ReadLevel,
     /// Data groups.
     pub groups: u32,
-    /// Nodes that belong to each; `None`: all.
+    /// Nodes per data group, or `None` for all.
     #[serde(default)]
     pub replicas: Option<u32>,
     /// Shards.
@@ -61,7 +61,7 @@ pub struct Settings {
     pub op_timeout_ms: u64,
 }
 
-/// What clients ask.
+/// A workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkloadKind {
@@ -69,9 +69,9 @@ pub enum WorkloadKind {
     Register,
     /// Appends and gets.
     Append,
-    /// Puts, gets, and compare-and-sets that mostly expect a value seen lately.
+    /// Puts, gets, and compare-and-sets that usually expect a recently seen value.
     Cas,
-    /// Transfers between accounts of banks, and looks at all accounts of one, by transactions: the total stays as it is.
+    /// Transactions that transfer money between accounts and read all balances; the total must not change.
     Bank,
     /// Append, register and compare-and-set keys side by side, which exposes lost and duplicated writes.
     Mixed,
@@ -129,62 +129,62 @@ impl WorkloadKind {
     }
 }
 
-/// How fresh reads must be.
+/// The consistency level of reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadLevel {
-    /// Must see every write acknowledged before.
+    /// Must see every write that was acknowledged earlier.
     Linearizable,
-    /// As linearizable, answered by whichever node is asked.
+    /// Linearizable, but served by the node that receives the read.
     Follower,
-    /// From the local state of whichever node is asked: a negative control, which a good judge refuses.
+    /// Served from the local state of any node: a negative control that the checker must reject.
     Stale,
 }
 
-/// Which kinds of faults were asked for.
+/// The requested fault kinds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultSet {
-    /// Every kind that build, topology and machine support.
+    /// Every kind that the build, the topology and the machine support.
     All,
-    /// The same, and these are required.
+    /// Like `All`, and these kinds are required.
     AllAnd(Vec<FaultKind>),
-    /// Some of all, as the seed has it, each as often as the seed has it.
+    /// A subset of `All`. The seed selects the kinds and their rates.
     Swarm,
-    /// Exactly these; each is required. Ascending, none twice.
+    /// Exactly these kinds, all required. Sorted and without duplicates.
     Named(Vec<FaultKind>),
 }
 
-/// A kind of fault that cannot be had, and why.
+/// An unavailable fault kind, with the reason.
 pub type LeftOut = (FaultKind, String);
 
-/// What decides which kinds of faults can be had.
+/// The topology and machine properties that determine which fault kinds are available.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Means {
     /// Nodes of the cluster.
     pub nodes: u32,
-    /// Its data groups.
+    /// The number of data groups.
     pub groups: u32,
-    /// Nodes that belong to each; `None`: all.
+    /// Nodes per data group, or `None` for all.
     pub replicas: Option<u32>,
-    /// Kinds that this machine, or the lab that was asked for, does not allow, and why.
+    /// Kinds that the machine or the network backend does not support, with the reason.
     pub refused: BTreeMap<FaultKind, String>,
 }
 
 impl Means {
-    /// Of a machine that allows everything, where each node belongs to all groups.
+    /// Returns the capabilities of a machine that supports every fault, with each node in all groups.
     #[must_use]
     pub fn of(nodes: u32, groups: u32) -> Means {
         Means { nodes, groups, replicas: None, refused: BTreeMap::new() }
     }
 
-    /// Why this kind cannot be had, if it cannot.
+    /// Returns the reason if this kind is unavailable.
     #[must_use]
     pub fn lack(&self, kind: FaultKind) -> Option<String> {
         self.obstacle(kind, true)
     }
 
     fn obstacle(&self, kind: FaultKind, is_uniform: bool) -> Option<String> {
-        // Whoever left comes back as a member of all groups.
+        // A removed node would rejoin as a member of all groups.
         let spreads = kind == FaultKind::Members && self.replicas.is_some_and(|count| count < self.nodes);
         let applies = is_uniform || !matches!(kind.descriptor().needs, Needs::Bystanders(..));
         let topology = kind.unsupported(self.nodes, self.groups).filter(|_| applies);
@@ -193,7 +193,7 @@ impl Means {
     }
 }
 
-/// A setting that makes no sense.
+/// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}\nhint: {hint}")]
 pub struct SettingsError {
@@ -202,15 +202,15 @@ pub struct SettingsError {
 }
 
 impl FaultSet {
-    /// Whether a kind was asked for by name.
+    /// Whether a kind was requested by name.
     pub(crate) fn names(&self, kind: FaultKind) -> bool {
         matches!(self, FaultSet::Named(kinds) | FaultSet::AllAnd(kinds) if kinds.contains(&kind))
     }
 
-    /// The kinds, and those of `all` that are left out with the reason.
+    /// Returns the available kinds, and those of `all` that are left out, with the reason.
     ///
     /// # Errors
-    /// When a kind that was asked for by name cannot be had.
+    /// If a kind that was requested by name is unavailable.
     pub fn resolve(&self, means: &Means) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
         self.resolve_for(means, true)
     }
@@ -243,7 +243,7 @@ impl FaultSet {
                 _ => "--nodes 5",
             };
             return wrong(
-                format!("fault `{kind}` cannot be had with {nodes} nodes and {groups} groups: {reason}"),
+                format!("fault `{kind}` is unavailable with {nodes} nodes and {groups} groups: {reason}"),
                 format!("{more}, or leave `{kind}` out of --faults"),
             );
         }
@@ -253,10 +253,10 @@ impl FaultSet {
 }
 
 impl Settings {
-    /// Checks that the numbers make sense.
+    /// Checks that all values are in range.
     ///
     /// # Errors
-    /// [`SettingsError`] that names the first that does not, and its limits.
+    /// The first invalid value, with its limits.
     pub fn check(&self) -> Result<(), SettingsError> {
         let (nodes_max, clients_max, keys_min) = match self.workload.is_maelstrom() {
             true => (maelstrom::NODES_MAX, maelstrom::CLIENTS_MAX, 1),
@@ -298,13 +298,14 @@ impl Settings {
         (1..=self.nodes).map(ordeal_client::wire::NodeId).collect()
     }
 
-    /// What has to lie under the nodes' data directories.
+    /// Returns the file system that the nodes' data directories need.
     #[must_use]
     pub fn disks(&self) -> Disks {
         if self.faults.iter().any(|kind| kind.is_of_disks()) { Disks::Forgetting } else { Disks::Plain }
     }
 
-    /// The node that is no member at first and comes and goes, if there is to be one and room for it.
+    /// Returns the spare node, which joins and leaves during the run, if one is needed and the limit allows
+    /// it.
     #[must_use]
     pub fn spare(&self) -> Option<ordeal_client::wire::NodeId> {
         let wanted = self.faults.contains(&FaultKind::Members) && self.nodes < NODES_MAX;
@@ -352,7 +353,7 @@ impl fmt::Display for ReadLevel {
 impl FromStr for FaultSet {
     type Err = SettingsError;
 
-    /// Reads `none`, `swarm`, or `all` and kinds with commas between them.
+    /// Parses `none`, `swarm`, or a comma-separated list of `all` and fault kinds.
     fn from_str(text: &str) -> Result<Self, SettingsError> {
         if text == "none" {
             return Ok(FaultSet::Named(Vec::new()));
@@ -368,7 +369,7 @@ impl FromStr for FaultSet {
             }
             let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name.trim()) else {
                 return wrong(
-                    format!("no fault is named `{}`", name.trim()),
+                    format!("unknown fault `{}`", name.trim()),
                     "none, swarm, or all or some of kill,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
                 );
             };

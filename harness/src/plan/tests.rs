@@ -334,7 +334,7 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     let strange = |text: &str| check_written(&text.parse::<Script>().expect(text).faults, &settings);
     assert!(strange("1 kill n3 for 1\n1 add n4 for 1").is_ok());
     let error = strange("1 kill n4 for 1").expect_err("the cluster has three nodes").to_string();
-    assert!(error.contains("cannot be about n4") && error.contains("n1, n2, n3"), "{error}");
+    assert!(error.contains("cannot target n4") && error.contains("n1, n2, n3"), "{error}");
     for (anchor, stranger) in
         [("when n9 leads g1", "n9"), ("when n1 leads g7", "g7"), ("before sync 1 of n8", "n8")]
     {

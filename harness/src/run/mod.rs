@@ -1,9 +1,9 @@
 //! A run, from its settings to its verdict.
 //!
-//! `session` is the lifecycle that plans and scenarios share, and [`perform`] drives it from a plan, as `maelstrom`
-//! does for Maelstrom nodes. Beside the
-//! workload, [`nemesis`] injects faults and `monitor` checks what the nodes report. `setup` resolves the system
-//! under test, `record` stores the schedule, and [`replay`] runs a stored schedule again.
+//! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan, and
+//! `maelstrom` does so for Maelstrom nodes. Alongside the workload, [`nemesis`] injects faults and `monitor`
+//! checks what the nodes report. `setup` resolves the system under test, `record` stores the schedule, and
+//! [`replay`] runs a stored schedule again.
 
 mod capabilities;
 pub mod interrupt;
@@ -54,37 +54,37 @@ use progress::Screen;
 use replay::Entry;
 use session::Session;
 
-/// What the user asks for.
+/// The configuration of a run.
 #[derive(Debug, Clone)]
 pub struct Order {
-    /// What the run is to be.
+    /// The run's settings.
     pub settings: Settings,
-    /// Faults that were written down; `None`: they are drawn from the seed.
+    /// The faults of a schedule, or `None` to generate them from the seed.
     pub written: Option<Vec<PlannedFault>>,
-    /// Faults of `all` that cannot be had, and why.
+    /// The unavailable kinds of `all`, with the reason.
     pub left_out: Vec<LeftOut>,
-    /// Where runs are kept.
+    /// The directory in which runs are stored.
     pub store: PathBuf,
-    /// Which network lab.
+    /// The network backend.
     pub net: NetChoice,
     /// The executable of the nodes.
     pub node_bin: PathBuf,
     /// Arguments for every node.
     pub node_args: Vec<String>,
-    /// What judging may cost.
+    /// The checker's resource limits.
     pub budget: Budget,
-    /// Operations that must be answered.
+    /// The minimum number of completed operations.
     pub require_ops: Option<usize>,
-    /// What is required of its availability.
+    /// The availability requirements.
     pub require: Vec<Requirement>,
-    /// Whether it is judged while it goes, and ends at the first violation.
+    /// Whether to check online and stop at the first violation.
     pub stop_at_violation: bool,
     /// Whether all packets are recorded.
     pub pcap: bool,
 }
 
 impl Order {
-    /// What will be done.
+    /// Returns the run's plan.
     #[must_use]
     pub fn plan(&self) -> Plan {
         let settings = self.settings.clone();
@@ -98,9 +98,9 @@ impl Order {
 /// How a run ended.
 #[derive(Debug)]
 pub enum Ended {
-    /// It ran inside a lab, in another process, which has said everything; its exit code.
+    /// It ran in a sandboxed process, which printed all output and exited with this code.
     Elsewhere(u8),
-    /// It ran here.
+    /// It ran in this process.
     Here(Box<Summary>),
 }
 
@@ -114,10 +114,10 @@ struct Run<'a> {
     coverage: Mutex<Coverage>,
 }
 
-/// Carries out a run.
+/// Executes a run.
 ///
 /// # Errors
-/// When it could not even begin: no lab, no store. Everything later is part of the summary.
+/// If the run cannot start, for lack of a network backend or a store. Later errors are in the summary.
 pub fn execute(order: &Order) -> anyhow::Result<Ended> {
     execute_with(order, &Options::default())
 }
@@ -136,7 +136,7 @@ pub fn execute_with(order: &Order, options: &Options) -> anyhow::Result<Ended> {
     }
 }
 
-/// Carries out a run of any system, in this lab, in this process.
+/// Executes a run of any system in this process, on the given network backend.
 ///
 /// # Errors
 /// As [`execute`].
@@ -181,12 +181,12 @@ fn carry_out(
     Ok(summary)
 }
 
-/// Refuses changes where the system under test knows of none.
+/// Refuses admin faults if the system under test has no admin API.
 fn check_changes(order: &Order, system: &dyn System) -> anyhow::Result<()> {
     let change = order.settings.faults.iter().find(|kind| kind.is_change());
     match (change, system.steward()) {
         (Some(kind), None) => anyhow::bail!(
-            "fault `{kind}` cannot be had: {} does not let members or leaders be changed\n\
+            "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
              hint: leave `{kind}` out of --faults",
             system.name()
         ),
@@ -194,7 +194,7 @@ fn check_changes(order: &Order, system: &dyn System) -> anyhow::Result<()> {
     }
 }
 
-/// Which lab and why, which faults, and which of `all` are left out.
+/// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
 fn first_line(choice: &Choice, order: &Order) -> String {
     let kind = match choice.kind {
         LabKind::Kernel => "kernel",
@@ -212,7 +212,7 @@ fn first_line(choice: &Choice, order: &Order) -> String {
         true => String::new(),
         false => format!("; left out: {}", left_out.join(", ")),
     };
-    format!("network lab: {kind} ({}); faults: {faults}{left_out}", choice.why)
+    format!("network:{kind} ({}); faults: {faults}{left_out}", choice.why)
 }
 
 impl Run<'_> {

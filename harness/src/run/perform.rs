@@ -23,21 +23,21 @@ use crate::system::{ClientSetup, NodeView, SystemClient};
 use crate::verdict::Course;
 use crate::workload::{Clients, KeyPool, Lanes, LanesConfig, final_reads};
 
-/// From the last healing until the cluster serves again.
+/// How long the cluster may take to serve again after it is healed.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
-/// For reading all keys at the end.
+/// The timeout for reading all keys at the end.
 const FINAL_READS_TIME_MAX: Duration = Duration::from_secs(60);
-/// For replicas to apply what the others have, with clients at rest: 40 heartbeats, each of which tells what is committed.
+/// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
-/// Between two looks at the nodes.
+/// The interval at which the nodes are polled.
 const TICK: Duration = Duration::from_millis(100);
-/// Ticks between two questions who leads.
+/// Ticks between status requests.
 const TICKS_PER_VIEW: u32 = 5;
-/// One probe whether the cluster serves; short, so that the time until it does is measured finely.
+/// The timeout of one availability probe. It is short, so that recovery time is measured precisely.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(500);
-/// Between two probes.
+/// The pause between probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
-/// Keys per group that are probed when there is more than one group, so that most likely every shard's group is asked.
+/// Keys probed per group if there are several groups, so that every group is very likely reached.
 const PROBES_PER_GROUP: u32 = 8;
 
 impl Run<'_> {
@@ -102,7 +102,7 @@ impl Run<'_> {
 
     fn clients_and_faults(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
         let Settings { clients, keys, workload, .. } = self.order.settings;
-        // Before the first call: it has to know of every write.
+        // Created before the first operation, because it must see every write.
         let judge = self.meanwhile();
         let aimed = self.options.is_aimed();
         let keys =
@@ -118,14 +118,14 @@ impl Run<'_> {
         })?;
         self.session.phase("clients")?;
         let watched = self.judged(cluster, judge, || self.faults_until_over(cluster, &lanes));
-        // Whatever was met: clients end, and the cluster is made whole.
+        // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(lanes.tally());
         let lanes = lanes.stop();
         self.session.report_error(self.require_progress(tally.counts()));
         self.heal(cluster)?;
         let (lanes, pending) = (lanes?, watched??);
         self.session.check_clients()?;
-        // Whoever ends the harness may have ended its nodes, too: they do not come back.
+        // A signal to the harness may have stopped the nodes too, and they will not return.
         let is_over = || self.session.interrupt.asked() && !cluster.crashed().is_empty();
         match self.wait_until_served(cluster, is_over)? {
             Some(took) => {
@@ -173,12 +173,12 @@ impl Run<'_> {
         views
     }
 
-    /// Looks until every replica can be compared with the others. One that is still behind then is slow, and not wrong.
+    /// Polls until all replicas can be compared. One that still lags afterwards is slow, not incorrect.
     fn compare_replicas(&self, cluster: &Cluster) {
         let since = Instant::now();
         loop {
             let views = self.look(cluster);
-            // A system may say nothing of itself.
+            // A system need not report any status.
             let is_done = views.is_empty() || are_level(&views, cluster.nodes());
             if is_done || since.elapsed() >= LEVEL_TIME_MAX {
                 return;
@@ -200,7 +200,7 @@ impl Run<'_> {
             if stopped && self.session.interrupt.asked() {
                 self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
-            // A schedule that is late is carried out to its end, with clients at work.
+            // A late schedule runs to its end, with the clients still active.
             let over = start.elapsed() >= self.time() && faults_over.is_set();
             if stopped || over {
                 return Ok(());
@@ -223,7 +223,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// How long until every node is up and every probe is answered; `None`: not in time, or given up.
+    /// Returns the time until every node is up and every probe succeeds, or `None` on a timeout or interrupt.
     fn wait_until_served(
         &self,
         cluster: &Cluster,
@@ -251,7 +251,7 @@ impl Run<'_> {
     }
 }
 
-/// Probes write keys of their own, which no history knows.
+/// Probes write their own keys, which are not in the history.
 fn is_served(client: &mut dyn SystemClient, number: u32) -> bool {
     let call = Call::Write(Value::from("probe"));
     matches!(client.call(&format!("probe-{number}"), &call), (Outcome::Ok(..), _))

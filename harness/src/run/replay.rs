@@ -13,18 +13,18 @@ use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written_for, kinds};
 use crate::system::external::FILE_NAME;
 
-/// Where a command goes on that plays runs.
+/// The process in which a command executes its runs.
 pub enum Entry {
-    /// In another process, inside a lab, which has said everything; its exit code.
+    /// A sandboxed process, which printed all output and exited with this code.
     Elsewhere(u8),
-    /// Here, in this lab.
+    /// This process, on this network backend.
     Here(Choice),
 }
 
-/// Chooses a lab, and goes inside if it is the kernel's.
+/// Chooses a network backend, and enters the sandbox if it is the kernel backend.
 ///
 /// # Errors
-/// When there is none.
+/// If no backend is available.
 pub fn enter(net: NetChoice) -> anyhow::Result<Entry> {
     let choice = lab::choose(net)?;
     if choice.kind == LabKind::Kernel && !lab::is_inside() {
@@ -45,11 +45,11 @@ pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Ent
 /// A stored run that can be replayed.
 #[derive(Debug)]
 pub struct Again {
-    /// Its exit code: whatever ends with the same is the same.
+    /// Its exit code. A replay with the same code counts as the same failure.
     pub code: u8,
     /// Its schedule.
     pub script: Script,
-    /// Faults that it missed itself.
+    /// The number of faults that the original run missed.
     missed: usize,
     choice: Choice,
     pub(crate) options: Options,
@@ -58,29 +58,30 @@ pub struct Again {
 }
 
 impl Again {
-    /// Reads a run.
+    /// Loads a stored run.
     ///
     /// # Errors
-    /// When it was not judged, was a scenario, has no schedule that can be read, or does not say what it missed.
+    /// If the run has no verdict, was a scenario, has no valid schedule, or did not record its
+    /// `--require-ops`.
     pub fn of(dir: &RunDir, choice: Choice) -> anyhow::Result<Again> {
         let plan = dir.read_plan()?;
         if let Some(scenario) = plan.scenario {
             let seed = plan.settings.seed;
             bail!(
-                "run {} has no schedule\nhint: `ordeal run --scenario {scenario} --seed {seed}` plays it again",
+                "run {} has no schedule\nhint: `ordeal run --scenario {scenario} --seed {seed}` runs it again",
                 dir.name()
             );
         }
         let RunState::Judged(summary) = dir.state()? else {
             bail!(
-                "run {} was not judged: nobody knows what is to come again\nhint: `ordeal list` shows those that were",
+                "run {} has no verdict to reproduce\nhint: `ordeal list` shows the runs that have one",
                 dir.name()
             );
         };
         if summary.exit == Cause::Requirement.code() && summary.require_ops.is_none() {
             bail!(
-                "run {} is of an older version, and does not say how many operations were required of it\n\
-                 hint: `ordeal run --schedule {} --require-ops N` plays it again",
+                "run {} is from an older version, which did not record --require-ops\n\
+                 hint: `ordeal run --schedule {} --require-ops N` runs it again",
                 dir.name(),
                 dir.schedule().display()
             );
@@ -97,10 +98,10 @@ impl Again {
         Ok(Again { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
     }
 
-    /// Plays a schedule as a run that says nothing, and is kept in this store.
+    /// Runs a schedule silently, and saves the run in `store`.
     ///
     /// # Errors
-    /// When it could not even begin.
+    /// If the run cannot start.
     pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
         let kinds = match &self.options.episode_faults {
             Some(FaultSet::Named(kinds)) => kinds.clone(),
@@ -123,7 +124,7 @@ impl Again {
             budget: Budget::default(),
             require_ops: self.require_ops,
             require: self.require.clone(),
-            // What is found early is found sooner.
+            // Online checking shortens a failing replay.
             stop_at_violation: self.code == Cause::NotLinearizable.code()
                 && settings.workload == WorkloadKind::Register,
             pcap: false,
@@ -135,14 +136,14 @@ impl Again {
         })
     }
 
-    /// Whether a run ended in the same way: with that exit code, or with a more important one beside it.
+    /// Returns whether a run failed in the same way, possibly alongside a more severe failure.
     #[must_use]
     pub fn is_same(&self, summary: &Summary) -> bool {
         summary.exit == self.code || has(summary, self.code)
     }
 
-    /// Whether a run that ended otherwise says nothing: faults could not be carried out, or more of them were missed than in the run
-    /// that is played again.
+    /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it
+    /// missed more of them than the original.
     #[must_use]
     pub fn says_nothing(&self, summary: &Summary) -> bool {
         // Episodes choose their own faults, so their counts are not comparable.
@@ -151,21 +152,21 @@ impl Again {
     }
 }
 
-/// Faults that never came.
+/// Counts the missed faults.
 fn missed(faults: &[FaultCount]) -> usize {
     faults.iter().map(|count| count.missed).sum()
 }
 
-/// Whether this is among the reasons why a run is no success.
+/// Returns whether `code` is among the causes of a run's failure.
 #[must_use]
 pub fn has(summary: &Summary, code: u8) -> bool {
     summary.findings.iter().any(|finding| finding.code == code)
 }
 
-/// When it showed that a run fails, in milliseconds since its clients began, if that has a moment.
+/// Returns when a run's failure became visible, in milliseconds since the workload began, if it has a time.
 ///
 /// # Errors
-/// When its events cannot be read.
+/// If its events cannot be read.
 pub fn shown_ms(dir: &std::path::Path, summary: &Summary) -> anyhow::Result<Option<u64>> {
     let events = Store::at(dir).find(&summary.dir)?.read_events()?;
     let clients_ns = events.iter().find_map(|event| match event {

@@ -95,7 +95,7 @@ pub trait System: Send + Sync {
     /// # Errors
     /// If the system has no controller.
     fn administrator(&self, _setup: &ClientSetup) -> anyhow::Result<Box<dyn Administrator>> {
-        anyhow::bail!("{} has no administrators", self.name())
+        anyhow::bail!("{} has no shard controller", self.name())
     }
 
     /// Returns the API for membership changes and leadership transfer, or `None` if the system has none.

@@ -23,21 +23,21 @@ use crate::plan::Settings;
 use crate::rng::{Stream, generator};
 use crate::system::{System, SystemClient};
 
-/// After a last read that was not answered: an election takes a few of them.
+/// The pause after a failed final read. An election takes a few such pauses.
 const FINAL_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// What lanes need to know.
+/// The configuration of the workers.
 #[derive(Clone)]
 pub struct LanesConfig {
-    /// Of the run.
+    /// The run's settings.
     pub settings: Settings,
-    /// Where the nodes are.
+    /// The address of each node.
     pub members: BTreeMap<NodeId, String>,
-    /// How fresh reads must be.
+    /// The consistency level of reads.
     pub read_level: ReadLevel,
     /// The system under test.
     pub system: Arc<dyn System>,
-    /// The history.
+    /// Records the history.
     pub recorder: Arc<Recorder>,
     /// The keys.
     pub keys: Arc<KeyPool>,
@@ -50,7 +50,7 @@ pub struct Lanes {
     tally: Arc<Tally>,
 }
 
-/// What came of operations so far.
+/// Counts of operation outcomes.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub(super) ok: AtomicU64,
@@ -58,7 +58,7 @@ pub struct Tally {
     pub(super) unknown: AtomicU64,
 }
 
-/// A lane that rests: its client number and connection go on in the final reads.
+/// A worker. It keeps its client id and connection for the final reads.
 pub struct Lane {
     number: u32,
     role: Role,
@@ -72,7 +72,7 @@ pub struct Lane {
 }
 
 impl Tally {
-    /// Operations answered, surely failed, and unknown.
+    /// Returns the numbers of completed, failed and unknown operations.
     #[must_use]
     pub fn counts(&self) -> (u64, u64, u64) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -137,29 +137,29 @@ impl Lanes {
         Ok(Lanes { threads: threads.collect::<Result<_, _>>()?, observers, tally })
     }
 
-    /// What came of operations so far.
+    /// Returns the counts of outcomes so far.
     #[must_use]
     pub fn tally(&self) -> &Arc<Tally> {
         &self.tally
     }
 
-    /// Whether a lane ended by itself, which it does only when it cannot record any more.
+    /// Returns whether a worker has stopped by itself, which happens only if it cannot record the history.
     #[must_use]
     pub fn failed(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
     }
 
-    /// Begins no new operations, and waits for the open ones: a deadline at most.
+    /// Starts no more operations, and waits up to one timeout for the open ones.
     ///
     /// # Errors
-    /// When something could not be recorded.
+    /// If the history could not be recorded.
     pub fn stop(self) -> anyhow::Result<Vec<Lane>> {
         self.observers.pacers.values().for_each(Pacer::stop);
         let ended = self.threads.into_iter().map(|thread| match thread.join() {
             Ok(lane) => Ok(lane?),
-            Err(_) => Err(anyhow::anyhow!("a client thread panicked, its message stands above")),
+            Err(_) => Err(anyhow::anyhow!("a client thread panicked; see its message above")),
         });
-        // All of them are waited for before the first error is given.
+        // Joins all threads before returning the first error.
         ended.collect::<Vec<_>>().into_iter().collect()
     }
 }
@@ -178,10 +178,11 @@ impl Clients for Lanes {
     }
 }
 
-/// Reads every key, all lanes sharing the work, again and again until it is answered or it is time to give up; how many could not be read.
+/// Reads every key, sharing the work among the workers and retrying until `gives_up` returns true. Returns
+/// the number of keys that could not be read.
 ///
 /// # Errors
-/// When something could not be recorded.
+/// If the history could not be recorded.
 pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
     let Some(first) = lanes.first() else { return Ok(0) };
     let unread = Mutex::new(first.config.keys.final_reads());
@@ -195,7 +196,7 @@ pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> an
                     while !gives_up() {
                         let Some((key, read)) = lock().pop_front() else { break };
                         if !matches!(lane.ask(&key, &read)?, (Outcome::Ok(..), _)) {
-                            // Behind the others, which need not wait for one that nobody can read.
+                            // Retried last, so that an unreadable key does not block the others.
                             lock().push_back((key, read));
                             std::thread::sleep(FINAL_READ_PAUSE);
                         }
@@ -206,7 +207,7 @@ pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> an
             .collect();
         threads.into_iter().try_for_each(|thread| match thread.join() {
             Ok(ended) => Ok(ended?),
-            Err(_) => Err(anyhow::anyhow!("a client thread panicked, its message stands above")),
+            Err(_) => Err(anyhow::anyhow!("a client thread panicked; see its message above")),
         })
     })?;
     Ok(lock().len())
@@ -244,7 +245,7 @@ impl Lane {
         Ok(self)
     }
 
-    /// One operation, recorded; the outcome.
+    /// Performs and records one operation.
     fn ask(&mut self, key: &str, call: &Call) -> Result<(Outcome, Option<NodeId>), RecordError> {
         self.operations += 1;
         let op = self.config.recorder.invoke(self.client_id, key, call.clone())?;

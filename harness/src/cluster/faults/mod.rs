@@ -110,7 +110,7 @@ impl Cluster {
         let status = status.with_context(|| format!("pid {pid} did not end within {KILL_TIME_MAX:?}"))?;
         ensure!(
             status.signal() == Some(Signal::SIGKILL as i32),
-            "pid {pid} ended by itself before: {}",
+            "pid {pid} had already exited: {}",
             describe(status)
         );
         ensure!(proof::is_gone(pid), "pid {pid} is still in /proc");
@@ -137,7 +137,7 @@ impl Cluster {
     fn pause(&self, node: NodeId) -> Proven {
         let process = &self.seat(node)?.process;
         let state = process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it does not run: {}", in_words(&state));
+        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", in_words(&state));
         let pid = process.signal(Signal::SIGSTOP)?;
         // A thread that is blocked on a held sync cannot stop.
         self.hold_sync(node, None);

@@ -35,27 +35,27 @@ pub enum FaultKind {
     Pause,
     /// Links between nodes are cut.
     Partition,
-    /// A node comes to the cluster or goes, and afterwards it is as before.
+    /// A node joins or leaves the cluster, and the change is later reverted.
     Members,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
-    /// A shard moves to another group.
+    /// A shard migrates to another group.
     MoveShards,
-    /// A group gives all its shards away, and gets its share again.
+    /// A group gives up all its shards, and later rejoins.
     JoinLeave,
-    /// A leader that has a part in the move of a shard is killed on the way, and restarted.
+    /// A leader involved in a shard migration is killed during it, and restarted.
     KillMover,
-    /// Packets between nodes are late, lost, doubled, overtaken, changed, slowed down or held.
+    /// Packets between nodes are delayed, lost, duplicated, reordered, corrupted, throttled or held.
     Packets,
-    /// The power fails, and disks lose what was not synced.
+    /// Power fails, and disks lose unsynced data.
     Power,
     /// A disk fails, is full, or is slow.
     Disk,
-    /// Clocks of nodes jump, stand still, or go too fast or too slowly.
+    /// Node clocks jump, stop, or run too fast or too slowly.
     Clocks,
-    /// A node runs short of processor time, of descriptors or of memory.
+    /// A node's CPU time, file descriptors or memory are limited.
     Resources,
-    /// A file of a dead node is damaged.
+    /// A file of a killed node is corrupted.
     Damage,
     /// An entry of an aimed plan. The faults that it injects are recorded under their own kinds.
     Episode,

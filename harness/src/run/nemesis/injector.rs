@@ -26,9 +26,9 @@ pub enum ScheduleError {
     /// A fault had no effect, or could not be undone.
     #[error("{name}: {reason}")]
     NotVerified {
-        /// The fault, in words.
+        /// A description of the fault.
         name: String,
-        /// What was seen.
+        /// The failure.
         reason: NotVerified,
     },
     /// A node did not start.
@@ -142,14 +142,14 @@ impl<'a> Injector<'a> {
         Ok(true)
     }
 
-    /// The fault with its victims in place: nodes that have the role that is asked for, or stand in.
+    /// Resolves a fault's victims to the nodes that have the role, or to the fallbacks.
     pub(super) fn resolve(&self, planned: &Fault) -> Result<Fault, String> {
         let mut fault = planned.clone();
         let cluster = self.nodes();
         let Some(victims) = fault.victims_mut() else { return Ok(fault) };
         let Found { mut nodes, by_role } = roles::find(victims, self.stage, &cluster);
         if let Fault::Partition { .. } = planned {
-            // Who stands first, and the others behind: all have a place in the shape.
+            // The victims come first and the other nodes follow, since the shape has a position for each.
             nodes.extend(
                 victims.named().iter().filter(|node| !nodes.contains(node)).copied().collect::<Vec<_>>(),
             );
@@ -162,7 +162,7 @@ impl<'a> Injector<'a> {
         Ok(fault)
     }
 
-    /// Whose power fails: those that were killed lose it, too, but a paused one has to be there when it is resumed.
+    /// Returns the nodes that lose power. Killed nodes do, but a paused one must survive to be resumed.
     fn machines(&self, wanted: &[NodeId]) -> Vec<NodeId> {
         let mut states = self.stage.states();
         states.retain(|_, state| !matches!(state, NodeState::Paused { .. }));
@@ -170,8 +170,8 @@ impl<'a> Injector<'a> {
         if found.is_empty() { states.into_keys().take(1).collect() } else { found }
     }
 
-    /// Nodes that are up, as many as wanted: these, and in the place of one that is down already the next one. Where nobody is stopped
-    /// there may be fewer, but not none.
+    /// Returns the wanted nodes, replacing any that is down with the next running one. A fault that stops no
+    /// node may get fewer, but at least one.
     fn running(&self, wanted: &[NodeId], fault: &Fault) -> Result<Vec<NodeId>, String> {
         let states = self.stage.states();
         let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));

@@ -29,14 +29,15 @@ use admin::{CALM_TIME_MAX, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
 
-/// Until the first members are the members again, in a cluster that serves.
+/// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// What is left to be undone.
+/// The result of a nemesis thread: a change that still has to be undone, if any.
 type Outcome = Result<Option<Pending>, ScheduleError>;
 
 impl Run<'_> {
-    /// Lets the faults loose, and watches nodes, clients and user meanwhile. Gives a change that is left to be undone.
+    /// Runs the faults while watching for crashes, client errors and interrupts. Returns a change that still
+    /// has to be undone.
     pub(super) fn faults_until_over(
         &self,
         cluster: &Cluster,
@@ -62,7 +63,7 @@ impl Run<'_> {
             watched?;
             let mut pending = None;
             for ended in ended {
-                match ended.context("a thread of the faults panicked, its message stands above")? {
+                match ended.context("a nemesis thread panicked; see its message above")? {
                     Ok(left) => pending = pending.or(left),
                     Err(ScheduleError::Store(error)) => return Err(error.into()),
                     Err(ScheduleError::NotVerified { name, reason }) => {
@@ -82,7 +83,7 @@ impl Run<'_> {
         })
     }
 
-    /// How each of them ended, `None` by a panic. The first that fails ends the others.
+    /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
     fn all_faults(&self, stage: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
         let (trouble, now_ns) = (Trouble::default(), || self.session.now_ns());
         let changes = Changes {
@@ -114,7 +115,7 @@ impl Run<'_> {
         })
     }
 
-    /// The cluster ends with the members that it began with.
+    /// Restores the cluster's initial membership.
     pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
         if !self.order.settings.faults.contains(&FaultKind::Members) {
             return Ok(());
@@ -122,11 +123,12 @@ impl Run<'_> {
         let asked_ns = self.session.now_ns();
         if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
             let limit = RESTORE_TIME_MAX.as_secs();
-            let what = format!("the cluster did not have its first members again within {limit} s: {failed}");
+            let what =
+                format!("the cluster did not restore its initial membership within {limit} s: {failed}");
             self.session.report(Cause::Cluster, what);
         } else if let Some(Pending { fault, began: true }) = pending {
             let now_ns = self.session.now_ns();
-            let proof = "the first members are the members again".to_owned();
+            let proof = "the initial membership is restored".to_owned();
             let evidence = vec![Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }];
             self.session.events.write(&Event::FaultUndone { fault, evidence })?;
         }

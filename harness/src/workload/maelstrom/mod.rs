@@ -1,4 +1,4 @@
-//! Maelstrom's workloads. A [`Generator`] chooses the requests, and one `driver` thread plays all clients: it
+//! Maelstrom's workloads. A [`Generator`] chooses the requests, and one `driver` thread runs all clients: it
 //! sends them through the router, checks each `reply`, and records a history in Jepsen's JSON form.
 
 mod driver;
