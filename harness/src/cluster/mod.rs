@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::clocks::Wrong;
-use crate::lab::corruption::Harm;
-use crate::lab::disk::{Disks, Loss, Trouble};
-use crate::lab::limits::Strain;
-use crate::lab::{Link, Treatment};
+use crate::lab::clocks::ClockFault;
+use crate::lab::corruption::Corruption;
+use crate::lab::disk::{DiskFault, Disks, Loss};
+use crate::lab::limits::ResourceLimit;
+use crate::lab::{Impairment, Link};
 use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
@@ -75,7 +75,7 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The fault.
-        trouble: Trouble,
+        trouble: DiskFault,
     },
     /// Clears a disk fault and restarts the node if it exited. Verified by the restart or by a probe.
     MendDisk {
@@ -87,7 +87,7 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The kind of corruption.
-        harm: Harm,
+        harm: Corruption,
         /// Selects the file and the offset.
         seed: u64,
     },
@@ -101,7 +101,7 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The fault.
-        wrong: Wrong,
+        wrong: ClockFault,
     },
     /// Clears a clock fault. Verified when the node's wall clock is correct and its monotonic clock is
     /// converging.
@@ -114,7 +114,7 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The resource and its limit.
-        strain: Strain,
+        strain: ResourceLimit,
     },
     /// Lifts a resource limit.
     Relieve {
@@ -133,7 +133,7 @@ pub enum Action {
         /// The links.
         links: BTreeSet<Link>,
         /// The impairment.
-        treatment: Treatment,
+        treatment: Impairment,
         /// Seeds the decisions about individual packets.
         seed: u64,
     },

@@ -14,7 +14,7 @@ use anyhow::Context;
 use crate::lab::clocks::{self, Page};
 use crate::lab::sandbox::exec::Launch;
 
-struct Order {
+struct SpawnRequest {
     command: Command,
     clocks: Option<Arc<Page>>,
     answer: mpsc::Sender<anyhow::Result<Child>>,
@@ -23,15 +23,15 @@ struct Order {
 /// Spawns processes that die with the harness.
 #[derive(Debug)]
 pub(super) struct Spawner {
-    orders: Mutex<Option<mpsc::Sender<Order>>>,
+    orders: Mutex<Option<mpsc::Sender<SpawnRequest>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Spawner {
     pub(super) fn new() -> anyhow::Result<Spawner> {
-        let (orders, queue) = mpsc::channel::<Order>();
+        let (orders, queue) = mpsc::channel::<SpawnRequest>();
         let thread = std::thread::Builder::new().name("spawner".to_owned()).spawn(move || {
-            for Order { mut command, clocks, answer } in queue {
+            for SpawnRequest { mut command, clocks, answer } in queue {
                 let _ = answer.send(match clocks {
                     Some(clocks) => clocks::spawn(&mut command, &clocks),
                     None => command.spawn().map_err(anyhow::Error::from),
@@ -60,7 +60,7 @@ impl Spawner {
             let mut command = launch.wrap(command);
             // In its own group, a node does not receive the terminal's Ctrl-C.
             command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-            orders.send(Order { command, clocks, answer }).context("the spawner thread has ended")?;
+            orders.send(SpawnRequest { command, clocks, answer }).context("the spawner thread has ended")?;
         }
         child.recv().context("the spawner thread has ended")?.with_context(|| format!("start {name}"))
     }

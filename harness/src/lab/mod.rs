@@ -42,11 +42,15 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub use net::impairment::Treatment;
+pub use net::impairment::Impairment;
 pub use net::kernel::KernelLab;
 pub use net::partition::Shape;
-pub use net::proxy::{Count, Frames, Manner, ProxyLab, Tally, Traffic, Way, Weather};
+pub use net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
 pub use sandbox::enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{CutMode as Manner, Direction as Way, FaultProfile as Weather, Impairment as Treatment};
 
 /// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);
@@ -56,7 +60,7 @@ pub const SILENCE: Duration = Duration::from_millis(100);
 pub const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The impairment of each impaired link, with the seed of its random decisions.
-pub type Impairments = BTreeMap<Link, (Treatment, u64)>;
+pub type Impairments = BTreeMap<Link, (Impairment, u64)>;
 
 /// A network backend.
 pub trait Lab: Send + Sync {
@@ -106,7 +110,7 @@ pub trait Lab: Send + Sync {
     ///
     /// # Errors
     /// If the backend does not support the impairment, or the kernel refuses it.
-    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Treatment, _seed: u64) -> anyhow::Result<()> {
+    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Impairment, _seed: u64) -> anyhow::Result<()> {
         anyhow::ensure!(treatment.is_none(), "the {} backend cannot impair packets", self.kind());
         Ok(())
     }
@@ -115,7 +119,7 @@ pub trait Lab: Send + Sync {
     ///
     /// # Errors
     /// If the probes show anything else.
-    fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Treatment) -> anyhow::Result<String> {
+    fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Impairment) -> anyhow::Result<String> {
         Ok("this backend cannot impair packets".to_owned())
     }
 
@@ -138,7 +142,7 @@ pub trait Lab: Send + Sync {
     /// # Errors
     /// If a probe shows otherwise.
     fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
-        self.prove_treated(links, &Treatment { hold: held, ..Treatment::default() })
+        self.prove_treated(links, &Impairment { hold: held, ..Impairment::default() })
     }
 
     /// Starts recording packets.
@@ -261,6 +265,6 @@ impl fmt::Display for LabKind {
     }
 }
 
-fn same_impairment(links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> Impairments {
+fn same_impairment(links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> Impairments {
     links.iter().filter(|_| !treatment.is_none()).map(|&link| (link, (*treatment, seed))).collect()
 }

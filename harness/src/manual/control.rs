@@ -17,7 +17,7 @@ use ordeal_client::local::LocalCluster;
 use serde::{Deserialize, Serialize};
 
 use super::{dir_flag, pids};
-use crate::lab::Treatment;
+use crate::lab::Impairment;
 use crate::node_id::NodeId;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
@@ -42,7 +42,7 @@ pub enum Request {
     /// Cut links, as [`super::split::links_of`] reads them.
     Partition(String),
     /// Impair `all` links, or those that [`super::split::links_of`] parses.
-    Packets(String, Treatment),
+    Packets(String, Impairment),
     /// Remove all partitions and impairments.
     Heal,
     /// Stop everything.

@@ -19,7 +19,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use ordeal_client::local::LocalCluster;
 
-use crate::lab::Treatment;
+use crate::lab::Impairment;
 use crate::node_id::NodeId;
 use control::{NodeLine, Request, Response};
 pub use up::UpArgs;
@@ -155,7 +155,7 @@ struct PacketsArgs {
     /// The links: all, those between sides like "n1 | n2 n3", or directions like "n1>n2, n3>n2".
     links: String,
     /// The impairment.
-    treatment: Treatment,
+    treatment: Impairment,
     #[command(flatten)]
     place: Where,
 }

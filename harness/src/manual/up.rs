@@ -21,9 +21,9 @@ use super::control::{Control, Next, NodeLine, Request, Response};
 use super::{detach, dir_flag, forward, print, quote, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
-use crate::lab::exec::is_ignored;
+use crate::lab::sandbox::exec::is_ignored;
 use crate::lab::{
-    Keep, Lab, LabKind, Link, NetChoice, Treatment, all_links, choose, is_inside, reexec_inside,
+    Impairment, Keep, Lab, LabKind, Link, NetChoice, all_links, choose, is_inside, reexec_inside,
 };
 use crate::rng::{fresh_cluster_id, fresh_seed};
 use crate::run::progress::say;
@@ -396,7 +396,7 @@ fn carry_out(
         Ok(format!("{action}: {}", outside(lab, action, &evidence.proof)))
     };
     let alone =
-        || Action::Treat { links: all_links(cluster.nodes()), treatment: Treatment::default(), seed: 0 };
+        || Action::Treat { links: all_links(cluster.nodes()), treatment: Impairment::default(), seed: 0 };
     let is_treated = *ask == Request::Heal && in_force.packets.is_some();
     if is_treated {
         // Held packets would block the verification of the heal, and cut links may block this one.
@@ -521,11 +521,11 @@ impl Lab for Forwarded {
         self.inner.survey(silent, patience)
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
+    fn treat(&self, links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> anyhow::Result<()> {
         self.inner.treat(links, treatment, seed)
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
+    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Impairment) -> anyhow::Result<String> {
         self.inner.prove_treated(links, treatment)
     }
 

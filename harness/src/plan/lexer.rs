@@ -12,7 +12,7 @@ pub struct Words<'a> {
 /// An unexpected word.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("word {word}: {found}, expected {expected}")]
-pub struct Unread {
+pub struct SyntaxError {
     /// The position of the word, from 1.
     word: usize,
     /// The word, or a note that the line ended.
@@ -39,7 +39,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// At the end of the line.
-    pub fn next(&mut self, expected: &str) -> Result<&'a str, Unread> {
+    pub fn next(&mut self, expected: &str) -> Result<&'a str, SyntaxError> {
         let word = self.peek().ok_or_else(|| self.wrong(expected))?;
         self.at += 1;
         Ok(word)
@@ -56,7 +56,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If the word differs or is missing.
-    pub fn must(&mut self, word: &str) -> Result<(), Unread> {
+    pub fn must(&mut self, word: &str) -> Result<(), SyntaxError> {
         if self.take(word) { Ok(()) } else { Err(self.wrong(&format!("`{word}`"))) }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If the word is invalid or missing.
-    pub fn read<T: FromStr>(&mut self, expected: &str) -> Result<T, Unread> {
+    pub fn read<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
         let read = self.peek().and_then(|word| word.parse().ok()).ok_or_else(|| self.wrong(expected))?;
         self.at += 1;
         Ok(read)
@@ -79,7 +79,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If the word is invalid or has no colon.
-    pub fn before_colon<T: FromStr>(&mut self, expected: &str) -> Result<T, Unread> {
+    pub fn before_colon<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
         let read = self.peek().and_then(|word| word.strip_suffix(':')?.parse().ok());
         let read = read.ok_or_else(|| self.wrong(expected))?;
         self.at += 1;
@@ -90,7 +90,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If none matches. The error lists the choices.
-    pub fn one_of<T: Copy + ToString>(&mut self, known: &[T]) -> Result<T, Unread> {
+    pub fn one_of<T: Copy + ToString>(&mut self, known: &[T]) -> Result<T, SyntaxError> {
         let found = known.iter().find(|one| self.peek() == Some(one.to_string().as_str()));
         let names = || known.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
         let found = found.ok_or_else(|| self.wrong(&format!("one of {}", names())))?;
@@ -102,7 +102,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If the word is not a time.
-    pub fn seconds(&mut self) -> Result<u64, Unread> {
+    pub fn seconds(&mut self) -> Result<u64, SyntaxError> {
         let ms = self.peek().and_then(milliseconds).ok_or_else(|| self.wrong("seconds like 12.401"))?;
         self.at += 1;
         Ok(ms)
@@ -112,15 +112,15 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If a word remains.
-    pub fn end(&self) -> Result<(), Unread> {
+    pub fn end(&self) -> Result<(), SyntaxError> {
         if self.peek().is_none() { Ok(()) } else { Err(self.wrong("the end of the line")) }
     }
 
     /// Returns an error for the current position.
     #[must_use]
-    pub fn wrong(&self, expected: &str) -> Unread {
+    pub fn wrong(&self, expected: &str) -> SyntaxError {
         let found = self.peek().map_or_else(|| "the line ends".to_owned(), |word| format!("`{word}`"));
-        Unread { word: self.at + 1, found, expected: expected.to_owned() }
+        SyntaxError { word: self.at + 1, found, expected: expected.to_owned() }
     }
 }
 
@@ -189,8 +189,8 @@ mod tests {
         let mut words = Words::of("kill n2 x  # a remark");
         assert!(words.take("kill") && !words.take("kill"));
         assert_eq!(words.read::<ordeal_client::wire::NodeId>("a node"), Ok(ordeal_client::wire::NodeId(2)));
-        let told = words.read::<u64>("a number like 7").unwrap_err().to_string();
-        assert_eq!(told, "word 3: `x`, expected a number like 7");
+        let error = words.read::<u64>("a number like 7").unwrap_err().to_string();
+        assert_eq!(error, "word 3: `x`, expected a number like 7");
         assert_eq!(words.end().unwrap_err().to_string(), "word 3: `x`, expected the end of the line");
         words.next("anything").unwrap();
         assert_eq!(words.next("more").unwrap_err().to_string(), "word 4: the line ends, expected more");

@@ -13,7 +13,7 @@ use rand_pcg::Pcg64Mcg;
 use super::settings::wrong;
 use super::{Fault, FaultKind, Options, PlannedFault, Reach, Role, Settings, SettingsError, Victims};
 use crate::lab::router::{Distribution, Latency, SERVICES};
-use crate::lab::{Shape, Treatment};
+use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, generator};
 
@@ -240,7 +240,7 @@ impl Nemesis {
         order.shuffle(rng);
         let minority =
             Victims::Nodes(order[..rng.random_range(1..=Role::Minority.count(nodes.len()))].to_vec());
-        let (none, per_mille) = (Treatment::default(), rng.random_range(100..=400));
+        let (none, per_mille) = (Impairment::default(), rng.random_range(100..=400));
         let mut partition = |shapes: &[Shape]| {
             let shapes = Vec::from_iter(shapes.iter().filter(|shape| shape.fits(nodes.len())));
             let shape = **shapes.choose(rng).expect("partitions are drawn for two nodes or more");
@@ -253,9 +253,9 @@ impl Nemesis {
             Nemesis::OneWay => return partition(&[Shape::Mute, Shape::Deaf]),
             Nemesis::Pause => return Fault::Pause { victims: minority },
             Nemesis::Kill => return Fault::Kill { victims: minority },
-            Nemesis::Loss => Treatment { loss_per_mille: per_mille, ..none },
-            Nemesis::Duplicate => Treatment { duplicate_per_mille: per_mille, ..none },
-            Nemesis::Reorder => Treatment { reorder_per_mille: per_mille, ..none },
+            Nemesis::Loss => Impairment { loss_per_mille: per_mille, ..none },
+            Nemesis::Duplicate => Impairment { duplicate_per_mille: per_mille, ..none },
+            Nemesis::Reorder => Impairment { reorder_per_mille: per_mille, ..none },
             Nemesis::Episodes => unreachable!("episodes have no track"),
         };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
@@ -317,7 +317,7 @@ fn name(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Asked, Script};
+    use crate::plan::{Overrides, Script};
 
     fn parameters(assignments: &str) -> Result<Parameters, SettingsError> {
         Parameters::of(&Options {
@@ -342,7 +342,7 @@ mod tests {
         let nodes = [0, 1, 2].map(NodeId);
         for seed in 0..200 {
             let kinds = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
-            let settings = Settings { time_ms: 3_000, ..Asked::default().settings(seed, kinds) };
+            let settings = Settings { time_ms: 3_000, ..Overrides::default().settings(seed, kinds) };
             let faults =
                 parameters("nemesis=one-way,loss,reorder,pause,kill").unwrap().draw(&settings, &nodes);
             assert!(faults.iter().all(|planned| planned.until_ms() <= 3_000));

@@ -17,32 +17,39 @@ mod victims;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::clocks::Wrong;
-use crate::lab::corruption::Harm;
-use crate::lab::disk::{Disks, Loss, Trouble};
-use crate::lab::limits::Strain;
-use crate::lab::{Shape, Treatment};
+use crate::lab::clocks::ClockFault;
+use crate::lab::corruption::Corruption;
+use crate::lab::disk::{DiskFault, Disks, Loss};
+use crate::lab::limits::ResourceLimit;
+use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 
 pub use faults::FaultKind;
 pub(crate) use faults::Injection;
 pub(crate) use faults::episode::has_episodes;
-pub use faults::packets::{Reach, Treated};
+pub use faults::packets::{ImpairedLinks, Reach};
 pub use faults::partition::{Cut, Ways};
 pub use generate::draw;
-pub use lexer::{Unread, Words};
+pub use lexer::{SyntaxError, Words};
 pub use options::{Options, Strategy};
-pub use overrides::{Asked, span};
+pub use overrides::{Overrides, span};
 pub(crate) use script::check_written_for;
 pub use script::{Script, ScriptError, check_written, kinds};
 pub use settings::{
-    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultSet, KEYS_MAX, LeftOut, Means, NODES_MAX, RATE_MAX, ReadLevel,
-    Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
+    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Capabilities, FaultSet, KEYS_MAX, LeftOut, NODES_MAX, RATE_MAX,
+    ReadLevel, Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
 };
 pub use swarm::swarm;
 pub use text::seconds;
-pub use trigger::Anchor;
+pub use trigger::Trigger;
 pub use victims::{Role, Victims};
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{
+    Capabilities as Means, ImpairedLinks as Treated, Overrides as Asked, SyntaxError as Unread,
+    Trigger as Anchor,
+};
 
 /// The version of `plan.json`.
 pub const PLAN_VERSION: u32 = 2;
@@ -77,7 +84,7 @@ pub struct PlannedFault {
     pub for_ms: u64,
     /// The trigger that the fault waits for after its start time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub anchor: Option<Anchor>,
+    pub anchor: Option<Trigger>,
     /// The fault.
     pub fault: Fault,
 }
@@ -108,14 +115,14 @@ pub enum Fault {
         /// The target nodes.
         victims: Victims,
         /// The disk fault.
-        trouble: Trouble,
+        trouble: DiskFault,
     },
     /// Kills nodes and corrupts one file of each; undone by a restart.
     Damage {
         /// The target nodes.
         victims: Victims,
         /// The kind of corruption.
-        harm: Harm,
+        harm: Corruption,
         /// Selects the file and the offset.
         seed: u64,
     },
@@ -124,14 +131,14 @@ pub enum Fault {
         /// The target nodes.
         victims: Victims,
         /// The clock fault.
-        wrong: Wrong,
+        wrong: ClockFault,
     },
     /// A resource limit; undone by lifting it.
     Resources {
         /// The target nodes.
         victims: Victims,
         /// The resource and its limit.
-        strain: Strain,
+        strain: ResourceLimit,
     },
     /// Cuts links in a given shape; undone by healing all links.
     Partition {
@@ -154,7 +161,7 @@ pub enum Fault {
         /// The target nodes.
         victims: Victims,
         /// The impairment.
-        treatment: Treatment,
+        treatment: Impairment,
         /// Seeds the decisions about individual packets.
         seed: u64,
     },
@@ -246,12 +253,12 @@ impl PlannedFault {
             None => {
                 // A non-zero duration stays non-zero.
                 let for_ms = self.until_ms().saturating_sub(at_ms).clamp(self.for_ms.min(1), self.for_ms);
-                PlannedFault { at_ms, for_ms, anchor: Some(Anchor::Answered(answered)), ..self.clone() }
+                PlannedFault { at_ms, for_ms, anchor: Some(Trigger::Answered(answered)), ..self.clone() }
             }
-            Some(Anchor::Answered(_)) => {
-                PlannedFault { at_ms, anchor: Some(Anchor::Answered(answered)), ..self.clone() }
+            Some(Trigger::Answered(_)) => {
+                PlannedFault { at_ms, anchor: Some(Trigger::Answered(answered)), ..self.clone() }
             }
-            Some(Anchor::Leads { .. } | Anchor::Passed { .. } | Anchor::BeforeSync { .. }) => self.clone(),
+            Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) => self.clone(),
         }
     }
 
@@ -290,7 +297,9 @@ impl Fault {
     pub fn is_moment(&self) -> bool {
         matches!(
             self,
-            Fault::Power { .. } | Fault::Damage { .. } | Fault::Disk { trouble: Trouble::Errors { .. }, .. }
+            Fault::Power { .. }
+                | Fault::Damage { .. }
+                | Fault::Disk { trouble: DiskFault::Errors { .. }, .. }
         )
     }
 
@@ -329,7 +338,9 @@ impl Fault {
     pub fn stops_nodes(&self) -> bool {
         matches!(
             self,
-            Fault::Kill { .. } | Fault::Pause { .. } | Fault::Resources { strain: Strain::Memory { .. }, .. }
+            Fault::Kill { .. }
+                | Fault::Pause { .. }
+                | Fault::Resources { strain: ResourceLimit::Memory { .. }, .. }
         )
     }
 }
@@ -338,14 +349,14 @@ impl Plan {
     /// Returns the file system that the nodes' data directories need.
     #[must_use]
     pub fn disks(&self) -> Disks {
-        let holds = |planned: &PlannedFault| matches!(planned.anchor, Some(Anchor::BeforeSync { .. }));
+        let holds = |planned: &PlannedFault| matches!(planned.anchor, Some(Trigger::BeforeSync { .. }));
         if self.faults.iter().any(holds) { Disks::Forgetting } else { self.settings.disks() }
     }
 
     /// Returns whether any trigger needs messages to be counted.
     #[must_use]
     pub fn counts_messages(&self) -> bool {
-        self.faults.iter().any(|planned| matches!(planned.anchor, Some(Anchor::Passed { .. })))
+        self.faults.iter().any(|planned| matches!(planned.anchor, Some(Trigger::Passed { .. })))
     }
 
     /// Returns the number of faults of a kind.

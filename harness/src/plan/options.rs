@@ -1,4 +1,4 @@
-//! Run options beyond [`Asked`]. Each is both a flag of `ordeal run` and a `set` line of a schedule,
+//! Run options beyond [`Overrides`]. Each is both a flag of `ordeal run` and a `set` line of a schedule,
 //! which is how it reaches `replay` and `shrink`.
 
 use std::fmt;
@@ -10,7 +10,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::lexer::quoted;
 use super::overrides::parse_flag;
-use super::{Asked, FaultSet};
+use super::{FaultSet, Overrides};
 
 /// How faults and clients are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -87,10 +87,10 @@ impl Options {
     }
 
     /// Parses the flag `--NAME=VALUE` into whichever of the two types has it.
-    pub(crate) fn read_either(name: &str, value: &str) -> Result<(Asked, Options), String> {
+    pub(crate) fn read_either(name: &str, value: &str) -> Result<(Overrides, Options), String> {
         match Options::read(name, value) {
-            Some(options) => Ok((Asked::default(), options?)),
-            None => Ok((Asked::read(name, value)?, Options::default())),
+            Some(options) => Ok((Overrides::default(), options?)),
+            None => Ok((Overrides::read(name, value)?, Options::default())),
         }
     }
 

@@ -11,7 +11,7 @@ use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
 
 /// Optional run settings. An absent value means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub struct Asked {
+pub struct Overrides {
     /// Nodes of the cluster [default: 3 or 5, by seed; uniform: 5]
     #[arg(long, value_name = "N")]
     pub nodes: Option<u32>,
@@ -61,14 +61,14 @@ pub struct Asked {
 #[command(no_binary_name = true, disable_help_flag = true)]
 struct Line {
     #[command(flatten)]
-    asked: Asked,
+    asked: Overrides,
 }
 
-impl Asked {
+impl Overrides {
     /// Returns the overrides that reproduce `settings`.
     #[must_use]
-    pub fn of(settings: &Settings) -> Asked {
-        Asked {
+    pub fn of(settings: &Settings) -> Overrides {
+        Overrides {
             nodes: Some(settings.nodes),
             clients: Some(settings.clients),
             time: Some(Duration::from_millis(settings.time_ms)),
@@ -88,7 +88,7 @@ impl Asked {
 
     /// Fills absent values from `other`. Node arguments are appended to those of `other`.
     #[must_use]
-    pub fn or(self, mut other: Asked) -> Asked {
+    pub fn or(self, mut other: Overrides) -> Overrides {
         // A node refuses a repeated flag. Only `--member` and `--dial`, whose values contain `=`, may repeat.
         let name = |arg: &str| arg.split('=').next().map(str::to_owned);
         other.node_args.retain(|old| {
@@ -96,7 +96,7 @@ impl Asked {
                 || old.matches('=').count() != 1
                 || self.node_args.iter().all(|new| name(new) != name(old))
         });
-        Asked {
+        Overrides {
             nodes: self.nodes.or(other.nodes),
             clients: self.clients.or(other.clients),
             time: self.time.or(other.time),
@@ -137,13 +137,13 @@ impl Asked {
     }
 
     /// Parses `set NAME VALUE`.
-    pub(super) fn read(name: &str, value: &str) -> Result<Asked, String> {
+    pub(super) fn read(name: &str, value: &str) -> Result<Overrides, String> {
         parse_flag::<Line>(name, value).map(|line| line.asked)
     }
 }
 
 /// Prints the `set` lines of a schedule.
-impl fmt::Display for Asked {
+impl fmt::Display for Overrides {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |value: Option<u32>| value.map(|value| value.to_string());
         let time = |value: Option<Duration>| value.map(|value| format!("{}ms", value.as_millis()));

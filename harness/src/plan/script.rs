@@ -6,7 +6,8 @@ use std::str::FromStr;
 use super::lexer::unquoted;
 use super::settings::wrong;
 use super::{
-    Anchor, Asked, Fault, FaultKind, MembersChange, Options, PlannedFault, Settings, SettingsError, Words,
+    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Settings, SettingsError, Trigger,
+    Words,
 };
 use crate::node_id::NodeId;
 
@@ -14,7 +15,7 @@ use crate::node_id::NodeId;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Script {
     /// The values of the `set` lines.
-    pub asked: Asked,
+    pub asked: Overrides,
     /// The faults, by ascending time.
     pub faults: Vec<PlannedFault>,
 }
@@ -80,16 +81,16 @@ fn check_anchor(
     cluster: &[NodeId],
 ) -> Result<(), SettingsError> {
     let nodes = match &planned.anchor {
-        None | Some(Anchor::Answered(_)) => return Ok(()),
-        Some(Anchor::Leads { node, group }) => {
+        None | Some(Trigger::Answered(_)) => return Ok(()),
+        Some(Trigger::Leads { node, group }) => {
             if *group > settings.groups {
                 let hint = format!("its groups are g0 to g{}", settings.groups);
                 return wrong(format!("`{planned}` cannot wait for g{group}"), hint);
             }
             vec![*node]
         }
-        Some(Anchor::Passed { link, .. }) => vec![link.from, link.to],
-        Some(Anchor::BeforeSync { node, .. }) => vec![*node],
+        Some(Trigger::Passed { link, .. }) => vec![link.from, link.to],
+        Some(Trigger::BeforeSync { node, .. }) => vec![*node],
     };
     let known: Vec<NodeId> = cluster.iter().copied().chain(settings.spare()).collect();
     match nodes.iter().find(|node| !known.contains(node)) {
@@ -137,7 +138,7 @@ impl Script {
                 let value = value.ok_or_else(|| invalid(words.wrong("its value").to_string()))?;
                 match Options::read(name, &value) {
                     Some(option) => options = option.map_err(invalid)?.or(options),
-                    None => script.asked = Asked::read(name, &value).map_err(invalid)?.or(script.asked),
+                    None => script.asked = Overrides::read(name, &value).map_err(invalid)?.or(script.asked),
                 }
                 continue;
             }

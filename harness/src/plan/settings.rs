@@ -159,7 +159,7 @@ pub type LeftOut = (FaultKind, String);
 
 /// The topology and machine properties that determine which fault kinds are available.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Means {
+pub struct Capabilities {
     /// Nodes of the cluster.
     pub nodes: u32,
     /// The number of data groups.
@@ -170,11 +170,11 @@ pub struct Means {
     pub refused: BTreeMap<FaultKind, String>,
 }
 
-impl Means {
+impl Capabilities {
     /// Returns the capabilities of a machine that supports every fault, with each node in all groups.
     #[must_use]
-    pub fn of(nodes: u32, groups: u32) -> Means {
-        Means { nodes, groups, replicas: None, refused: BTreeMap::new() }
+    pub fn of(nodes: u32, groups: u32) -> Capabilities {
+        Capabilities { nodes, groups, replicas: None, refused: BTreeMap::new() }
     }
 
     /// Returns the reason if this kind is unavailable.
@@ -211,14 +211,14 @@ impl FaultSet {
     ///
     /// # Errors
     /// If a kind that was requested by name is unavailable.
-    pub fn resolve(&self, means: &Means) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
+    pub fn resolve(&self, means: &Capabilities) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
         self.resolve_for(means, true)
     }
 
     /// Like [`FaultSet::resolve`]. Only a uniform plan needs extra nodes for faults that overlap by chance.
     pub(crate) fn resolve_for(
         &self,
-        means: &Means,
+        means: &Capabilities,
         is_uniform: bool,
     ) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
         let of_all = || FaultKind::ALL.into_iter().filter(|kind| means.groups > 1 || !kind.is_of_groups());
@@ -235,7 +235,7 @@ impl FaultSet {
         let left_out: Vec<LeftOut> =
             asked.iter().filter_map(|&kind| Some((kind, means.obstacle(kind, is_uniform)?))).collect();
         if let Some((kind, reason)) = left_out.iter().find(|(kind, _)| required.contains(kind)) {
-            let Means { nodes, groups, .. } = means;
+            let Capabilities { nodes, groups, .. } = means;
             let more = match kind {
                 kind if means.refused.contains_key(kind) => "`ordeal doctor` says what is missing",
                 kind if kind.is_of_groups() => "--groups 2",

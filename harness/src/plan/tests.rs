@@ -192,18 +192,20 @@ fn fault_sets_are_read_and_resolved() {
     assert_eq!("pause,kill,pause".parse(), Ok(FaultSet::Named(vec![FaultKind::Kill, FaultKind::Pause])));
     let wrong = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
     assert!(wrong.contains("`fire`") && wrong.contains("hint:"), "{wrong}");
-    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(1, 1)).expect("`all` skips unsupported kinds");
+    let (kinds, left_out) =
+        FaultSet::All.resolve(&Capabilities::of(1, 1)).expect("`all` skips unsupported kinds");
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
     assert_eq!(left_out[0], (FaultKind::Partition, "one node has no links".to_owned()));
     assert_eq!(left_out.len(), 9, "admin faults need a larger cluster: {left_out:?}");
-    let (kinds, left_out) = FaultSet::All.resolve(&Means::of(2, 1)).expect("`all` skips unsupported kinds");
+    let (kinds, left_out) =
+        FaultSet::All.resolve(&Capabilities::of(2, 1)).expect("`all` skips unsupported kinds");
     use FaultKind::{Disk, Kill, Packets, Partition, Pause, Power, Transfer};
     assert_eq!(kinds, [Kill, Pause, Partition, Transfer, Packets, Power, Disk]);
     assert_eq!(left_out[0], (FaultKind::Members, "three voters always stay".to_owned()));
     let all_down = "of one or two nodes all may be down";
     assert!(left_out[1..].iter().all(|(_, why)| why == all_down), "{left_out:?}");
     assert!(
-        FaultSet::Named(vec![FaultKind::Partition]).resolve(&Means::of(1, 1)).is_err(),
+        FaultSet::Named(vec![FaultKind::Partition]).resolve(&Capabilities::of(1, 1)).is_err(),
         "a named kind is required"
     );
 }
@@ -235,9 +237,9 @@ fn settings_out_of_range_are_named() {
 fn a_printed_plan_is_a_valid_schedule() {
     let mut of_one_group = settings(42, 5, 30_000);
     of_one_group.faults.retain(|kind| !kind.is_of_groups());
-    let told = "6 transfers, 6 packet faults, 6 power failures, 6 disk faults, 6 clock faults, \
+    let summary = "6 transfers, 6 packet faults, 6 power failures, 6 disk faults, 6 clock faults, \
                 6 resource limits, 6 corrupted files; all undone by 2";
-    assert!(draw(&of_one_group).to_string().contains(told), "{}", draw(&of_one_group));
+    assert!(draw(&of_one_group).to_string().contains(summary), "{}", draw(&of_one_group));
     let plan = draw(&settings(42, 5, 30_000));
     let text = plan.to_string();
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{error}\n{text}"));
@@ -345,10 +347,10 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
 
 #[test]
 fn a_schedule_keeps_paths_and_arguments_with_spaces() {
-    let asked = Asked {
+    let asked = Overrides {
         node_bin: Some("/My Job #7/ordeal".into()),
         node_args: vec!["--log=a b".to_owned()],
-        ..Asked::default()
+        ..Overrides::default()
     };
     let script = Script { asked, faults: vec![] };
     assert_eq!(script.to_string().parse(), Ok(script));

@@ -2,19 +2,19 @@
 
 use std::fmt;
 
-use super::{Anchor, Asked, Fault, FaultKind, Plan, PlannedFault, Script, Unread, Words};
+use super::{Fault, FaultKind, Overrides, Plan, PlannedFault, Script, SyntaxError, Trigger, Words};
 
 impl PlannedFault {
     /// Parses a planned fault in its printed form.
     ///
     /// # Errors
     /// The first unexpected word.
-    pub fn read(words: &mut Words<'_>) -> Result<PlannedFault, Unread> {
+    pub fn read(words: &mut Words<'_>) -> Result<PlannedFault, SyntaxError> {
         if words.peek() == Some("episode") {
             let fault = Fault::read(words)?;
             return words.end().map(|()| PlannedFault::untimed(fault));
         }
-        let (at_ms, anchor, fault) = (words.seconds()?, Anchor::read(words)?, Fault::read(words)?);
+        let (at_ms, anchor, fault) = (words.seconds()?, Trigger::read(words)?, Fault::read(words)?);
         words.must("for")?;
         let for_ms = words.seconds()?;
         words.end().map(|()| PlannedFault { at_ms, for_ms, anchor, fault })
@@ -50,7 +50,7 @@ impl fmt::Display for Plan {
         if let Some(scenario) = &self.scenario {
             return write!(f, "seed {}: scenario {scenario}, {} nodes", settings.seed, settings.nodes);
         }
-        let script = Script { asked: Asked::of(settings), faults: self.faults.clone() };
+        let script = Script { asked: Overrides::of(settings), faults: self.faults.clone() };
         write!(f, "{script}")?;
         if super::has_episodes(&self.faults) {
             return write!(f, "# episodes run in order until the time is over");

@@ -9,13 +9,13 @@ use std::num::NonZeroU64;
 use ordeal_client::wire::{GroupId, Kind, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::lexer::{Unread, Words};
+use super::lexer::{SyntaxError, Words};
 use crate::lab::Link;
 
 /// A condition that a fault waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Anchor {
+pub enum Trigger {
     /// Clients have completed this many operations.
     Answered(u64),
     /// A node leads a group.
@@ -45,30 +45,30 @@ pub enum Anchor {
     },
 }
 
-impl Anchor {
+impl Trigger {
     /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
     /// colon.
-    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Anchor>, Unread> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Trigger>, SyntaxError> {
         let anchor = if words.take("on") {
             words.must("answer")?;
-            Anchor::Answered(words.before_colon("the number of an answer, like 987:")?)
+            Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
             let node = words.read("a node like n3")?;
             words.must("leads")?;
             let GroupId(group) = words.before_colon("a group like g1:")?;
-            Anchor::Leads { node, group }
+            Trigger::Leads { node, group }
         } else if words.take("after") {
             let count = words.read::<NonZeroU64>("a message count, like 5")?.get();
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
             let message = message.ok_or_else(|| words.wrong("a message like AppendEntries"))?;
             let (from, to) = (words.read("a node like n1")?, words.before_colon("a node like n2:")?);
-            Anchor::Passed { count, message, link: Link { from, to } }
+            Trigger::Passed { count, message, link: Link { from, to } }
         } else if words.take("before") {
             words.must("sync")?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
-            Anchor::BeforeSync { count, node: words.before_colon("a node like n1:")? }
+            Trigger::BeforeSync { count, node: words.before_colon("a node like n1:")? }
         } else {
             return Ok(None);
         };
@@ -76,15 +76,15 @@ impl Anchor {
     }
 }
 
-impl fmt::Display for Anchor {
+impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Anchor::Answered(operations) => write!(f, "on answer {operations}:"),
-            Anchor::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
-            Anchor::Passed { count, message, link: Link { from, to } } => {
+            Trigger::Answered(operations) => write!(f, "on answer {operations}:"),
+            Trigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
+            Trigger::Passed { count, message, link: Link { from, to } } => {
                 write!(f, "after {count} {message} {from} {to}:")
             }
-            Anchor::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
+            Trigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
         }
     }
 }
@@ -98,11 +98,11 @@ mod tests {
         for text in
             ["on answer 987:", "when n3 leads g1:", "after 5 AppendEntries n1 n2:", "before sync 3 of n1:"]
         {
-            let read = Anchor::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let read = Trigger::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(read.expect("a trigger").to_string(), text);
         }
-        let told = |text| Anchor::read(&mut Words::of(text)).unwrap_err().to_string();
-        assert_eq!(told("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
-        assert_eq!(told("before sync 0 of n1:"), "word 3: `0`, expected a sync number, like 3");
+        let error = |text| Trigger::read(&mut Words::of(text)).unwrap_err().to_string();
+        assert_eq!(error("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
+        assert_eq!(error("before sync 0 of n1:"), "word 3: `0`, expected a sync number, like 3");
     }
 }

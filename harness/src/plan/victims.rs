@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::lexer::{Unread, Words};
+use super::lexer::{SyntaxError, Words};
 use crate::node_id::NodeId;
 
 /// The nodes that a fault targets.
@@ -111,7 +111,7 @@ impl Victims {
     }
 
     /// Parses victims in their printed form.
-    pub(super) fn read(words: &mut Words<'_>) -> Result<Victims, Unread> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Victims, SyntaxError> {
         let role = Role::ALL.into_iter().find(|role| words.peek() == Some(role.to_string().as_str()));
         if let Some(role) = role {
             words.next("a role")?;

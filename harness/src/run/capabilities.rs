@@ -1,12 +1,12 @@
 //! Probes which fault kinds this machine supports.
 
 use crate::lab::{NetChoice, choose, clocks, disk};
-use crate::plan::{FaultKind, Means};
+use crate::plan::{Capabilities, FaultKind};
 
 /// Returns the capabilities for a cluster of this size on the selected network backend.
 #[must_use]
-pub fn means(nodes: u32, groups: u32, net: NetChoice) -> Means {
-    let mut means = Means::of(nodes, groups);
+pub fn means(nodes: u32, groups: u32, net: NetChoice) -> Capabilities {
+    let mut means = Capabilities::of(nodes, groups);
     if let Some(why) = clocks::refused() {
         means.refused.insert(FaultKind::Clocks, why);
     }

@@ -16,8 +16,8 @@ const PART_OF_MEMORY: u64 = 2;
 
 /// Returns the available memory, capped by the container's limit, or `None` if it is unknown.
 pub(super) fn free_bytes() -> Option<u64> {
-    let told = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = told.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let free = line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1 << 10)?;
     // Without a limit, the file is missing or contains `max`.
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
@@ -56,10 +56,10 @@ mod tests {
     fn the_warning_suggests_a_rate_that_fits() {
         let free = 16 << 30;
         let day = |rate: u32| Settings { rate, time_ms: 24 * 3_600_000, ..plan_of(1, 5, vec![]).settings };
-        let told = shortage(&day(1_000), free).expect("86 million operations are too many");
-        let rate = told.split_once("--rate ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+        let text = shortage(&day(1_000), free).expect("86 million operations are too many");
+        let rate = text.split_once("--rate ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
         let rate: u32 = rate.expect("a rate that fits");
-        assert!(rate > 10, "{told}");
+        assert!(rate > 10, "{text}");
         assert_eq!(shortage(&day(rate), free), None);
         assert!(shortage(&day(2 * rate), free).is_some());
     }

@@ -54,9 +54,13 @@ use progress::Screen;
 use replay::Entry;
 use session::Session;
 
+// Names of the first release.
+#[doc(hidden)]
+pub use self::RunConfig as Order;
+
 /// The configuration of a run.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct RunConfig {
     /// The run's settings.
     pub settings: Settings,
     /// The faults of a schedule, or `None` to generate them from the seed.
@@ -83,7 +87,7 @@ pub struct Order {
     pub pcap: bool,
 }
 
-impl Order {
+impl RunConfig {
     /// Returns the run's plan.
     #[must_use]
     pub fn plan(&self) -> Plan {
@@ -107,7 +111,7 @@ pub enum Ended {
 /// The driver of a session that follows a plan.
 struct Run<'a> {
     session: Session<'a>,
-    order: &'a Order,
+    order: &'a RunConfig,
     options: &'a Options,
     choice: Choice,
     monitor: Monitor,
@@ -118,7 +122,7 @@ struct Run<'a> {
 ///
 /// # Errors
 /// If the run cannot start, for lack of a network backend or a store. Later errors are in the summary.
-pub fn execute(order: &Order) -> anyhow::Result<Ended> {
+pub fn execute(order: &RunConfig) -> anyhow::Result<Ended> {
     execute_with(order, &Options::default())
 }
 
@@ -126,7 +130,7 @@ pub fn execute(order: &Order) -> anyhow::Result<Ended> {
 ///
 /// # Errors
 /// As [`execute`].
-pub fn execute_with(order: &Order, options: &Options) -> anyhow::Result<Ended> {
+pub fn execute_with(order: &RunConfig, options: &Options) -> anyhow::Result<Ended> {
     match replay::enter_for(options, order.net)? {
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
         Entry::Here(choice) => {
@@ -140,12 +144,12 @@ pub fn execute_with(order: &Order, options: &Options) -> anyhow::Result<Ended> {
 ///
 /// # Errors
 /// As [`execute`].
-pub fn execute_in(order: &Order, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
+pub fn execute_in(order: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
     carry_out(order, &Options::default(), choice, system, &Screen::new())
 }
 
 fn carry_out(
-    order: &Order,
+    order: &RunConfig,
     options: &Options,
     choice: Choice,
     system: Arc<dyn System>,
@@ -182,7 +186,7 @@ fn carry_out(
 }
 
 /// Refuses admin faults if the system under test has no admin API.
-fn check_changes(order: &Order, system: &dyn System) -> anyhow::Result<()> {
+fn check_changes(order: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
     let change = order.settings.faults.iter().find(|kind| kind.is_change());
     match (change, system.steward()) {
         (Some(kind), None) => anyhow::bail!(
@@ -195,7 +199,7 @@ fn check_changes(order: &Order, system: &dyn System) -> anyhow::Result<()> {
 }
 
 /// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
-fn first_line(choice: &Choice, order: &Order) -> String {
+fn first_line(choice: &Choice, order: &RunConfig) -> String {
     let kind = match choice.kind {
         LabKind::Kernel => "kernel",
         LabKind::Proxy => "proxy",

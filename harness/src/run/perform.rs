@@ -21,7 +21,7 @@ use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, NodeView, SystemClient};
 use crate::verdict::Course;
-use crate::workload::{Clients, KeyPool, Lanes, LanesConfig, final_reads};
+use crate::workload::{Clients, KeyPool, Workers, WorkersConfig, final_reads};
 
 /// How long the cluster may take to serve again after it is healed.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -103,12 +103,12 @@ impl Run<'_> {
     fn clients_and_faults(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
         let Settings { clients, keys, workload, .. } = self.order.settings;
         // Created before the first operation, because it must see every write.
-        let judge = self.meanwhile();
+        let checker = self.online_checker();
         let aimed = self.options.is_aimed();
         let keys =
             if aimed { KeyPool::shared(keys, workload) } else { KeyPool::new(clients, keys, workload) };
-        let start = if aimed { Lanes::start_aimed } else { Lanes::start };
-        let lanes = start(&LanesConfig {
+        let start = if aimed { Workers::start_aimed } else { Workers::start };
+        let workers = start(&WorkersConfig {
             settings: self.order.settings.clone(),
             members: cluster.members(),
             read_level: self.order.settings.read_level.into(),
@@ -117,13 +117,14 @@ impl Run<'_> {
             keys: Arc::new(keys),
         })?;
         self.session.phase("clients")?;
-        let watched = self.judged(cluster, judge, || self.faults_until_over(cluster, &lanes));
+        let watched =
+            self.with_online_checker(cluster, checker, || self.faults_until_over(cluster, &workers));
         // Clients are stopped and the cluster is healed even after an error.
-        let tally = Arc::clone(lanes.tally());
-        let lanes = lanes.stop();
+        let tally = Arc::clone(workers.tally());
+        let workers = workers.stop();
         self.session.report_error(self.require_progress(tally.counts()));
         self.heal(cluster)?;
-        let (lanes, pending) = (lanes?, watched??);
+        let (workers, pending) = (workers?, watched??);
         self.session.check_clients()?;
         // A signal to the harness may have stopped the nodes too, and they will not return.
         let is_over = || self.session.interrupt.asked() && !cluster.crashed().is_empty();
@@ -144,7 +145,7 @@ impl Run<'_> {
         self.restore_members(cluster, pending)?;
         self.session.phase("final reads")?;
         let until = Instant::now() + FINAL_READS_TIME_MAX;
-        course.keys_unread = final_reads(lanes, &|| Instant::now() >= until || is_over())?;
+        course.keys_unread = final_reads(workers, &|| Instant::now() >= until || is_over())?;
         if is_over() {
             return Ok(());
         }

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::{Order, Run};
+use super::{Run, RunConfig};
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Asked, PlannedFault, Script, has_episodes};
+use crate::plan::{Overrides, PlannedFault, Script, has_episodes};
 
-impl Order {
+impl RunConfig {
     /// The settings as `set` lines, including the node's binary and arguments.
-    pub(crate) fn asked(&self) -> Asked {
+    pub(crate) fn asked(&self) -> Overrides {
         let own = std::env::current_exe().ok();
         let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
-        Asked { node_bin, node_args: self.node_args.clone(), ..Asked::of(&self.settings) }
+        Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(&self.settings) }
     }
 }
 

@@ -6,12 +6,16 @@ use anyhow::{Context, bail};
 use ordeal_history::Budget;
 
 use super::progress::Screen;
-use super::{Order, carry_out, setup};
+use super::{RunConfig, carry_out, setup};
 use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written_for, kinds};
 use crate::system::external::FILE_NAME;
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::Replay as Again;
 
 /// The process in which a command executes its runs.
 pub enum Entry {
@@ -44,7 +48,7 @@ pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Ent
 
 /// A stored run that can be replayed.
 #[derive(Debug)]
-pub struct Again {
+pub struct Replay {
     /// Its exit code. A replay with the same code counts as the same failure.
     pub code: u8,
     /// Its schedule.
@@ -57,13 +61,13 @@ pub struct Again {
     require: Vec<Requirement>,
 }
 
-impl Again {
+impl Replay {
     /// Loads a stored run.
     ///
     /// # Errors
     /// If the run has no verdict, was a scenario, has no valid schedule, or did not record its
     /// `--require-ops`.
-    pub fn of(dir: &RunDir, choice: Choice) -> anyhow::Result<Again> {
+    pub fn of(dir: &RunDir, choice: Choice) -> anyhow::Result<Replay> {
         let plan = dir.read_plan()?;
         if let Some(scenario) = plan.scenario {
             let seed = plan.settings.seed;
@@ -95,7 +99,7 @@ impl Again {
             *system = std::path::absolute(dir.path().join(FILE_NAME))?.display().to_string();
         }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
-        Ok(Again { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
+        Ok(Replay { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
     }
 
     /// Runs a schedule silently, and saves the run in `store`.
@@ -114,7 +118,7 @@ impl Again {
             Some(path) => path.clone(),
             None => std::env::current_exe()?,
         };
-        let order = Order {
+        let order = RunConfig {
             written: Some(script.faults.clone()),
             left_out: Vec::new(),
             store,

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 
-use super::{Order, means};
+use super::{RunConfig, means};
 use crate::lab::NetChoice;
 use crate::lab::router::RouterConfig;
 use crate::node_id::NodeId;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    Asked, CLIENTS_MAX, CLIENTS_PER_KEY_MAX, FaultKind, FaultSet, Means, Options, PlannedFault, ReadLevel,
-    Settings, Strategy, WorkloadKind, has_episodes,
+    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Capabilities, FaultKind, FaultSet, Options, Overrides, PlannedFault,
+    ReadLevel, Settings, Strategy, WorkloadKind, has_episodes,
 };
 use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
@@ -34,7 +34,7 @@ const DEFAULT_FLAGS: [&str; 10] = [
 ];
 
 /// Returns the system under test.
-pub(crate) fn system(order: &Order, options: &Options) -> anyhow::Result<Arc<dyn System>> {
+pub(crate) fn system(order: &RunConfig, options: &Options) -> anyhow::Result<Arc<dyn System>> {
     if options.is_maelstrom() {
         return Ok(Arc::new(maelstrom_system(order, &Parameters::of(options)?)?));
     }
@@ -70,7 +70,7 @@ pub(crate) fn nodes(settings: &Settings, options: &Options) -> anyhow::Result<Ve
     Ok(Parameters::of(options)?.nodes(settings.nodes)?.into_iter().map(|(id, _)| id).collect())
 }
 
-fn maelstrom_system(order: &Order, parameters: &Parameters) -> anyhow::Result<MaelstromSystem> {
+fn maelstrom_system(order: &RunConfig, parameters: &Parameters) -> anyhow::Result<MaelstromSystem> {
     let nodes = parameters.nodes(order.settings.nodes)?;
     let names = Vec::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
     let topology = crate::workload::maelstrom::topology(order.settings.workload, parameters, &names);
@@ -86,7 +86,10 @@ fn maelstrom_system(order: &Order, parameters: &Parameters) -> anyhow::Result<Ma
 }
 
 /// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.
-pub(crate) fn apply_maelstrom(mut asked: Asked, mut options: Options) -> anyhow::Result<(Asked, Options)> {
+pub(crate) fn apply_maelstrom(
+    mut asked: Overrides,
+    mut options: Options,
+) -> anyhow::Result<(Overrides, Options)> {
     let parameters = Parameters::of(&options)?;
     asked.node_bin.as_ref().context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
     let workload = *asked.workload.get_or_insert(WorkloadKind::LinKv);
@@ -94,28 +97,28 @@ pub(crate) fn apply_maelstrom(mut asked: Asked, mut options: Options) -> anyhow:
         workload.is_maelstrom(),
         "Maelstrom nodes do not support the workload {workload}\nhint: see `ordeal maelstrom test --help`"
     );
-    refuse_store_flags(&Asked { node_bin: None, node_args: Vec::new(), ..asked.clone() }, &options)?;
+    refuse_store_flags(&Overrides { node_bin: None, node_args: Vec::new(), ..asked.clone() }, &options)?;
     let named = u32::try_from(parameters.nodes.len()).ok().filter(|count| *count > 0);
     let nodes = *asked.nodes.get_or_insert(named.unwrap_or(5));
     let mut timeout = Duration::from_secs(5);
     if workload == WorkloadKind::LinKv {
         timeout = (10 * parameters.latency().mean).clamp(Duration::from_secs(1), Duration::from_secs(60));
     }
-    let defaults = Asked {
+    let defaults = Overrides {
         clients: Some(nodes),
         time: Some(Duration::from_secs(60)),
         rate: Some(5),
         keys: Some(10),
         shards: Some(1),
         op_timeout: Some(timeout),
-        ..Asked::default()
+        ..Overrides::default()
     };
     options.strategy.get_or_insert(Strategy::Uniform);
     Ok((asked.or(defaults), options))
 }
 
 /// Returns the faults that Maelstrom nodes allow. Those that Maelstrom does not have must be named.
-pub(crate) fn maelstrom_capabilities(settings: &Settings, wanted: &FaultSet) -> Means {
+pub(crate) fn maelstrom_capabilities(settings: &Settings, wanted: &FaultSet) -> Capabilities {
     let refused = FaultKind::ALL.into_iter().filter_map(|kind| match kind {
         FaultKind::Partition => None,
         FaultKind::Kill | FaultKind::Pause | FaultKind::Packets => {
@@ -123,10 +126,10 @@ pub(crate) fn maelstrom_capabilities(settings: &Settings, wanted: &FaultSet) -> 
         }
         _ => Some((kind, "Maelstrom nodes take only kill, pause, partition and packets".to_owned())),
     });
-    Means { refused: refused.collect(), ..Means::of(settings.nodes, 1) }
+    Capabilities { refused: refused.collect(), ..Capabilities::of(settings.nodes, 1) }
 }
 
-fn refuse_store_flags(asked: &Asked, options: &Options) -> anyhow::Result<()> {
+fn refuse_store_flags(asked: &Overrides, options: &Options) -> anyhow::Result<()> {
     let settings = asked.settings(0, Vec::new());
     let store_flags = [
         ("--groups", settings.groups != 1),
@@ -165,8 +168,9 @@ pub(crate) fn capabilities(
     net: NetChoice,
     external: Option<&ExternalSystem>,
     wanted: &FaultSet,
-) -> Means {
-    let mut means = Means { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
+) -> Capabilities {
+    let mut means =
+        Capabilities { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
     let Some(system) = external else { return means };
     let supported = system.summary().faults;
     for kind in FaultKind::ALL {
@@ -191,9 +195,9 @@ pub(crate) fn capabilities(
 }
 
 /// Parses the `[defaults]` of a system file.
-pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Asked, Options)> {
+pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Overrides, Options)> {
     let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
-    let mut defaults = (Asked::default(), Options::default());
+    let mut defaults = (Overrides::default(), Options::default());
     for (flag, value) in system.defaults()? {
         ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
         let (asked, options) =
@@ -206,9 +210,9 @@ pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Asked, O
 /// Fills in a system file's defaults, and refuses flags that do not apply to the system.
 pub(crate) fn apply_file(
     external: Option<&ExternalSystem>,
-    asked: Asked,
+    asked: Overrides,
     options: Options,
-) -> anyhow::Result<(Asked, Options)> {
+) -> anyhow::Result<(Overrides, Options)> {
     if let Some(workload) = asked.workload.filter(|workload| workload.is_maelstrom()) {
         bail!("the workload {workload} is for Maelstrom nodes\nhint: use `ordeal maelstrom test`");
     }
@@ -238,11 +242,11 @@ pub(crate) fn apply_file(
         *name = std::path::absolute(&name)?.display().to_string();
     }
     // Availability is measured per shard, and another system's shards are unknown.
-    Ok((Asked { shards: Some(1), ..asked }, options))
+    Ok((Overrides { shards: Some(1), ..asked }, options))
 }
 
 /// Fills in the aimed strategy's defaults, some of which vary with the seed.
-pub(crate) fn aimed_defaults(mut asked: Asked, options: &Options, seed: u64) -> Asked {
+pub(crate) fn aimed_defaults(mut asked: Overrides, options: &Options, seed: u64) -> Overrides {
     // Three nodes reach a bare quorum soonest, but some counting errors need five.
     let is_large = asked.replicas.is_some() || derive(seed, Stream::Settings).is_multiple_of(4);
     let nodes = *asked.nodes.get_or_insert(if is_large { 5 } else { 3 });

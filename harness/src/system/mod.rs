@@ -20,6 +20,10 @@ pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
 pub use ordeal::{OrdealOptions, OrdealSystem};
 
+// Names of the first release.
+#[doc(hidden)]
+pub use self::ClusterAdmin as Steward;
+
 /// A system under test.
 pub trait System: Send + Sync {
     /// Returns the name and version, for reports.
@@ -99,7 +103,7 @@ pub trait System: Send + Sync {
     }
 
     /// Returns the API for membership changes and leadership transfer, or `None` if the system has none.
-    fn steward(&self) -> Option<&dyn Steward> {
+    fn steward(&self) -> Option<&dyn ClusterAdmin> {
         None
     }
 
@@ -154,7 +158,7 @@ pub trait Administrator: Send {
 
 /// The cluster's admin API. Each method requests a state and is idempotent. After an error, the change may
 /// still take effect.
-pub trait Steward: Send + Sync {
+pub trait ClusterAdmin: Send + Sync {
     /// Makes a node a voter of a group.
     ///
     /// # Errors

@@ -216,17 +216,17 @@ mod tests {
 
     #[test]
     fn a_key_has_few_clients_and_few_operations_and_every_client_has_a_key() {
-        for lanes in 1..=25u32 {
-            for keys in lanes.div_ceil(4)..lanes + 3 {
-                let pool = KeyPool::new(lanes, keys, WorkloadKind::Register);
-                let mut rng = generator(u64::from(lanes), Stream::Lane(0));
+        for workers in 1..=25u32 {
+            for keys in workers.div_ceil(4)..workers + 3 {
+                let pool = KeyPool::new(workers, keys, WorkloadKind::Register);
+                let mut rng = generator(u64::from(workers), Stream::Lane(0));
                 let mut used: BTreeMap<Arc<str>, (u32, BTreeSet<u32>)> = BTreeMap::new();
                 for turn in 0..1_000 {
-                    let lane = turn % lanes;
-                    let drawn = pool.draw(lane, &mut rng);
+                    let worker = turn % workers;
+                    let drawn = pool.draw(worker, &mut rng);
                     let (operations, users) = used.entry(drawn.key).or_default();
                     *operations += 1;
-                    users.insert(lane);
+                    users.insert(worker);
                 }
                 for (key, (operations, users)) in &used {
                     assert!(*operations < OPS_PER_KEY_MAX, "{key}: {operations} operations");

@@ -28,7 +28,11 @@ use keys::{Known, Lifetime};
 
 pub use keys::KeyPool;
 pub(crate) use observers::Observers;
-pub use workers::{Lanes, LanesConfig, Tally, final_reads};
+pub use workers::{Tally, Workers, WorkersConfig, final_reads};
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{Workers as Lanes, WorkersConfig as LanesConfig};
 
 /// Generates the operations on one key.
 pub trait Workload: Sync {

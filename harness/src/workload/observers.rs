@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::LanesConfig;
+use super::WorkersConfig;
 use super::pacer::Pacer;
 use super::relay::{Relay, ReplyLoss};
 use crate::node_id::NodeId;
@@ -93,7 +93,7 @@ impl Observers {
         self.loss.lost.load(Ordering::Relaxed)
     }
 
-    pub(super) fn new(config: &LanesConfig, roles: &[Role]) -> std::io::Result<Observers> {
+    pub(super) fn new(config: &WorkersConfig, roles: &[Role]) -> std::io::Result<Observers> {
         let settings = &config.settings;
         let mut sizes: BTreeMap<Role, u32> = BTreeMap::new();
         roles.iter().for_each(|&role| *sizes.entry(role).or_default() += 1);
@@ -122,7 +122,7 @@ impl Observers {
     /// Creates the client of one worker.
     pub(super) fn connect(
         &self,
-        config: &LanesConfig,
+        config: &WorkersConfig,
         number: u32,
         role: Role,
     ) -> anyhow::Result<Box<dyn SystemClient>> {

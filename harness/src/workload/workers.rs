@@ -23,12 +23,16 @@ use crate::plan::Settings;
 use crate::rng::{Stream, generator};
 use crate::system::{System, SystemClient};
 
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{Worker as Lane, Workers as Lanes, WorkersConfig as LanesConfig};
+
 /// The pause after a failed final read. An election takes a few such pauses.
 const FINAL_READ_PAUSE: Duration = Duration::from_millis(50);
 
 /// The configuration of the workers.
 #[derive(Clone)]
-pub struct LanesConfig {
+pub struct WorkersConfig {
     /// The run's settings.
     pub settings: Settings,
     /// The address of each node.
@@ -44,8 +48,8 @@ pub struct LanesConfig {
 }
 
 /// Running client threads.
-pub struct Lanes {
-    threads: Vec<JoinHandle<Result<Lane, RecordError>>>,
+pub struct Workers {
+    threads: Vec<JoinHandle<Result<Worker, RecordError>>>,
     observers: Arc<Observers>,
     tally: Arc<Tally>,
 }
@@ -59,13 +63,13 @@ pub struct Tally {
 }
 
 /// A worker. It keeps its client id and connection for the final reads.
-pub struct Lane {
+pub struct Worker {
     number: u32,
     role: Role,
     observers: Arc<Observers>,
     client_id: ClientId,
     client: Box<dyn SystemClient>,
-    config: LanesConfig,
+    config: WorkersConfig,
     tally: Arc<Tally>,
     rng: Pcg64Mcg,
     operations: u64,
@@ -89,17 +93,17 @@ impl Tally {
     }
 }
 
-impl Lanes {
+impl Workers {
     /// Starts one closed-loop worker per client of the settings.
     ///
     /// # Errors
     /// If a client or a thread cannot be created.
-    pub fn start(config: &LanesConfig) -> anyhow::Result<Lanes> {
-        Lanes::start_roles(config, &Vec::from_iter((0..config.settings.clients).map(Role::Alone)))
+    pub fn start(config: &WorkersConfig) -> anyhow::Result<Workers> {
+        Workers::start_roles(config, &Vec::from_iter((0..config.settings.clients).map(Role::Alone)))
     }
 
     /// Starts the workers of the aimed strategy.
-    pub(crate) fn start_aimed(config: &LanesConfig) -> anyhow::Result<Lanes> {
+    pub(crate) fn start_aimed(config: &WorkersConfig) -> anyhow::Result<Workers> {
         let nodes: Vec<NodeId> = config.members.keys().copied().collect();
         let role = |number: usize| {
             let pinned = number - number.div_ceil(3);
@@ -110,14 +114,14 @@ impl Lanes {
                 _ => Role::Reader(nodes[pinned % nodes.len()]),
             }
         };
-        Lanes::start_roles(config, &Vec::from_iter((0..config.settings.clients as usize).map(role)))
+        Workers::start_roles(config, &Vec::from_iter((0..config.settings.clients as usize).map(role)))
     }
 
-    fn start_roles(config: &LanesConfig, roles: &[Role]) -> anyhow::Result<Lanes> {
+    fn start_roles(config: &WorkersConfig, roles: &[Role]) -> anyhow::Result<Workers> {
         let (observers, tally) = (Arc::new(Observers::new(config, roles)?), Arc::new(Tally::default()));
         let mut workers = Vec::new();
         for (number, &role) in (0..).zip(roles) {
-            workers.push(Lane {
+            workers.push(Worker {
                 number,
                 role,
                 client_id: ClientId(number),
@@ -134,7 +138,7 @@ impl Lanes {
             let thread = std::thread::Builder::new().name(format!("client-{}", worker.number));
             thread.spawn(move || worker.run(&observers.pacers[&role]))
         });
-        Ok(Lanes { threads: threads.collect::<Result<_, _>>()?, observers, tally })
+        Ok(Workers { threads: threads.collect::<Result<_, _>>()?, observers, tally })
     }
 
     /// Returns the counts of outcomes so far.
@@ -153,10 +157,10 @@ impl Lanes {
     ///
     /// # Errors
     /// If the history could not be recorded.
-    pub fn stop(self) -> anyhow::Result<Vec<Lane>> {
+    pub fn stop(self) -> anyhow::Result<Vec<Worker>> {
         self.observers.pacers.values().for_each(Pacer::stop);
         let ended = self.threads.into_iter().map(|thread| match thread.join() {
-            Ok(lane) => Ok(lane?),
+            Ok(worker) => Ok(worker?),
             Err(_) => Err(anyhow::anyhow!("a client thread panicked; see its message above")),
         });
         // Joins all threads before returning the first error.
@@ -164,7 +168,7 @@ impl Lanes {
     }
 }
 
-impl Clients for Lanes {
+impl Clients for Workers {
     fn observers(&self) -> &Observers {
         &self.observers
     }
@@ -174,7 +178,7 @@ impl Clients for Lanes {
     }
 
     fn failed(&self) -> bool {
-        Lanes::failed(self)
+        Workers::failed(self)
     }
 }
 
@@ -183,19 +187,19 @@ impl Clients for Lanes {
 ///
 /// # Errors
 /// If the history could not be recorded.
-pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
-    let Some(first) = lanes.first() else { return Ok(0) };
+pub fn final_reads(workers: Vec<Worker>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
+    let Some(first) = workers.first() else { return Ok(0) };
     let unread = Mutex::new(first.config.keys.final_reads());
     let lock = || unread.lock().unwrap_or_else(PoisonError::into_inner);
     std::thread::scope(|scope| {
-        let threads: Vec<_> = lanes
+        let threads: Vec<_> = workers
             .into_iter()
-            .filter(|lane| lane.role.node().is_none())
-            .map(|mut lane| {
+            .filter(|worker| worker.role.node().is_none())
+            .map(|mut worker| {
                 scope.spawn(move || -> Result<(), RecordError> {
                     while !gives_up() {
                         let Some((key, read)) = lock().pop_front() else { break };
-                        if !matches!(lane.ask(&key, &read)?, (Outcome::Ok(..), _)) {
+                        if !matches!(worker.ask(&key, &read)?, (Outcome::Ok(..), _)) {
                             // Retried last, so that an unreadable key does not block the others.
                             lock().push_back((key, read));
                             std::thread::sleep(FINAL_READ_PAUSE);
@@ -213,8 +217,8 @@ pub fn final_reads(lanes: Vec<Lane>, gives_up: &(dyn Fn() -> bool + Sync)) -> an
     Ok(lock().len())
 }
 
-impl Lane {
-    fn run(mut self, pacer: &Pacer) -> Result<Lane, RecordError> {
+impl Worker {
+    fn run(mut self, pacer: &Pacer) -> Result<Worker, RecordError> {
         while pacer.acquire(&mut self.rng) {
             let drawn = self.config.keys.draw(self.number, &mut self.rng);
             let workload = self.config.keys.workload(&drawn);

@@ -7,15 +7,15 @@ use anyhow::{Context, ensure};
 
 use super::{Proven, in_words};
 use crate::cluster::{Action, Cluster, NodeState, Unmet};
-use crate::lab::clocks::{Page, Wrong};
+use crate::lab::clocks::{ClockFault, Page};
 use crate::node_id::NodeId;
 
 /// How long to wait for a node to read its clock. Any node with timers does so far more often.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    pub(crate) fn set_clocks(&self, node: NodeId, wrong: Wrong) -> Proven {
-        let drifts = matches!(wrong, Wrong::Leap { .. } | Wrong::Pace { .. });
+    pub(crate) fn set_clocks(&self, node: NodeId, wrong: ClockFault) -> Proven {
+        let drifts = matches!(wrong, ClockFault::Leap { .. } | ClockFault::Pace { .. });
         if drifts && self.system.external().is_some() && self.system.assumes_bounded_drift() {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
         }

@@ -9,11 +9,11 @@ use anyhow::Context;
 use super::Proven;
 use crate::cluster::{Cluster, Unmet};
 use crate::lab::corruption;
-use crate::lab::corruption::Harm;
+use crate::lab::corruption::Corruption;
 use crate::node_id::NodeId;
 
 impl Cluster {
-    pub(crate) fn damage(&self, node: NodeId, harm: Harm, seed: u64) -> Proven {
+    pub(crate) fn damage(&self, node: NodeId, harm: Corruption, seed: u64) -> Proven {
         let mut others = self.seats.iter().filter(|(other, _)| **other != node);
         if others.any(|(_, seat)| seat.process.is_corrupted()) {
             return Err(Unmet("another node already has corrupted files").into());

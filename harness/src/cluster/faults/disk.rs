@@ -8,7 +8,7 @@ use super::{Proven, in_words};
 use crate::cluster::process::{Excuse, describe};
 use crate::cluster::{Cluster, NodeState, Unmet, proof};
 use crate::lab::disk::reference::{Answer, probe};
-use crate::lab::disk::{Disk, Trouble};
+use crate::lab::disk::{Disk, DiskFault};
 use crate::node_id::NodeId;
 
 /// How long to wait for a sync to fail. A busy node syncs every millisecond, and an isolated one never does.
@@ -17,15 +17,15 @@ const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
 const END_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    pub(crate) fn spoil(&self, node: NodeId, trouble: Trouble) -> Proven {
+    pub(crate) fn spoil(&self, node: NodeId, trouble: DiskFault) -> Proven {
         let seat = self.seat(node)?;
         let disk = seat.disk()?;
         let state = seat.process.state();
         ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", in_words(&state));
         match trouble {
-            Trouble::Errors { .. } => return self.fail_syncs(node, disk, trouble),
-            Trouble::Full => seat.process.excuse(Excuse::Disk),
-            Trouble::Slow { .. } => {}
+            DiskFault::Errors { .. } => return self.fail_syncs(node, disk, trouble),
+            DiskFault::Full => seat.process.excuse(Excuse::Disk),
+            DiskFault::Slow { .. } => {}
         }
         disk.spoil(trouble);
         // A probe would wait behind a sync that is held.
@@ -33,9 +33,11 @@ impl Cluster {
         let applied = (self.clock)();
         let answer = probe(&self.data_dir(node))?;
         let proof = match (trouble, answer) {
-            (Trouble::Full, Answer::Refused { .. }) => "there is no space left for a probe",
-            (Trouble::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => "a probe's sync was delayed",
-            (Trouble::Errors { .. } | Trouble::Full | Trouble::Slow { .. }, answer) => {
+            (DiskFault::Full, Answer::Refused { .. }) => "there is no space left for a probe",
+            (DiskFault::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => {
+                "a probe's sync was delayed"
+            }
+            (DiskFault::Errors { .. } | DiskFault::Full | DiskFault::Slow { .. }, answer) => {
                 disk.mend();
                 seat.process.withdraw(Excuse::Disk);
                 anyhow::bail!("a probe of the disk was {answer}")
@@ -45,7 +47,7 @@ impl Cluster {
     }
 
     /// Fails syncs until the node has seen one fail.
-    fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: Trouble) -> Proven {
+    fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: DiskFault) -> Proven {
         let process = &self.seat(node)?.process;
         process.excuse(Excuse::Disk);
         let before = disk.failed();

@@ -17,7 +17,7 @@ use super::{Proven, in_words};
 use crate::cluster::process::{Excuse, Process};
 use crate::cluster::running::Seat;
 use crate::cluster::{Cluster, NodeState};
-use crate::lab::limits::Strain;
+use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
 
 /// The period of CPU throttling.
@@ -65,14 +65,14 @@ pub(crate) struct Throttle {
 }
 
 impl Cluster {
-    pub(crate) fn strain(&self, node: NodeId, strain: Strain) -> Proven {
+    pub(crate) fn strain(&self, node: NodeId, strain: ResourceLimit) -> Proven {
         let seat = self.seat(node)?;
         let mut taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner);
         ensure!(taken.is_none(), "it is already limited");
         // A thread that waits for its disk does not stop.
         self.hold_sync(node, None);
         match strain {
-            Strain::Cpu { percent } => {
+            ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
                 let pid = running(seat)?;
                 let (throttle, proven) = Throttle::start(seat, percent)?;
@@ -82,7 +82,7 @@ impl Cluster {
                 *taken = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
-            Strain::Files { more } => {
+            ResourceLimit::Files { more } => {
                 let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(seat)?;
                 if self.system.external().is_some() {
@@ -102,7 +102,7 @@ impl Cluster {
                 let proof = format!("pid {pid} has {open} descriptors open, and gets none from {limit} on");
                 Ok(((self.clock)(), proof))
             }
-            Strain::Memory { more_mb } => {
+            ResourceLimit::Memory { more_mb } => {
                 let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(seat)?;
                 seat.process.excuse(Excuse::Resources);

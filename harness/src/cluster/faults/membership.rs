@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use super::Proven;
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
-use crate::system::{Contact, GroupView, Moving, NodeView, Steward, leaders};
+use crate::system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, leaders};
 
 /// The timeout for one change of one group: 20 times what a healthy cluster needs.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -91,12 +91,12 @@ impl Cluster {
         self.reshape(|steward, contact| steward.join(contact, group))
     }
 
-    fn reshape(&self, change: impl FnOnce(&dyn Steward, &Contact) -> Result<String, String>) -> Proven {
+    fn reshape(&self, change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>) -> Proven {
         let proof = change(self.steward()?, &self.contact()).map_err(anyhow::Error::msg)?;
         Ok(((self.clock)(), proof))
     }
 
-    fn steward(&self) -> anyhow::Result<&dyn Steward> {
+    fn steward(&self) -> anyhow::Result<&dyn ClusterAdmin> {
         self.system.steward().with_context(|| format!("{} has no admin API", self.system.name()))
     }
 
@@ -106,7 +106,7 @@ impl Cluster {
 
     fn in_all_groups(
         &self,
-        change: impl Fn(&dyn Steward, &Contact, u32) -> Result<(), String>,
+        change: impl Fn(&dyn ClusterAdmin, &Contact, u32) -> Result<(), String>,
     ) -> anyhow::Result<()> {
         let views = self.views();
         let groups: BTreeSet<u32> =

@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
-use crate::lab::{Link, PATIENCE, Treatment, all_links};
+use crate::lab::{Impairment, Link, PATIENCE, all_links};
 use crate::node_id::NodeId;
 
 /// The time at which an action was applied, and the evidence.
@@ -180,14 +180,14 @@ impl Cluster {
         Ok((applied, proof))
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> Proven {
+    fn treat(&self, links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> Proven {
         let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         let treated = self.lab.treat(links, treatment, seed);
         let applied = (self.clock)();
         let proven = treated.and_then(|()| self.lab.prove_treated(links, treatment));
         if let Err(refused) = &proven {
             // Roll back an impairment that could not be verified.
-            let undone = self.lab.treat(&BTreeSet::new(), &Treatment::default(), seed);
+            let undone = self.lab.treat(&BTreeSet::new(), &Impairment::default(), seed);
             undone.with_context(|| format!("{refused:#}; and it cannot be undone"))?;
         }
         Ok((applied, proven?))

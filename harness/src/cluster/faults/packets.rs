@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 
 use super::Proven;
 use crate::cluster::{Action, Cluster, Evidence, NotVerified, Unmet};
-use crate::lab::{Impairments, Link, Treatment};
+use crate::lab::{Impairment, Impairments, Link};
 
 impl Cluster {
     /// Carries out `action`, an [`Action::Treat`] that changes the impairments from `before` to `after`.
@@ -33,12 +33,12 @@ impl Cluster {
         let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();
-        let mut changes: HashMap<(bool, Treatment), BTreeSet<Link>> = HashMap::new();
+        let mut changes: HashMap<(bool, Impairment), BTreeSet<Link>> = HashMap::new();
         for link in before.keys().chain(after.keys()) {
             let [old, new] = [before, after].map(|links| links.get(link).copied().unwrap_or_default().0);
             if old != new {
                 // A busy machine cannot show within milliseconds that a short delay is gone, only that packets flow.
-                let was_delay = old == Treatment { delay_us: old.delay_us, ..Treatment::default() };
+                let was_delay = old == Impairment { delay_us: old.delay_us, ..Impairment::default() };
                 let is_release = old.hold || (was_delay && new.is_none());
                 changes.entry((is_release, new)).or_default().insert(*link);
             }

@@ -32,8 +32,8 @@ impl Cluster {
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
             Ok(seat.disk()?.lose_power(&loss)?.to_string())
         })?;
-        let told = |((node, _), (killed, lost)): (&(NodeId, _), _)| format!("{node}: {killed}, {lost}");
-        let proofs: Vec<String> = seats.iter().zip(killed.iter().zip(&lost)).map(told).collect();
+        let describe = |((node, _), (killed, lost)): (&(NodeId, _), _)| format!("{node}: {killed}, {lost}");
+        let proofs: Vec<String> = seats.iter().zip(killed.iter().zip(&lost)).map(describe).collect();
         Ok((applied, proofs.join("; ")))
     }
 

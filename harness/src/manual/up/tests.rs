@@ -5,13 +5,13 @@ use super::*;
 #[test]
 fn every_crash_is_reported_once() {
     let crash = |node: u32, how: &str| (NodeId(node), how.to_owned());
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     let first = vec![crash(1, "exit code 101")];
-    assert_eq!(unreported(first.clone(), &mut told), first);
-    assert_eq!(unreported(first, &mut told), []);
+    assert_eq!(unreported(first.clone(), &mut reported), first);
+    assert_eq!(unreported(first, &mut reported), []);
     let all = vec![crash(1, "exit code 101"), crash(1, "exit code 101"), crash(2, "signal 6")];
-    assert_eq!(unreported(all.clone(), &mut told), all[1..]);
-    assert_eq!(unreported(all, &mut told), []);
+    assert_eq!(unreported(all.clone(), &mut reported), all[1..]);
+    assert_eq!(unreported(all, &mut reported), []);
 }
 
 /// Returns a network for two nodes, and a cluster that has started neither.
@@ -39,8 +39,8 @@ fn a_refused_request_keeps_the_active_faults() {
     let packets = "packets all: delay=20ms".to_owned();
     let mut in_force = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
     let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("an impairment"));
-    let (told, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
-    assert!(matches!(&told, Response::Refused(why) if why.contains("is not in")), "{told:?}");
+    let (reported, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
+    assert!(matches!(&reported, Response::Refused(why) if why.contains("is not in")), "{reported:?}");
     let (Response::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Request::Status) else {
         panic!("expected a status")
     };
@@ -60,7 +60,7 @@ fn a_refused_impairment_clears_the_previous_one() {
     };
     treat("delay=20ms").expect("the proxy can delay streams");
     treat("loss=10%").expect_err("the proxy cannot lose packets");
-    lab.prove_treated(&links, &Treatment::default()).expect("the links are not impaired");
+    lab.prove_treated(&links, &Impairment::default()).expect("the links are not impaired");
 }
 
 #[test]

@@ -5,10 +5,10 @@ use rand_pcg::Pcg64Mcg;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::clocks::Wrong;
+use crate::lab::clocks::ClockFault;
 use crate::node_id::NodeId;
 use crate::plan::generate::deal;
-use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -20,14 +20,14 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("clocks", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], wrong: Wrong) -> Injection {
+pub(super) fn inject(nodes: &[NodeId], wrong: ClockFault) -> Injection {
     Injection::per_node("clocks", nodes, &format!(" {wrong}"), |node| {
         (Action::SetClocks { node, wrong }, Action::RightClocks { node })
     })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
-    Ok(Fault::Clocks { victims: Victims::read(words)?, wrong: words.read(Wrong::EXPECTED)? })
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::Clocks { victims: Victims::read(words)?, wrong: words.read(ClockFault::EXPECTED)? })
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
@@ -35,15 +35,15 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     deal(settings, count, variants(&mut rng), rng, |victims, wrong| Fault::Clocks { victims, wrong })
 }
 
-fn variants(rng: &mut Pcg64Mcg) -> Vec<Wrong> {
+fn variants(rng: &mut Pcg64Mcg) -> Vec<ClockFault> {
     vec![
-        Wrong::Jump { ms: offset_ms(rng, 26) },
-        Wrong::Jump { ms: -offset_ms(rng, 26) },
-        Wrong::Strobe { ms: offset_ms(rng, 14) },
-        Wrong::Leap { ms: u32::try_from(offset_ms(rng, 11)).expect("two seconds fit") },
-        Wrong::Pace { percent: 0 },
-        Wrong::Pace { percent: rng.random_range(20..=80) },
-        Wrong::Pace { percent: rng.random_range(125..=200) },
+        ClockFault::Jump { ms: offset_ms(rng, 26) },
+        ClockFault::Jump { ms: -offset_ms(rng, 26) },
+        ClockFault::Strobe { ms: offset_ms(rng, 14) },
+        ClockFault::Leap { ms: u32::try_from(offset_ms(rng, 11)).expect("two seconds fit") },
+        ClockFault::Pace { percent: 0 },
+        ClockFault::Pace { percent: rng.random_range(20..=80) },
+        ClockFault::Pace { percent: rng.random_range(125..=200) },
     ]
 }
 

@@ -5,10 +5,10 @@ use rand::seq::SliceRandom;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::corruption::Harm;
+use crate::lab::corruption::Corruption;
 use crate::node_id::NodeId;
 use crate::plan::generate::{Extent, times};
-use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -20,7 +20,7 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("damage", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], harm: Harm, seed: u64) -> Injection {
+pub(super) fn inject(nodes: &[NodeId], harm: Corruption, seed: u64) -> Injection {
     Injection::per_node("damage to files of", nodes, &format!(" ({harm})"), |node| {
         // Each node loses different data.
         let seed = seed.wrapping_add(u64::from(node.0));
@@ -28,8 +28,8 @@ pub(super) fn inject(nodes: &[NodeId], harm: Harm, seed: u64) -> Injection {
     })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
-    let (victims, harm) = (Victims::read(words)?, words.one_of(&Harm::ALL)?);
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    let (victims, harm) = (Victims::read(words)?, words.one_of(&Corruption::ALL)?);
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
     Ok(Fault::Damage { victims, harm, seed })
 }
@@ -37,7 +37,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
 /// One node at a time, so that the others have the data.
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Damage);
-    let mut harms = Harm::ALL.to_vec();
+    let mut harms = Corruption::ALL.to_vec();
     harms.retain(|harm| harm.spares_the_last());
     harms.shuffle(&mut rng);
     let times = times(settings.time_ms, count, &mut rng).into_iter().zip(harms.into_iter().cycle());

@@ -8,10 +8,10 @@ use rand::seq::SliceRandom;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::disk::Trouble;
+use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
 use crate::plan::generate::{Extent, times};
-use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -28,28 +28,28 @@ const SYNCS_MAX: u64 = 20;
 /// Sync latency of a slow disk: from noticeable to long enough that a leader steps down.
 const SLOW_MS: std::ops::RangeInclusive<u64> = 20..=300;
 
-pub(super) fn inject(nodes: &[NodeId], trouble: Trouble) -> Injection {
+pub(super) fn inject(nodes: &[NodeId], trouble: DiskFault) -> Injection {
     Injection::per_node("disk fault on", nodes, &format!(" ({trouble})"), |node| {
         (Action::SpoilDisk { node, trouble }, Action::MendDisk { node })
     })
 }
 
-pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, trouble: Trouble) -> fmt::Result {
+pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, trouble: DiskFault) -> fmt::Result {
     match trouble {
-        Trouble::Errors { from } => write!(f, "disk {victims} fails {from}"),
-        Trouble::Full => write!(f, "disk {victims} full"),
-        Trouble::Slow { ms } => write!(f, "disk {victims} slow {ms}"),
+        DiskFault::Errors { from } => write!(f, "disk {victims} fails {from}"),
+        DiskFault::Full => write!(f, "disk {victims} full"),
+        DiskFault::Slow { ms } => write!(f, "disk {victims} slow {ms}"),
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     let trouble = if words.take("full") {
-        Trouble::Full
+        DiskFault::Full
     } else if words.take("slow") {
-        Trouble::Slow { ms: words.read("milliseconds like 120")? }
+        DiskFault::Slow { ms: words.read("milliseconds like 120")? }
     } else if words.take("fails") {
-        Trouble::Errors { from: words.read::<NonZeroU64>("a sync number, like 1")?.get() }
+        DiskFault::Errors { from: words.read::<NonZeroU64>("a sync number, like 1")?.get() }
     } else {
         return Err(words.wrong("`full`, `slow` or `fails`"));
     };
@@ -65,9 +65,9 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         nodes.shuffle(&mut rng);
         let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
         let trouble = match at % 3 {
-            0 => Trouble::Errors { from: rng.random_range(1..=SYNCS_MAX) },
-            1 => Trouble::Full,
-            _ => Trouble::Slow { ms: rng.random_range(SLOW_MS) },
+            0 => DiskFault::Errors { from: rng.random_range(1..=SYNCS_MAX) },
+            1 => DiskFault::Full,
+            _ => DiskFault::Slow { ms: rng.random_range(SLOW_MS) },
         };
         let fault = Fault::Disk { victims: extent.victims(nodes), trouble };
         // A node exits on the first error and is restarted at once.

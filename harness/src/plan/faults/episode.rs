@@ -4,7 +4,7 @@
 //! episode the start and duration that it had; such an episode always runs, and not before that start.
 
 use super::{Descriptor, Generator, Needs};
-use crate::plan::{Fault, FaultKind, PlannedFault, Unread, Words};
+use crate::plan::{Fault, FaultKind, PlannedFault, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "episode",
@@ -30,7 +30,7 @@ impl PlannedFault {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let name = words.next("an episode like figure-8")?.to_owned();
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
     Ok(Fault::Episode { name, seed })

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{Descriptor, Generator, Needs};
 use crate::plan::generate::Slot;
-use crate::plan::{Fault, Moment, Part, Unread, Words};
+use crate::plan::{Fault, Moment, Part, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "kill-mover",
@@ -57,7 +57,7 @@ pub(crate) fn targets() -> Vec<(Part, Moment)> {
     PARTS.into_iter().flat_map(|part| MOMENTS.map(|moment| (part, moment))).collect()
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let part = words.one_of(&PARTS)?;
     let (shard, steps) = super::move_shards::read_route(words)?;
     Ok(Fault::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? })

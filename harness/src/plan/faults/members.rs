@@ -3,7 +3,7 @@
 use super::{Descriptor, Generator, Needs};
 use crate::node_id::NodeId;
 use crate::plan::generate::Choice;
-use crate::plan::{Fault, MembersChange, Settings, Unread, VOTERS_MIN, Victims, Words};
+use crate::plan::{Fault, MembersChange, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "members",
@@ -16,11 +16,11 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("add", read_add), ("remove", read_remove)],
 };
 
-fn read_add(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read_add(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     Ok(Fault::Members { change: MembersChange::Joins(words.read("a node like n6")?) })
 }
 
-fn read_remove(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read_remove(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     Ok(Fault::Members { change: MembersChange::Leaves(Victims::read(words)?) })
 }
 

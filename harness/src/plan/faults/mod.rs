@@ -21,7 +21,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::generate::Slot;
-use super::{Fault, MembersChange, PlannedFault, Settings, Unread, Words};
+use super::{Fault, MembersChange, PlannedFault, Settings, SyntaxError, Words};
 use crate::cluster::Action;
 use crate::node_id::NodeId;
 
@@ -75,7 +75,7 @@ pub(super) struct Descriptor {
     syntax: &'static [(&'static str, Parser)],
 }
 
-type Parser = fn(&mut Words<'_>) -> Result<Fault, Unread>;
+type Parser = fn(&mut Words<'_>) -> Result<Fault, SyntaxError>;
 
 /// The topology that a fault kind needs.
 pub(super) enum Needs {
@@ -195,7 +195,7 @@ impl Fault {
     ///
     /// # Errors
     /// The first unexpected word.
-    pub fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+    pub fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
         let syntax = || {
             FaultKind::ALL.into_iter().chain([FaultKind::Episode]).flat_map(|kind| kind.descriptor().syntax)
         };

@@ -5,7 +5,7 @@ use rand::RngExt;
 
 use super::{Descriptor, Generator, Needs};
 use crate::plan::generate::Slot;
-use crate::plan::{Fault, Unread, Words};
+use crate::plan::{Fault, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "move-shards",
@@ -17,7 +17,7 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
 };
 
 /// Parses a shard and the distance to its new group: `s3 +1`.
-pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), Unread> {
+pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), SyntaxError> {
     let ShardId(shard) = words.read("a shard like s3")?;
     let steps = words.peek().and_then(|word| word.strip_prefix('+')).and_then(|steps| steps.parse().ok());
     let steps = steps.filter(|&steps| steps > 0);

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::{Link, Treatment, all_links};
+use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::generate::times;
-use crate::plan::{Fault, PlannedFault, Role, Settings, Unread, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -48,7 +48,7 @@ pub enum Reach {
 
 /// The links of a packet fault whose victims are resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Treated {
+pub struct ImpairedLinks {
     /// A description, such as `packets from leader n2: delay=40ms`.
     pub name: String,
     /// The impaired links.
@@ -74,7 +74,7 @@ impl Reach {
 impl Fault {
     /// Returns the links that a packet fault with resolved victims impairs, or `None` for any other fault.
     #[must_use]
-    pub fn treated(&self, cluster: &[NodeId]) -> Option<Treated> {
+    pub fn treated(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
         let Fault::Packets { reach, victims, treatment, .. } = self else { return None };
         let place = match (reach, victims) {
             (Reach::Around, Victims::Role { role: Role::All, .. }) => "on all links".to_owned(),
@@ -82,12 +82,12 @@ impl Fault {
             (Reach::From | Reach::To | Reach::Along, victims) => format!("{reach} {victims}"),
         };
         let links = reach.links(cluster, victims.named());
-        Some(Treated { name: format!("packets {place}: {treatment}"), links })
+        Some(ImpairedLinks { name: format!("packets {place}: {treatment}"), links })
     }
 }
 
 /// Parses the words after `packets`.
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
     let treatment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
@@ -116,18 +116,18 @@ enum Breadth {
 
 /// Returns one impairment of each kind. They are used in rotation, so a one-minute run covers them all. Each
 /// is strong enough to show in a few hundred probes, and weak enough for the cluster to make progress.
-fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
-    let none = Treatment::default();
-    let some = |delay_ms: u32, jitter_ms: u32| Treatment {
+fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Breadth)> {
+    let none = Impairment::default();
+    let some = |delay_ms: u32, jitter_ms: u32| Impairment {
         delay_us: delay_ms * 1_000,
         jitter_us: jitter_ms * 1_000,
         ..none
     };
     let mut all = vec![
         (some(rng.random_range(5..=60), rng.random_range(2..=40)), Breadth::Any),
-        (Treatment { loss_per_mille: rng.random_range(50..=300), ..none }, Breadth::Any),
+        (Impairment { loss_per_mille: rng.random_range(50..=300), ..none }, Breadth::Any),
         (
-            Treatment {
+            Impairment {
                 loss_per_mille: rng.random_range(100..=300),
                 burst: rng.random_range(3..=10),
                 ..none
@@ -135,14 +135,14 @@ fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
             Breadth::Any,
         ),
         (
-            Treatment { duplicate_per_mille: 200, reorder_per_mille: rng.random_range(100..=400), ..none },
+            Impairment { duplicate_per_mille: 200, reorder_per_mille: rng.random_range(100..=400), ..none },
             Breadth::Any,
         ),
-        (Treatment { corrupt_per_mille: rng.random_range(30..=100), ..none }, Breadth::OfOne),
-        (Treatment { rate_kbit: rng.random_range(1..=8) * 1_000, ..none }, Breadth::OfOne),
-        (Treatment { hold: true, ..none }, Breadth::OfOne),
+        (Impairment { corrupt_per_mille: rng.random_range(30..=100), ..none }, Breadth::OfOne),
+        (Impairment { rate_kbit: rng.random_range(1..=8) * 1_000, ..none }, Breadth::OfOne),
+        (Impairment { hold: true, ..none }, Breadth::OfOne),
         (
-            Treatment { loss_per_mille: 50, duplicate_per_mille: 50, reorder_per_mille: 100, ..some(2, 10) },
+            Impairment { loss_per_mille: 50, duplicate_per_mille: 50, reorder_per_mille: 100, ..some(2, 10) },
             Breadth::Any,
         ),
     ];
@@ -150,9 +150,9 @@ fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Treatment, Breadth)> {
     all
 }
 
-pub(crate) fn inject(treated: Treated, treatment: Treatment, seed: u64) -> Injection {
+pub(crate) fn inject(treated: ImpairedLinks, treatment: Impairment, seed: u64) -> Injection {
     let treat = |treatment| Action::Treat { links: treated.links.clone(), treatment, seed };
-    Injection { steps: vec![(treat(treatment), treat(Treatment::default()))], name: treated.name }
+    Injection { steps: vec![(treat(treatment), treat(Impairment::default()))], name: treated.name }
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {

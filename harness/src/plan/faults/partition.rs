@@ -15,7 +15,7 @@ use crate::cluster::Action;
 use crate::lab::{Link, Shape, all_links};
 use crate::node_id::NodeId;
 use crate::plan::generate::Slot;
-use crate::plan::{Fault, Role, Unread, Victims, Words};
+use crate::plan::{Fault, Role, SyntaxError, Victims, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "partition",
@@ -146,11 +146,11 @@ pub(super) fn inject(cut: Cut) -> Injection {
     Injection { name: cut.name, steps: vec![(Action::Cut { links: cut.links }, Action::Heal)] }
 }
 
-fn read_shape(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     Ok(Fault::Partition { shape: words.one_of(&Shape::ALL)?, around: Victims::read(words)? })
 }
 
-fn read_cut(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let (victims, ways) = (Victims::read(words)?, words.one_of(&Ways::ALL)?);
     words.must("rest").map(|()| Fault::Cut { victims, ways })
 }

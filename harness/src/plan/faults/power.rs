@@ -15,7 +15,7 @@ use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
 use crate::node_id::NodeId;
 use crate::plan::generate::{Extent, times};
-use crate::plan::{Fault, PlannedFault, Settings, Unread, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -43,7 +43,7 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, loss: &Loss) 
     write!(f, " keep {} torn {} draw {}", loss.keep_percent, loss.torn.bytes(), loss.seed)
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     let mut loss = Loss::ALL;
     if words.take("keep") {

@@ -5,10 +5,10 @@ use rand_pcg::Pcg64Mcg;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::limits::Strain;
+use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
 use crate::plan::generate::deal;
-use crate::plan::{Fault, PlannedFault, Settings, Unread, VOTERS_MIN, Victims, Words};
+use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -20,14 +20,14 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("strain", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], strain: Strain) -> Injection {
+pub(super) fn inject(nodes: &[NodeId], strain: ResourceLimit) -> Injection {
     Injection::per_node("strain", nodes, &format!(" {strain}"), |node| {
         (Action::Strain { node, strain }, Action::Relieve { node })
     })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
-    Ok(Fault::Resources { victims: Victims::read(words)?, strain: words.read(Strain::EXPECTED)? })
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::Resources { victims: Victims::read(words)?, strain: words.read(ResourceLimit::EXPECTED)? })
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
@@ -38,15 +38,15 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     })
 }
 
-fn limits(settings: &Settings, rng: &mut Pcg64Mcg) -> Vec<Strain> {
+fn limits(settings: &Settings, rng: &mut Pcg64Mcg) -> Vec<ResourceLimit> {
     let mut limits = vec![
-        Strain::Cpu { percent: rng.random_range(10..=30) },
-        Strain::Cpu { percent: rng.random_range(30..=70) },
-        Strain::Files { more: rng.random_range(0..=12) },
+        ResourceLimit::Cpu { percent: rng.random_range(10..=30) },
+        ResourceLimit::Cpu { percent: rng.random_range(30..=70) },
+        ResourceLimit::Files { more: rng.random_range(0..=12) },
     ];
     // Running out of memory stops a node, and two others may be killed and paused.
     if settings.nodes > VOTERS_MIN {
-        limits.push(Strain::Memory { more_mb: rng.random_range(0..=64) });
+        limits.push(ResourceLimit::Memory { more_mb: rng.random_range(0..=64) });
     }
     limits
 }

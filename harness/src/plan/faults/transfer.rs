@@ -2,7 +2,7 @@
 
 use super::{Descriptor, Generator, Needs};
 use crate::node_id::NodeId;
-use crate::plan::{Fault, Unread, Words};
+use crate::plan::{Fault, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "transfer",
@@ -13,7 +13,7 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("transfer", read)],
 };
 
-fn read(words: &mut Words<'_>) -> Result<Fault, Unread> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let first: NodeId = words.read("a node like n3")?;
     Ok(Fault::Transfer { order: [vec![first], words.all()].concat() })
 }

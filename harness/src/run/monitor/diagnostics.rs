@@ -79,8 +79,8 @@ fn capture(mut command: Command) -> io::Result<Vec<u8>> {
     // Fails harmlessly if the command has already exited.
     let _ = child.kill();
     child.wait()?;
-    let told = reader.join().unwrap_or_else(|_| Err(io::Error::other("the reader thread panicked")))?;
-    if told.is_empty() { Err(io::Error::other("no output")) } else { Ok(told) }
+    let output = reader.join().unwrap_or_else(|_| Err(io::Error::other("the reader thread panicked")))?;
+    if output.is_empty() { Err(io::Error::other("no output")) } else { Ok(output) }
 }
 
 #[cfg(test)]

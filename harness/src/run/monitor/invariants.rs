@@ -8,6 +8,8 @@ use std::time::Duration;
 use crate::node_id::NodeId;
 use crate::system::{GroupView, NodeView};
 
+pub(crate) use self::InvariantMonitor as Ledger;
+
 /// How many of a group's newest states are kept: enough for 7 nodes polled 20 times a second for ten minutes.
 const STATES_MAX: usize = 100_000;
 /// The most violations that are kept, since diverged replicas differ at every later index.
@@ -18,7 +20,7 @@ const TERMS_COMPARED: usize = 16;
 
 /// Everything that nodes have reported so far.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct InvariantMonitor {
     leaders: BTreeMap<(u32, u64), NodeId>,
     /// By group and index.
     states: BTreeMap<u32, BTreeMap<u64, (u64, NodeId)>>,
@@ -38,7 +40,7 @@ pub(crate) struct Ledger {
     pub(crate) broken: Vec<String>,
 }
 
-impl Ledger {
+impl InvariantMonitor {
     /// Records a node's status and checks it.
     pub(crate) fn note(&mut self, view: &NodeView) {
         for of in &view.groups {
@@ -152,7 +154,7 @@ mod tests {
             let (mut first, mut second) = (view(1, 4, false, 10, 7), view(2, term, true, applied, 7));
             (first.groups[0].last, second.groups[0].last) = (10, last);
             second.groups[0].voters = voters.iter().copied().map(NodeId).collect();
-            let mut monitor = Ledger::default();
+            let mut monitor = InvariantMonitor::default();
             monitor.note(&first);
             monitor.note(&second);
             monitor.broken.len()
@@ -166,18 +168,18 @@ mod tests {
 
     #[test]
     fn two_leaders_in_a_term_and_two_states_at_an_index_are_found_once_each() {
-        let mut ledger = Ledger::default();
+        let mut monitor = InvariantMonitor::default();
         for seen in [view(1, 4, true, 10, 7), view(2, 4, false, 10, 7), view(2, 5, true, 11, 8)] {
-            ledger.note(&seen);
-            ledger.note(&seen);
+            monitor.note(&seen);
+            monitor.note(&seen);
         }
-        assert_eq!((ledger.broken.len(), ledger.compared), (0, 2), "{:?}", ledger.broken);
+        assert_eq!((monitor.broken.len(), monitor.compared), (0, 2), "{:?}", monitor.broken);
         for _ in 0..2 {
-            ledger.note(&view(3, 5, true, 11, 9));
+            monitor.note(&view(3, 5, true, 11, 9));
         }
-        assert_eq!(ledger.broken.len(), 2, "{:?}", ledger.broken);
-        assert!(ledger.broken[0].contains("n2 and n3 both lead g1 in term 5"), "{:?}", ledger.broken);
-        assert!(ledger.broken[1].contains("differ"), "{:?}", ledger.broken);
+        assert_eq!(monitor.broken.len(), 2, "{:?}", monitor.broken);
+        assert!(monitor.broken[0].contains("n2 and n3 both lead g1 in term 5"), "{:?}", monitor.broken);
+        assert!(monitor.broken[1].contains("differ"), "{:?}", monitor.broken);
     }
 
     #[test]

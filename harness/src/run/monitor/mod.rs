@@ -12,7 +12,7 @@ use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::system::NodeView;
-use invariants::Ledger;
+use invariants::InvariantMonitor;
 
 /// Receives every status that the run fetches from a node. Checks invariants and logs leader changes.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Monitor {
 
 #[derive(Default)]
 struct State {
-    invariants: Ledger,
+    invariants: InvariantMonitor,
     /// The term in which a node leads a group, according to its last status.
     claims: BTreeMap<(u32, NodeId), u64>,
 }

@@ -22,7 +22,7 @@ const WAITING_MAX: usize = 1 << 16;
 const TURN: Duration = Duration::from_millis(5);
 
 /// The online checker and its state.
-pub(crate) struct Meanwhile {
+pub(crate) struct OnlineChecker {
     tap: Arc<Tap>,
     online: Online,
     events: u64,
@@ -41,9 +41,9 @@ enum Look {
     Lost(String),
 }
 
-impl Meanwhile {
-    fn of(tap: Arc<Tap>) -> Meanwhile {
-        Meanwhile { tap, online: Online::default(), events: 0, lag_ns_max: 0 }
+impl OnlineChecker {
+    fn of(tap: Arc<Tap>) -> OnlineChecker {
+        OnlineChecker { tap, online: Online::default(), events: 0, lag_ns_max: 0 }
     }
 
     fn look(&mut self, now_ns: impl Fn() -> u64) -> Look {
@@ -86,24 +86,25 @@ impl Drop for Over<'_> {
 impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
-    pub(crate) fn meanwhile(&self) -> Option<Meanwhile> {
+    pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
         let can = self.order.settings.workload == WorkloadKind::Register;
-        (can && self.order.stop_at_violation).then(|| Meanwhile::of(self.session.recorder.tap(WAITING_MAX)))
+        (can && self.order.stop_at_violation)
+            .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
     }
 
     /// Runs `work` with the online checker in the background.
     ///
     /// # Errors
     /// If a finding could not be logged.
-    pub(crate) fn judged<T>(
+    pub(crate) fn with_online_checker<T>(
         &self,
         cluster: &Cluster,
-        judge: Option<Meanwhile>,
+        checker: Option<OnlineChecker>,
         work: impl FnOnce() -> T,
     ) -> anyhow::Result<T> {
         let over = Latch::new();
         std::thread::scope(|scope| {
-            let thread = judge.map(|judge| scope.spawn(|| self.look_on(cluster, judge, &over)));
+            let thread = checker.map(|checker| scope.spawn(|| self.check_online(cluster, checker, &over)));
             let done = {
                 let _over = Over(&over);
                 work()
@@ -116,11 +117,16 @@ impl Run<'_> {
         })
     }
 
-    fn look_on(&self, cluster: &Cluster, mut judge: Meanwhile, over: &Latch) -> Result<(), StoreError> {
+    fn check_online(
+        &self,
+        cluster: &Cluster,
+        mut checker: OnlineChecker,
+        over: &Latch,
+    ) -> Result<(), StoreError> {
         let lost = loop {
             // Events that were queued before the end are still checked.
             let is_over = over.wait(TURN);
-            match judge.look(|| self.session.now_ns()) {
+            match checker.look(|| self.session.now_ns()) {
                 Look::Fine if is_over => break None,
                 Look::Fine => {}
                 Look::Violation(finding) => {
@@ -135,8 +141,8 @@ impl Run<'_> {
                 }
             }
         };
-        judge.tap.close();
-        self.session.events.write(&judge.event(self.session.now_ns(), lost))
+        checker.tap.close();
+        self.session.events.write(&checker.event(self.session.now_ns(), lost))
     }
 
     /// Freezes all nodes, collects diagnostics, and stops the run.
@@ -184,30 +190,30 @@ mod tests {
     fn the_first_violation_is_reported_with_its_operation() {
         let dir = tempfile::tempdir().unwrap();
         let recorder = recorder(&dir);
-        let mut judge = Meanwhile::of(recorder.tap(100));
+        let mut checker = OnlineChecker::of(recorder.tap(100));
         let value = |text: &str| Value::from(text);
         ask(&recorder, Call::Write(value("a")), 10, Answer::Done);
         ask(&recorder, Call::Write(value("b")), 20, Answer::Done);
         ask(&recorder, Call::Read, 30, Answer::Value(Some(value("b"))));
-        assert_eq!(judge.look(|| 500), Look::Fine);
-        assert_eq!((judge.events, judge.lag_ns_max), (6, 490));
+        assert_eq!(checker.look(|| 500), Look::Fine);
+        assert_eq!((checker.events, checker.lag_ns_max), (6, 490));
         let stale = ask(&recorder, Call::Read, 40, Answer::Value(Some(value("a"))));
         ask(&recorder, Call::Read, 50, Answer::Value(Some(value("a"))));
-        let Look::Violation(finding) = judge.look(|| 500) else { panic!("a stale read") };
+        let Look::Violation(finding) = checker.look(|| 500) else { panic!("a stale read") };
         assert_eq!((finding.op, finding.time_ns), (stale, 41));
-        assert_eq!(judge.look(|| 500), Look::Fine, "later events are not checked");
+        assert_eq!(checker.look(|| 500), Look::Fine, "later events are not checked");
     }
 
     #[test]
     fn a_checker_that_falls_behind_reports_it_and_recording_continues() {
         let dir = tempfile::tempdir().unwrap();
         let recorder = recorder(&dir);
-        let mut judge = Meanwhile::of(recorder.tap(3));
+        let mut checker = OnlineChecker::of(recorder.tap(3));
         ask(&recorder, Call::Read, 10, Answer::Value(None));
         ask(&recorder, Call::Read, 20, Answer::Value(None));
-        let Look::Lost(why) = judge.look(|| 500) else { panic!("four events are too many") };
+        let Look::Lost(why) = checker.look(|| 500) else { panic!("four events are too many") };
         assert_eq!(why, "more than 3 events waited");
-        let Event::JudgedMeanwhile { events: 0, lost: Some(said), .. } = judge.event(7, Some(why)) else {
+        let Event::JudgedMeanwhile { events: 0, lost: Some(said), .. } = checker.event(7, Some(why)) else {
             panic!("the checker must report that it fell behind");
         };
         assert!(said.contains("3 events"));

@@ -3,13 +3,17 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+// Names of the first release.
+#[doc(hidden)]
+pub use self::ActiveFaults as Trouble;
+
 /// How long a fault may still affect the cluster after it is undone. A cut connection resumes at the kernel's
 /// next retransmission, which can take as long as the cut did: at most 3 s.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 
 /// The active kills, pauses and partitions, shared by the nemesis threads.
 #[derive(Debug, Default)]
-pub struct Trouble {
+pub struct ActiveFaults {
     state: Mutex<State>,
     /// Held while a thread chooses a process and stops it, so that two threads never choose the same one.
     turn: Mutex<()>,
@@ -21,7 +25,7 @@ struct State {
     last_end: Option<Instant>,
 }
 
-impl Trouble {
+impl ActiveFaults {
     /// Records the start of a fault.
     pub fn begins(&self) {
         self.state().in_force += 1;
@@ -57,7 +61,7 @@ mod tests {
 
     #[test]
     fn active_and_recently_ended_faults_count() {
-        let (trouble, start) = (Trouble::default(), Instant::now());
+        let (trouble, start) = (ActiveFaults::default(), Instant::now());
         assert!(!trouble.since(start));
         trouble.begins();
         trouble.begins();

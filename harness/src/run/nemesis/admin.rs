@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::active::Trouble;
+use super::active::ActiveFaults;
 use super::injector::{ScheduleError, note_not_verified};
-use super::migration::Hunt;
+use super::migration::MigrationKill;
 use super::roles;
 use super::target::Stage;
 use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
@@ -47,7 +47,7 @@ pub struct Changes<'a> {
     /// Returns the nanoseconds since the run began.
     pub now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// The other active faults, which may excuse a failed change.
-    pub trouble: &'a Trouble,
+    pub trouble: &'a ActiveFaults,
     /// When the workload started.
     pub start: Instant,
     /// The timeout of a change with no other fault active.
@@ -189,8 +189,8 @@ impl Changes<'_> {
                 self.retry(change, until, |_| self.stage.act(&Action::Leave { group: *group }))?
             }
             &Fault::KillMover { shard, steps, part, moment } => {
-                let hunt = Hunt { shard, steps, part, moment };
-                self.retry(change, until, |change| self.kill_during_migration(hunt, change))?
+                let kill = MigrationKill { shard, steps, part, moment };
+                self.retry(change, until, |change| self.kill_during_migration(kill, change))?
             }
             _ => unreachable!("{fault} does not use the admin API"),
         };
@@ -387,8 +387,8 @@ fn next_step(stage: &dyn Stage, plan: &Plan) -> Option<Result<Action, NotVerifie
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());
     let views = stage.views();
     let leaders = leaders(&views);
-    let told = views.values().flat_map(|view| &view.groups).map(|of| of.group);
-    let groups: BTreeSet<u32> = told.chain(1..=plan.settings.groups).collect();
+    let reported = views.values().flat_map(|view| &view.groups).map(|of| of.group);
+    let groups: BTreeSet<u32> = reported.chain(1..=plan.settings.groups).collect();
     for group in groups {
         let leader = leaders.get(&group).and_then(|(_, leader)| views.get(leader));
         let Some(known) = leader.and_then(|view| view.groups.iter().find(|of| of.group == group)) else {

@@ -9,7 +9,7 @@ use super::target::{Stage, running};
 use crate::artifacts::{Event, EventLog, StoreError};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
-use crate::lab::limits::Strain;
+use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Settings, Victims};
@@ -225,7 +225,7 @@ impl<'a> Injector<'a> {
     /// The time of a restart that has already cleared this action's effect. Only CPU throttling survives one.
     fn ended_by_restart(&self, action: &Action, began_ns: u64) -> Option<u64> {
         match action {
-            Action::Strain { strain: Strain::Cpu { .. }, .. } => None,
+            Action::Strain { strain: ResourceLimit::Cpu { .. }, .. } => None,
             Action::SpoilDisk { node, .. } | Action::SetClocks { node, .. } | Action::Strain { node, .. } => {
                 self.stage.born_since(*node, began_ns)
             }

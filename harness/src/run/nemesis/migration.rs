@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_millis(1);
 
 /// The leader to kill, and the migration stage at which to kill it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Hunt {
+pub(crate) struct MigrationKill {
     pub(crate) shard: u32,
     pub(crate) steps: u32,
     pub(crate) part: Part,
@@ -32,12 +32,12 @@ impl Changes<'_> {
     /// Makes one attempt, reusing a migration that is already in progress.
     pub(crate) fn kill_during_migration(
         &self,
-        hunt: Hunt,
+        kill: MigrationKill,
         change: &mut Change,
     ) -> Result<Evidence, NotVerified> {
-        let moving = self.stage.open_move(hunt.shard, hunt.steps)?;
-        let (moment, views) = self.poll_until(&moving, hunt.moment);
-        let group = match hunt.part {
+        let moving = self.stage.open_move(kill.shard, kill.steps)?;
+        let (moment, views) = self.poll_until(&moving, kill.moment);
+        let group = match kill.part {
             Part::Source => moving.from,
             Part::Recipient => moving.to,
             Part::Controller => 0,
@@ -59,7 +59,7 @@ impl Changes<'_> {
         // The node counts as an active fault until it restarts.
         self.trouble.begins();
         let Moving { shard, from, to } = moving;
-        let (part, when) = (hunt.part, moment.told());
+        let (part, when) = (kill.part, moment.told());
         change.name = format!("kill {node}, the {part}'s leader of s{shard} from g{from} to g{to}, {when}");
         change.killed = Some(node);
         change.undo = vec![Action::Start { node }, Action::Settle { shard }];

@@ -24,7 +24,7 @@ use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::{FaultKind, has_episodes};
 use crate::workload::Clients;
-use active::Trouble;
+use active::ActiveFaults;
 use admin::{CALM_TIME_MAX, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
@@ -85,7 +85,7 @@ impl Run<'_> {
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
     fn all_faults(&self, stage: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
-        let (trouble, now_ns) = (Trouble::default(), || self.session.now_ns());
+        let (trouble, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
             stage,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::active::Trouble;
+use super::active::ActiveFaults;
 pub use super::injector::ScheduleError;
 use super::injector::{Injector, note_not_verified};
 use super::target::Stage;
@@ -12,10 +12,10 @@ use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
 use crate::artifacts::{EventLog, StoreError};
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::exit::Cause;
-use crate::lab::{Treatment, all_links};
+use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{Anchor, Fault, FaultKind, Plan, PlannedFault, Victims};
+use crate::plan::{Fault, FaultKind, Plan, PlannedFault, Trigger, Victims};
 use crate::run::session::cause_of;
 
 /// A schedule in progress.
@@ -26,7 +26,7 @@ pub struct Schedule<'a> {
     /// Returns the nanoseconds since the run began.
     now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// The active faults, shared with the admin threads.
-    trouble: &'a Trouble,
+    trouble: &'a ActiveFaults,
     injector: Injector<'a>,
     /// The triggers of faults whose start time has passed.
     watches: BTreeMap<usize, Watch>,
@@ -46,7 +46,7 @@ impl<'a> Schedule<'a> {
         stage: &'a dyn Stage,
         events: &'a EventLog,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
-        trouble: &'a Trouble,
+        trouble: &'a ActiveFaults,
     ) -> Self {
         Schedule {
             plan,
@@ -110,7 +110,7 @@ impl<'a> Schedule<'a> {
         let precedes = |other: usize| {
             treats(other) && self.plan.faults[other].until_ms() <= self.plan.faults[fault].at_ms
         };
-        let is_answered = matches!(anchor, Some(Anchor::Answered(_)));
+        let is_answered = matches!(anchor, Some(Trigger::Answered(_)));
         if is_answered && treats(fault) && self.injector.active().into_iter().any(precedes) {
             return false;
         }
@@ -194,7 +194,7 @@ pub(crate) fn heal(
     stage.remedies().into_iter().try_for_each(&mut act)?;
     let states = stage.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();
-    let alone = Action::Treat { links: all_links(&nodes), treatment: Treatment::default(), seed: 0 };
+    let alone = Action::Treat { links: all_links(&nodes), treatment: Impairment::default(), seed: 0 };
     [Action::Heal, alone].into_iter().try_for_each(&mut act)?;
     for (node, state) in states {
         match state {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::target::Stage;
 use crate::artifacts::{Event, EventLog, StoreError};
-use crate::plan::{Anchor, PlannedFault};
+use crate::plan::{PlannedFault, Trigger};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
@@ -24,18 +24,18 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Returns whether the trigger has fired.
-    pub(crate) fn has_come(&mut self, anchor: Option<&Anchor>, stage: &dyn Stage) -> bool {
+    pub(crate) fn has_come(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) -> bool {
         match anchor {
             None => true,
-            Some(Anchor::Answered(operations)) => stage.answered() >= *operations,
-            Some(Anchor::Leads { node, group }) => {
+            Some(Trigger::Answered(operations)) => stage.answered() >= *operations,
+            Some(Trigger::Leads { node, group }) => {
                 leaders(&stage.views()).get(group).is_some_and(|(_, leader)| leader == node)
             }
-            Some(Anchor::Passed { count, message, link }) => {
+            Some(Trigger::Passed { count, message, link }) => {
                 let now = stage.passed(*link, message);
                 now >= *self.passed.get_or_insert(now) + count
             }
-            Some(Anchor::BeforeSync { count, node }) => {
+            Some(Trigger::BeforeSync { count, node }) => {
                 if !std::mem::replace(&mut self.holds, true) {
                     stage.hold_sync(*node, Some(*count));
                 }
@@ -45,8 +45,8 @@ impl Watch {
     }
 
     /// Releases a held sync once the fault has been injected or missed.
-    pub(crate) fn ends(&mut self, anchor: Option<&Anchor>, stage: &dyn Stage) {
-        if let Some(Anchor::BeforeSync { node, .. }) = anchor {
+    pub(crate) fn ends(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) {
+        if let Some(Trigger::BeforeSync { node, .. }) = anchor {
             stage.hold_sync(*node, None);
         }
     }

@@ -20,7 +20,7 @@ use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Writte
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 
 use super::{
-    Administrator, ClientSetup, Contact, Flood, GroupView, Moving, NodeView, Place, Steward, System,
+    Administrator, ClientSetup, ClusterAdmin, Contact, Flood, GroupView, Moving, NodeView, Place, System,
     SystemClient, Unmoved,
 };
 use certificates::Certificates;
@@ -196,12 +196,12 @@ impl System for OrdealSystem {
         Ok(Box::new(Client::new(self.config(setup))?))
     }
 
-    fn steward(&self) -> Option<&dyn Steward> {
+    fn steward(&self) -> Option<&dyn ClusterAdmin> {
         Some(self)
     }
 }
 
-impl Steward for OrdealSystem {
+impl ClusterAdmin for OrdealSystem {
     fn add(&self, contact: &Contact, group: u32, node: NodeId, address: &str) -> Result<(), String> {
         self.change(contact, group, &MemberChange::Add { node, address: address.to_owned() })
     }

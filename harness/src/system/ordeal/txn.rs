@@ -2,14 +2,14 @@
 
 use ordeal_client::TxnAnswer;
 use ordeal_client::wire::txn::{Compare, Operand, Relation, Txn, TxnOp, TxnResult};
-use ordeal_history::models::{Compare as Compared, Test, Told, TxnOp as Asked, TxnRet};
+use ordeal_history::models::{Compare as Compared, Test, Told, TxnOp as HistoryOp, TxnRet};
 use ordeal_history::{Answer, KeyTxn, Value, Version};
 
 use super::{text, version};
 
 /// Builds a transaction on the keys that share a tag.
 pub(crate) fn asked(tag: &[u8], txn: &KeyTxn) -> Txn {
-    let ops = |ops: &[Asked<Value, Value>]| ops.iter().map(|op| operation(tag, op)).collect();
+    let ops = |ops: &[HistoryOp<Value, Value>]| ops.iter().map(|op| operation(tag, op)).collect();
     Txn {
         compares: txn.compares.iter().map(|compare| compared(tag, compare)).collect(),
         then: ops(&txn.then),
@@ -30,13 +30,13 @@ fn compared(tag: &[u8], compare: &Compared<Value, Value>) -> Compare {
     Compare { key: key(tag, &compare.key), relation, with }
 }
 
-fn operation(tag: &[u8], op: &Asked<Value, Value>) -> TxnOp {
+fn operation(tag: &[u8], op: &HistoryOp<Value, Value>) -> TxnOp {
     let key = key(tag, op.key());
     match op {
-        Asked::Get(_) => TxnOp::Get { key },
-        Asked::Put(_, value) => TxnOp::Put { key, value: value.as_bytes().to_vec() },
-        Asked::Append(_, tail) => TxnOp::Append { key, tail: tail.as_bytes().to_vec() },
-        Asked::Delete(_) => TxnOp::Delete { key },
+        HistoryOp::Get(_) => TxnOp::Get { key },
+        HistoryOp::Put(_, value) => TxnOp::Put { key, value: value.as_bytes().to_vec() },
+        HistoryOp::Append(_, tail) => TxnOp::Append { key, tail: tail.as_bytes().to_vec() },
+        HistoryOp::Delete(_) => TxnOp::Delete { key },
     }
 }
 
@@ -50,12 +50,14 @@ pub(crate) fn answered(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
     let made = Some(version(answer.made));
     let results = answer.results.iter().map(Some).chain(std::iter::repeat(None));
     let told = txn.branch(answer.succeeded).iter().zip(results).map(|(op, result)| match (op, result) {
-        (Asked::Get(_), Some(TxnResult::Value(Some((value, seen))))) => {
+        (HistoryOp::Get(_), Some(TxnResult::Value(Some((value, seen))))) => {
             Told::Value(Some((text(value), Some(version(*seen)))))
         }
-        (Asked::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => Told::Value(None),
-        (Asked::Put(..) | Asked::Append(..), _) => Told::Made(made),
-        (Asked::Delete(_), _) => Told::Made(None),
+        (HistoryOp::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => {
+            Told::Value(None)
+        }
+        (HistoryOp::Put(..) | HistoryOp::Append(..), _) => Told::Made(made),
+        (HistoryOp::Delete(_), _) => Told::Made(None),
     });
     Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, told: told.collect() }))
 }
@@ -72,8 +74,8 @@ mod tests {
         let (account, other) = (Value::from("a0"), Value::from("a1"));
         let open = KeyTxn {
             compares: vec![Compared { key: account.clone(), test: Test::Is(None) }],
-            then: vec![Asked::Put(account.clone(), Value::from("20")), Asked::Get(other.clone())],
-            or_else: vec![Asked::Get(account), Asked::Get(other)],
+            then: vec![HistoryOp::Put(account.clone(), Value::from("20")), HistoryOp::Get(other.clone())],
+            or_else: vec![HistoryOp::Get(account), HistoryOp::Get(other)],
         };
         let sent = asked(b"{b3}", &open);
         assert!(sent.keys().all(|key| key.starts_with(b"{b3}a")), "{sent:?}");

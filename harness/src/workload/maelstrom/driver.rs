@@ -25,7 +25,7 @@ use crate::plan::{FaultKind, WorkloadKind};
 use crate::rng::{Stream, generator};
 use crate::system::maelstrom::stray_reply;
 use crate::workload::observers::Role;
-use crate::workload::{Clients, KeyPool, LanesConfig, Observers, Tally};
+use crate::workload::{Clients, KeyPool, Observers, Tally, WorkersConfig};
 
 /// The longest wait before the driver looks at its stop flag and at the nemesis's requests.
 const TICK: Duration = Duration::from_millis(5);
@@ -93,7 +93,7 @@ impl MaelstromClients {
         let router = Arc::clone(system.maelstrom().expect("the workload fits the system").router());
         let nodes = router.nodes();
         // The episodes steer and observe these clients like any others that are pinned to a node.
-        let config = LanesConfig {
+        let config = WorkersConfig {
             settings: settings.clone(),
             members: nodes.iter().cloned().collect(),
             read_level: settings.read_level.into(),

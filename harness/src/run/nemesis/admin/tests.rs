@@ -128,7 +128,7 @@ fn run(
     plan: &Plan,
     stage: &FakeCluster,
     kind: FaultKind,
-    trouble: &Trouble,
+    trouble: &ActiveFaults,
 ) -> (Result<Option<Pending>, ScheduleError>, Vec<Event>) {
     run_after(Duration::from_secs(60), plan, stage, kind, trouble)
 }
@@ -139,7 +139,7 @@ fn run_after(
     plan: &Plan,
     stage: &FakeCluster,
     kind: FaultKind,
-    trouble: &Trouble,
+    trouble: &ActiveFaults,
 ) -> (Result<Option<Pending>, ScheduleError>, Vec<Event>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
@@ -150,8 +150,8 @@ fn run_after(
     (changes.run(kind), read_events(&path).unwrap())
 }
 
-fn hindered() -> Trouble {
-    let trouble = Trouble::default();
+fn hindered() -> ActiveFaults {
+    let trouble = ActiveFaults::default();
     trouble.begins();
     trouble
 }
@@ -162,7 +162,7 @@ fn every_change_is_made_and_undone() {
         for nodes in [3, 4, 5, 15] {
             let (plan, stage) = (plan(seed, nodes), FakeCluster::new(nodes, 0));
             for kind in [FaultKind::Members, FaultKind::Transfer] {
-                let (ended, events) = run(&plan, &stage, kind, &Trouble::default());
+                let (ended, events) = run(&plan, &stage, kind, &ActiveFaults::default());
                 assert_eq!(ended.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}")), None);
                 let spans = spans(&events);
                 assert_eq!(spans.len(), plan.count(kind), "seed {seed}, {nodes} nodes");
@@ -179,7 +179,7 @@ fn a_change_is_retried_until_it_succeeds() {
         let (mut plan, stage) = (plan(1, 5), FakeCluster::new(5, 1));
         plan.faults.retain(|planned| planned.fault.kind() == kind);
         plan.faults.truncate(1);
-        let (ended, events) = run(&plan, &stage, kind, &Trouble::default());
+        let (ended, events) = run(&plan, &stage, kind, &ActiveFaults::default());
         assert_eq!((ended.unwrap(), spans(&events).len()), (None, 1), "{kind}");
         assert!(stage.has_initial_members(5), "{kind}");
     }
@@ -222,7 +222,7 @@ fn a_change_that_cannot_be_undone_is_left_to_the_end() {
 #[test]
 fn a_failed_change_without_other_faults_is_an_error() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
-        let (ended, events) = run(&plan(1, 5), &FakeCluster::new(5, 100), kind, &Trouble::default());
+        let (ended, events) = run(&plan(1, 5), &FakeCluster::new(5, 100), kind, &ActiveFaults::default());
         assert!(matches!(ended, Err(ScheduleError::NotVerified { .. })), "{kind}");
         assert!(matches!(events.last(), Some(Event::NotVerified { fault: Some(_), .. })), "{kind}");
     }

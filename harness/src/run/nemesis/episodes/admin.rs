@@ -9,7 +9,7 @@ use super::context::{Context, HOP, Halt, Step};
 use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;
 use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
-use crate::run::nemesis::active::Trouble;
+use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::admin::{CALM_TIME_MAX, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
 use crate::system::Contact;
@@ -177,7 +177,7 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         stage: cx.cluster,
         events: &session.events,
         now_ns: &|| session.now_ns(),
-        trouble: &Trouble::default(),
+        trouble: &ActiveFaults::default(),
         start: Instant::now(),
         calm: CALM_TIME_MAX,
         stop: session.stop,

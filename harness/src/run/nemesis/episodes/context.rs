@@ -10,7 +10,7 @@ use rand_pcg::Pcg64Mcg;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
-use crate::lab::{Link, Treatment, all_links};
+use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
 use crate::rng::{Stream, generator};
@@ -321,7 +321,7 @@ impl Context<'_> {
         }
         let delay_ms =
             u32::try_from(self.failover().mul_f64(delay).as_millis()).expect("the failover time is bounded");
-        let treatment = Treatment { delay_us: delay_ms * 1_000, ..Treatment::default() };
+        let treatment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
         self.inject(&Fault::Packets { reach: Reach::Around, victims, treatment, seed: 0 }).map(drop)
     }
@@ -349,7 +349,7 @@ impl Context<'_> {
         if let Some(id) = id {
             let hold = |hold| Action::Treat {
                 links: links.clone(),
-                treatment: Treatment { hold, ..Treatment::default() },
+                treatment: Impairment { hold, ..Impairment::default() },
                 seed: 0,
             };
             let (kind, verb, step) = match self.drops {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::context::{Context, HOP, Sides, Step};
-use crate::lab::clocks::Wrong;
+use crate::lab::clocks::ClockFault;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 
@@ -131,7 +131,7 @@ pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
     // After a restart the voter no longer waits for its leader.
     cx.restart(&voter)?;
     if cx.allows(FaultKind::Clocks) && !cx.cluster.system().assumes_bounded_drift() {
-        cx.inject(&Fault::Clocks { victims: Victims::Nodes(voter), wrong: Wrong::Pace { percent: 5 } })?;
+        cx.inject(&Fault::Clocks { victims: Victims::Nodes(voter), wrong: ClockFault::Pace { percent: 5 } })?;
     }
     cx.isolate(&away)?;
     if cx.elected_within(2.5, &cx.others(&away)).is_ok() {

@@ -193,12 +193,12 @@ fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Asked, Script};
+    use crate::plan::{Overrides, Script};
 
     #[test]
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
         for kind in FaultKind::ALL {
-            let settings = Asked::default().settings(1, vec![kind]);
+            let settings = Overrides::default().settings(1, vec![kind]);
             let script = Script { faults: draw(&settings), ..Script::default() };
             assert!(!script.faults.is_empty(), "{kind}");
             validate(&script.faults, &settings).unwrap();
@@ -214,7 +214,7 @@ mod tests {
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {
             let faults = text.parse::<Script>().unwrap().faults;
-            let error = validate(&faults, &Asked::default().settings(1, vec![Kill])).unwrap_err();
+            let error = validate(&faults, &Overrides::default().settings(1, vec![Kill])).unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
         }
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::context::{Context, Step};
-use crate::lab::clocks::Wrong;
+use crate::lab::clocks::ClockFault;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// Pauses the leader past an election, and resumes it with requests waiting and its links blocked.
@@ -38,9 +38,9 @@ pub(super) fn restart_followers(cx: &mut Context<'_>) -> Step {
 pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);
     let wrong = match cx.sample(FaultKind::Clocks) {
-        _ if cx.cluster.system().assumes_bounded_drift() => Wrong::Jump { ms: -3_600_000 },
+        _ if cx.cluster.system().assumes_bounded_drift() => ClockFault::Jump { ms: -3_600_000 },
         Fault::Clocks { wrong, .. } if !cx.can_split() => wrong,
-        _ => Wrong::Pace { percent: 10 },
+        _ => ClockFault::Pace { percent: 10 },
     };
     let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong };
     if !cx.can_split() {

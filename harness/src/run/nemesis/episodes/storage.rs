@@ -4,7 +4,7 @@
 //! and then form the next quorum from that member and the nodes that never had the data.
 
 use super::context::{Context, Step};
-use crate::lab::disk::Trouble;
+use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 
@@ -38,9 +38,9 @@ pub(super) fn restart_all(cx: &mut Context<'_>) -> Step {
 /// Fails a sync or fills a disk, then cuts the power in case the node carried on.
 pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, |cx, victim| {
-        let trouble = if cx.coin() && cx.coin() { Trouble::Full } else { Trouble::Errors { from: 1 } };
+        let trouble = if cx.coin() && cx.coin() { DiskFault::Full } else { DiskFault::Errors { from: 1 } };
         let fault = cx.inject(&Fault::Disk { victims: Victims::Nodes(vec![victim]), trouble })?;
-        if trouble == Trouble::Full {
+        if trouble == DiskFault::Full {
             cx.wait(2.0)?;
         }
         cx.undo(fault)?;

@@ -7,7 +7,7 @@ use super::*;
 use crate::artifacts::{Event, EventLog, read_events, spans};
 use crate::latch::Latch;
 use crate::plan::{Fault, FaultKind, Plan, PlannedFault};
-use crate::run::nemesis::active::Trouble;
+use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::schedule::tests::plan_of;
 use crate::run::nemesis::target::Stage;
 use crate::system::GroupView;
@@ -75,7 +75,7 @@ fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let events = EventLog::create(&path).unwrap();
-    let (trouble, stop) = (Trouble::default(), Latch::new());
+    let (trouble, stop) = (ActiveFaults::default(), Latch::new());
     let (start, calm) = (Instant::now(), Duration::from_millis(100));
     let changes = Changes {
         plan: &plan,

@@ -7,7 +7,7 @@ use super::*;
 use crate::artifacts::{Event, read_events, spans};
 use crate::cluster::Evidence;
 use crate::lab::Link;
-use crate::lab::disk::Trouble as DiskTrouble;
+use crate::lab::disk::DiskFault;
 use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
 use crate::run::nemesis::injector::{ANOTHER, NO_LINK};
 use crate::system::{Moving, NodeView};
@@ -82,7 +82,7 @@ impl Stage for FakeStage {
                 states.extend(nodes.iter().map(|&node| (node, NodeState::Up { pid: 1 })));
                 return Ok(evidence());
             }
-            Action::SpoilDisk { node, trouble: DiskTrouble::Errors { .. } } if self.calm == Some(*node) => {
+            Action::SpoilDisk { node, trouble: DiskFault::Errors { .. } } if self.calm == Some(*node) => {
                 return Err(NotVerified { unmet: true, ..refuse("it synced nothing") });
             }
             Action::SpoilDisk { node, .. } => (node, "up", NodeState::Up { pid: 1 }),
@@ -180,7 +180,7 @@ fn run(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Executed {
     let log = EventLog::create(&path).unwrap();
     let long_ago =
         Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
-    let result = Schedule::new(plan, stage, &log, &|| 7, &Trouble::default()).run(long_ago, stop);
+    let result = Schedule::new(plan, stage, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
     Executed { result, events: read_events(&path).unwrap() }
 }
 
@@ -235,8 +235,8 @@ fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)]) };
     let executed = run(&one, &stage, &Latch::new());
     assert!(executed.result.is_ok());
-    let told = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
-    assert!(executed.events.iter().any(told), "{:?}", executed.events);
+    let is_missed = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
+    assert!(executed.events.iter().any(is_missed), "{:?}", executed.events);
 }
 
 /// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
