@@ -32,7 +32,7 @@ const PACKETS_CHECK: &str = "treat packets";
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal doctor\n      \
-        what this machine can do, and how to get what is missing\n  \
+        show what this machine supports, and how to install what is missing\n  \
     ordeal doctor --json\n      \
         the same as one line of JSON")]
 pub struct DoctorArgs {

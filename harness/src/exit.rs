@@ -1,9 +1,9 @@
 //! Exit codes and their precedence.
 
-/// Why a command did not simply succeed.
+/// The reason for a non-zero exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// The history is not linearizable, or nodes broke a promise of safety before any client could see it.
+    /// The history is not linearizable, or the nodes violated a safety invariant.
     NotLinearizable,
     /// A node exited unexpectedly, or the cluster did not recover.
     Cluster,
@@ -15,9 +15,9 @@ pub enum Cause {
     Requirement,
     /// A fault kept clients waiting for longer than `--require` allows.
     Availability,
-    /// Two judges of ours contradict each other.
+    /// An internal error: the final check contradicts the online checker.
     OwnBug,
-    /// The judge gave up.
+    /// The verdict is unknown.
     Undecided,
     /// An input file is missing or damaged.
     BadInput,
@@ -26,8 +26,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// All of them, in the order in which they are given when several hold: a found bug is never masked, not even by an
-    /// interruption; an interruption explains why an injection failed.
+    /// All causes in order of precedence. Nothing masks a violation, not even an interrupt, and an interrupt
+    /// explains why an injection failed.
     pub const BY_RANK: [Cause; 10] = [
         Cause::NotLinearizable,
         Cause::OwnBug,
@@ -41,7 +41,7 @@ impl Cause {
         Cause::Usage,
     ];
 
-    /// Its exit code.
+    /// Returns the exit code.
     #[must_use]
     pub fn code(self) -> u8 {
         match self {
@@ -59,7 +59,7 @@ impl Cause {
     }
 }
 
-/// The exit code for these causes; 0 for none.
+/// Returns the exit code of the highest-ranking cause, or 0 if there is none.
 #[must_use]
 pub fn code_of(causes: &[Cause]) -> u8 {
     Cause::BY_RANK.into_iter().find(|cause| causes.contains(cause)).map_or(0, Cause::code)
@@ -70,14 +70,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_several_causes_the_first_in_rank_is_given() {
+    fn the_highest_ranking_cause_wins() {
         use Cause::{
             Availability, Cluster, Interrupted, NotLinearizable, OwnBug, Requirement, SetUp, Undecided,
         };
         let check = |causes: &[Cause], code: u8| {
             assert_eq!(code_of(causes), code, "{causes:?}");
-            let turned: Vec<Cause> = causes.iter().rev().copied().collect();
-            assert_eq!(code_of(&turned), code, "{turned:?}");
+            let reversed: Vec<Cause> = causes.iter().rev().copied().collect();
+            assert_eq!(code_of(&reversed), code, "{reversed:?}");
         };
         check(&[], 0);
         check(&[NotLinearizable], 10);

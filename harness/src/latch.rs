@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Unset until somebody sets it; then set for good.
+/// A flag that starts unset and, once set, stays set.
 #[derive(Debug, Default)]
 pub struct Latch {
     set: Mutex<bool>,
@@ -11,40 +11,38 @@ pub struct Latch {
 }
 
 impl Latch {
-    /// Not set yet.
+    /// Creates an unset latch.
     #[must_use]
     pub fn new() -> Self {
         Latch::default()
     }
 
-    /// Sets it and wakes all who wait.
+    /// Sets the latch and wakes all waiting threads.
     pub fn set(&self) {
         *self.lock() = true;
         self.changed.notify_all();
     }
 
-    /// Whether it is set.
+    /// Whether the latch is set.
     #[must_use]
     pub fn is_set(&self) -> bool {
         *self.lock()
     }
 
-    /// Waits until it is set, at most so long; whether it is set.
+    /// Waits at most `limit` for the latch, and returns whether it is set.
     pub fn wait(&self, limit: Duration) -> bool {
         let set = self.lock();
-        let (set, _) = self
-            .changed
-            .wait_timeout_while(set, limit, |set| !*set)
-            .expect("nobody panics while holding a latch");
+        let (set, _) =
+            self.changed.wait_timeout_while(set, limit, |set| !*set).expect("the latch is never poisoned");
         *set
     }
 
-    /// Waits until it is set or the moment has come; whether it is set.
-    pub fn wait_until(&self, moment: Instant) -> bool {
-        self.wait(moment.saturating_duration_since(Instant::now()))
+    /// Waits for the latch until `deadline`, and returns whether it is set.
+    pub fn wait_until(&self, deadline: Instant) -> bool {
+        self.wait(deadline.saturating_duration_since(Instant::now()))
     }
 
     fn lock(&self) -> MutexGuard<'_, bool> {
-        self.set.lock().expect("nobody panics while holding a latch")
+        self.set.lock().expect("the latch is never poisoned")
     }
 }

@@ -1,18 +1,20 @@
-//! The ordeal: starts a cluster as real processes, injects faults and proves that they took effect, records what every
-//! client saw, judges the history and explains a violation.
+//! The test harness. It starts a cluster as real processes, injects faults and verifies that they took
+//! effect, records the clients' history, checks it and explains any violation.
 //!
 //! ```text
-//!   cli ─▶ run ─▶ plan        what will happen: drawn from the seed, printable, storable
-//!           │  ─▶ workload    what clients ask, and the threads that ask
-//!           │  ─▶ cluster ─▶ lab       processes, and the network between them
-//!           │        └─────▶ system    what is tested: how to start it, how to ask it
-//!           │  ─▶ verdict     what came of it: numbers, judgement, exit code
-//!           └───▶ store, report        the run directory, the table, report.html
-//!   cli ─▶ scenario           scripts with limits of their own, in place of a plan
-//!   cli ─▶ shrink, byhand, doctor     which faults matter; a cluster by hand; what this machine can do
+//!   cli ─▶ run ─▶ plan        settings and faults, drawn from the seed
+//!           │  ─▶ workload    operations, and the client threads that send them
+//!           │  ─▶ cluster ─▶ lab       node processes; fault injection
+//!           │        └─────▶ system    how to start and query the system under test
+//!           │  ─▶ verdict     metrics, the check and the exit code
+//!           └───▶ artifacts, report    the run directory; the summary and report.html
+//!   cli ─▶ scenario           scripted tests with their own limits, instead of a plan
+//!   cli ─▶ nightly, shrink    unattended testing; schedule minimization
+//!   cli ─▶ manual, doctor     manual clusters; checks of this machine
 //! ```
 //!
-//! It never links `node` or `wal`: it knows processes, sockets and files, as a stranger with a network cable would.
+//! The harness is a black-box tester: it never links `node` or `wal`, and sees only processes, sockets and
+//! files.
 
 pub mod artifacts;
 pub mod cli;

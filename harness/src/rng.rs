@@ -3,34 +3,34 @@
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 
-/// A use of chance.
+/// An independent stream of random numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
-    /// Which faults, when, on whom.
+    /// The kinds, times and targets of faults.
     Faults,
-    /// Whose power fails, when, and what is lost.
+    /// Power failures, and the writes that they lose.
     Power,
-    /// Whose disk gets into trouble, when, and into which.
+    /// Disk faults.
     Disk,
-    /// Whose clocks go wrong, when, and how.
+    /// Clock faults.
     Clocks,
-    /// Who runs short of what, and when.
+    /// Resource limits.
     Resources,
-    /// Whose files are damaged, when, and how.
+    /// File corruption.
     Damage,
     /// Operations of the client thread with this number.
     Lane(u32),
     /// The id of the cluster.
     Cluster,
-    /// What befalls the frames of one directed way of a proxy.
+    /// The faults of frames in one direction of a proxy.
     Way(u32),
-    /// What befalls the packets from the one node to the other.
+    /// The faults of packets from the first node to the second.
     Link(u32, u32),
-    /// Which packets are treated, how, and on which links.
+    /// The kinds and links of packet faults.
     Packets,
     /// The script of a scenario.
     Script,
-    /// Which kinds of faults a seed has, and how often.
+    /// The fault kinds of a swarm run, and their frequencies.
     Swarm,
     /// Jitter in the retries of the client with this number.
     Retries(u32),
@@ -40,13 +40,13 @@ pub enum Stream {
     Episodes,
 }
 
-/// A generator for one use.
+/// Returns the generator of a stream.
 #[must_use]
 pub fn generator(seed: u64, stream: Stream) -> Pcg64Mcg {
     Pcg64Mcg::seed_from_u64(derive(seed, stream))
 }
 
-/// A seed for one use, for whoever makes a generator of its own.
+/// Returns the seed of a stream, for callers that create their own generator.
 #[must_use]
 pub fn derive(seed: u64, stream: Stream) -> u64 {
     let number = match stream {
@@ -74,20 +74,20 @@ pub fn derive(seed: u64, stream: Stream) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A seed for those who name none.
+/// Returns a random seed, for runs without `--seed`.
 #[must_use]
 pub fn fresh_seed() -> u64 {
-    // Six digits can be read out, and are more than anybody runs.
+    // Six digits are easy to read out, and allow enough distinct runs.
     fresh() % 1_000_000
 }
 
-/// The id of a new cluster.
+/// Returns a random id for a new cluster.
 #[must_use]
 pub fn fresh_cluster_id() -> u64 {
     fresh()
 }
 
-/// The randomness that the standard library seeds its hash maps with: the system's.
+/// Returns operating-system randomness, through the seed of the standard library's hash maps.
 fn fresh() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()

@@ -6,80 +6,80 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::{FaultKind, seconds};
 
-/// How available the system was around the faults of a run.
+/// The availability of the system around the faults of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability {
-    /// The worst of each kind, by kind.
+    /// The worst metrics of each fault kind.
     pub worst: Vec<KindAbsence>,
     /// The faults in the order in which they began; at most [`Availability::FAULTS_MAX`].
     pub faults: Vec<FaultAbsence>,
-    /// How many there were in all.
+    /// The total number of faults.
     pub faults_count: usize,
 }
 
-/// The worst figures of a kind of fault.
+/// The worst metrics of one fault kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KindAbsence {
     /// The kind.
     pub kind: FaultKind,
-    /// How many faults of it there were.
+    /// The number of faults of this kind.
     pub faults: usize,
-    /// Each figure where it was worst.
+    /// The worst value of each metric.
     #[serde(flatten)]
     pub absence: Absence,
 }
 
-/// The figures of one fault.
+/// The metrics of one fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultAbsence {
-    /// Its number in the plan, from 0.
+    /// The fault's index in the plan.
     pub fault: usize,
-    /// What it is.
+    /// The kind.
     pub kind: FaultKind,
-    /// In words, with the nodes in place.
+    /// A description that names the nodes.
     pub name: String,
-    /// When it had been carried out, in nanoseconds of the run.
+    /// When the fault was applied, in nanoseconds of the run.
     pub began_ns: u64,
-    /// When it had been undone; `None`: not while clients were at work.
+    /// When the fault was undone, or `None` if it outlasted the clients.
     pub ended_ns: Option<u64>,
-    /// What was measured.
+    /// The metrics.
     #[serde(flatten)]
     pub absence: Absence,
-    /// Numbers of other faults that were in force within its effect, and may have a share in it; at most
+    /// The indices of other faults that were active during its effect and may have contributed; at most
     /// [`FaultAbsence::BESIDE_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub beside: Vec<usize>,
 }
 
-/// The five figures; `None`: it cannot be told.
+/// The five availability metrics. `None` means that a metric could not be measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
-    /// From its beginning to the first success of an operation that was called after it.
+    /// The time from the fault's start to the first success of an operation invoked after it.
     pub first: Option<Wait>,
-    /// The longest stretch in which a shard was asked and gave no success, within its effect.
+    /// The longest interval during the fault's effect in which a shard had requests but no success.
     pub gap: Option<Wait>,
-    /// The part of the throughput that was lost while it was in force, in thousandths of what it was before.
+    /// The throughput lost while the fault was active, in thousandths of the throughput before it.
     pub lost_permille: Option<u64>,
-    /// From its end until every shard that was asked had given a success.
+    /// The time from the fault's end until every shard with requests had a success.
     pub recover: Option<Wait>,
-    /// From its end until throughput was normal.
+    /// The time from the fault's end until throughput was normal.
     pub normal: Option<Wait>,
 }
 
-/// A stretch of time.
+/// A measured delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
-    /// How long.
+    /// The duration.
     pub ns: u64,
-    /// Whether it was not over when nobody asked any more: it may have gone on.
+    /// Whether this is a lower bound, because requests stopped before the wait ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_least: bool,
-    /// The shard that waited longest, where it is one of a shard.
+    /// The shard that waited longest, if the metric is per shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u32>,
 }
 
-/// One of the figures.
+/// The name of an availability metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Figure {
     /// See [`Absence::first`].
@@ -95,10 +95,10 @@ pub enum Figure {
 }
 
 impl Availability {
-    /// A day of faults has more than anybody reads; the worst of each kind are of all of them.
+    /// The number of faults that are listed. The worst metrics still cover all faults.
     pub const FAULTS_MAX: usize = 1_000;
 
-    /// Of all faults of a run.
+    /// Summarizes all faults of a run.
     #[must_use]
     pub fn of(mut faults: Vec<FaultAbsence>) -> Availability {
         let kinds = FaultKind::ALL.into_iter().filter_map(|kind| {
@@ -113,12 +113,12 @@ impl Availability {
 }
 
 impl FaultAbsence {
-    /// With more beside it nobody can tell whose doing it was.
+    /// The number of concurrent faults that are listed. With more, the effect cannot be attributed anyway.
     pub const BESIDE_MAX: usize = 8;
 }
 
 impl Absence {
-    /// A figure as a bare number: nanoseconds, or thousandths of the throughput.
+    /// Returns a metric as a number: nanoseconds, or thousandths of the throughput.
     #[must_use]
     pub fn number(&self, figure: Figure) -> Option<u64> {
         match figure {
@@ -129,7 +129,7 @@ impl Absence {
         }
     }
 
-    /// A figure that is a stretch of time.
+    /// Returns a metric that is a duration.
     #[must_use]
     pub fn wait(&self, figure: Figure) -> Option<Wait> {
         match figure {
@@ -141,16 +141,16 @@ impl Absence {
         }
     }
 
-    /// A figure in words; `-` where it cannot be told.
+    /// Formats a metric, as `-` if it was not measured.
     #[must_use]
     pub fn words(&self, figure: Figure) -> String {
-        let told = match figure {
+        let text = match figure {
             Figure::Lost => self.lost_permille.map(percent),
             Figure::First | Figure::Gap | Figure::Recover | Figure::Normal => {
                 self.wait(figure).map(|wait| wait.to_string())
             }
         };
-        told.unwrap_or_else(|| "-".to_owned())
+        text.unwrap_or_else(|| "-".to_owned())
     }
 
     fn or_worse(self, other: Absence) -> Absence {
@@ -168,11 +168,11 @@ impl Absence {
 }
 
 impl Figure {
-    /// All of them, in the order in which they are shown.
+    /// All metrics, in display order.
     pub const ALL: [Figure; 5] = [Figure::First, Figure::Gap, Figure::Lost, Figure::Recover, Figure::Normal];
 }
 
-/// Thousandths as percent: `21.3 %`.
+/// Formats thousandths as a percentage: `21.3 %`.
 #[must_use]
 pub fn percent(permille: u64) -> String {
     format!("{}.{} %", permille / 10, permille % 10)
@@ -190,7 +190,7 @@ impl fmt::Display for Figure {
     }
 }
 
-/// `0.412 s`, `over 1.200 s (s3)`: where nobody asked any more, it was at least that.
+/// Formats as `0.412 s`, or as `over 1.200 s (s3)` for a lower bound.
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let over = if self.at_least { "over " } else { "" };

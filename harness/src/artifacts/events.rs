@@ -14,123 +14,123 @@ use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PlannedFault};
 
-/// One thing that happened. Times are nanoseconds of the run, the same as in its history.
+/// An event of a run. Times are nanoseconds of the run, as in its history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum Event {
-    /// Another part of the run begins: `start`, `clients`, `heal`, `final reads`, `stop`, `check`.
+    /// A phase began: `start`, `clients`, `heal`, `final reads`, `stop` or `check`.
     Phase {
-        /// When.
+        /// The time.
         at_ns: u64,
-        /// Which.
+        /// The name of the phase.
         phase: String,
     },
-    /// Somebody else leads now.
+    /// A group has a new leader.
     Leader {
-        /// When that was seen.
+        /// When the leader was observed.
         at_ns: u64,
         /// The group.
         group: u32,
-        /// Its term.
+        /// The leader's term.
         term: u64,
-        /// Who leads.
+        /// The leader.
         node: NodeId,
     },
-    /// A fault is in force.
+    /// A fault became active.
     FaultBegan {
-        /// Its number in the plan, from 0.
+        /// The fault's index in the plan.
         fault: usize,
-        /// What it is.
+        /// The kind.
         kind: FaultKind,
-        /// In words, with the nodes in place: `kill n3`, `isolate n2 (n2 | n1 n3 n4 n5)`.
+        /// A description that names the nodes: `kill n3`, `isolate n2 (n2 | n1 n3 n4 n5)`.
         name: String,
-        /// Links that it cuts; none for other faults.
+        /// The links that the fault cuts, if any.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         links: BTreeSet<Link>,
-        /// Proof of each action.
+        /// The evidence for each action.
         evidence: Vec<Evidence>,
-        /// As it would be written in a schedule, to come again in the same way; none in a scenario, which has no schedule.
+        /// The schedule entry that reproduces the fault. Scenarios have none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         done: Option<PlannedFault>,
     },
-    /// A fault is over.
+    /// A fault ended.
     FaultUndone {
-        /// Its number in the plan, from 0.
+        /// The fault's index in the plan.
         fault: usize,
-        /// Proof of each action.
+        /// The evidence for each action.
         evidence: Vec<Evidence>,
     },
-    /// A fault did not come to be, or nobody met it: a change that the cluster has to agree to was not made in its time, or other faults
-    /// were in the way.
+    /// A fault was abandoned or never encountered: the cluster did not commit a change in time, or other
+    /// faults prevented it.
     FaultMissed {
-        /// When that was clear.
+        /// When the fault was abandoned.
         at_ns: u64,
-        /// Its number in the plan, from 0.
+        /// The fault's index in the plan.
         fault: usize,
-        /// What it would have been.
+        /// The kind.
         kind: FaultKind,
-        /// In words.
+        /// A description.
         name: String,
-        /// What was seen instead.
+        /// The reason.
         reason: String,
     },
     /// A fault had no effect, or could not be undone.
     NotVerified {
-        /// When.
+        /// The time.
         at_ns: u64,
-        /// Its number in the plan, from 0; none while everything is healed at the end.
+        /// The fault's index in the plan, or `None` during the final healing.
         fault: Option<usize>,
-        /// What was asked for.
+        /// The requested action.
         action: String,
-        /// What was seen instead.
+        /// The observation that contradicts it.
         reason: String,
     },
-    /// A node ended without our doing.
+    /// A node exited unexpectedly.
     Crashed {
-        /// When that was seen.
+        /// When the exit was observed.
         at_ns: u64,
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// How.
+        /// A description of the exit.
         how: String,
         /// The last lines of its stderr.
         last_words: Vec<String>,
     },
     /// The cluster serves again.
     Recovered {
-        /// When.
+        /// The time.
         at_ns: u64,
-        /// How long after everything was healed.
+        /// The time since all faults were healed.
         took_ms: u64,
     },
-    /// The run was judged while it went.
+    /// The statistics of the online checker.
     JudgedMeanwhile {
-        /// When that ended.
+        /// When online checking ended.
         at_ns: u64,
-        /// Calls and returns that were judged.
+        /// The number of invocations and completions checked.
         events: u64,
-        /// The longest time from one of them until it was.
+        /// The longest delay from an event until it was checked.
         lag_ns_max: u64,
-        /// Keys that were left to the judge at the end.
+        /// The number of keys left to the final check.
         keys_left_out: usize,
-        /// Why it ended before the run did, if it could not follow.
+        /// The reason why online checking ended early, if it did.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost: Option<String>,
     },
-    /// All nodes stood still after the first violation, and the run ended.
+    /// All nodes were frozen after the first violation, and the run ended.
     Stopped {
-        /// Which, and when.
+        /// The violation and its timing.
         #[serde(flatten)]
         stop: Stop,
     },
-    /// The user wants it to end.
+    /// The user interrupted the run.
     Interrupted {
-        /// When.
+        /// The time.
         at_ns: u64,
     },
 }
 
-/// Appends events to a file. Holds its lock, so that others can tell a live run from a dead one.
+/// Appends events to a file. It holds the file's lock, which distinguishes a live run from a dead one.
 #[derive(Debug)]
 pub struct EventLog {
     path: PathBuf,
@@ -141,7 +141,7 @@ impl EventLog {
     /// Creates the file, which must not exist yet.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn create(path: &Path) -> Result<Self, StoreError> {
         let file = OpenOptions::new().append(true).create_new(true).open(path);
         let file = file.map_err(|source| StoreError::io(path, source))?;
@@ -152,23 +152,23 @@ impl EventLog {
     /// Adds an event.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write(&self, event: &Event) -> Result<(), StoreError> {
         let mut line = serde_json::to_vec(event).expect("our types always have a JSON form");
         line.push(b'\n');
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let written = file.metadata().and_then(|before| {
-            // Half a line would spoil the next one, for which there may be room again.
+            // A partial line would corrupt the next one, which may succeed once space is freed.
             file.write_all(&line).inspect_err(|_| drop(file.set_len(before.len())))
         });
         written.map_err(|source| StoreError::io(&self.path, source))
     }
 }
 
-/// Reads events; of a torn last line nothing.
+/// Reads the events, ignoring a torn last line.
 ///
 /// # Errors
-/// When the file is missing or damaged in the middle.
+/// If the file is missing, or damaged before its last line.
 pub fn read_events(path: &Path) -> Result<Vec<Event>, StoreError> {
     let bytes = fs::read(path).map_err(|source| StoreError::io(path, source))?;
     let whole = bytes.iter().rposition(|&byte| byte == b'\n').map_or(0, |end| end + 1);
@@ -182,24 +182,24 @@ pub fn read_events(path: &Path) -> Result<Vec<Event>, StoreError> {
     read.collect()
 }
 
-/// A fault from its beginning to its end, as it happened.
+/// An injected fault, from its start to its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FaultSpan {
-    /// Its number in the plan, from 0.
+    /// The fault's index in the plan.
     pub fault: usize,
-    /// What it is.
+    /// The kind.
     pub kind: FaultKind,
-    /// In words, with the nodes in place.
+    /// A description that names the nodes.
     pub name: String,
-    /// Links that it cuts; none for other faults.
+    /// The links that the fault cuts, if any.
     pub links: BTreeSet<Link>,
-    /// Proof that it was in force.
+    /// The evidence that the fault took effect.
     pub began: Vec<Evidence>,
-    /// Proof that it was undone; empty when it was not.
+    /// The evidence that the fault was undone. Empty if it never was.
     pub undone: Vec<Evidence>,
 }
 
-/// The faults of a run, in the order in which they began.
+/// Returns the faults of a run, in the order in which they began.
 #[must_use]
 pub fn spans(events: &[Event]) -> Vec<FaultSpan> {
     let mut spans: Vec<FaultSpan> = Vec::new();
@@ -233,37 +233,37 @@ pub fn spans(events: &[Event]) -> Vec<FaultSpan> {
 }
 
 impl FaultSpan {
-    /// When the first of its actions was asked for.
+    /// Returns the time at which the first action was requested.
     #[must_use]
     pub fn asked_ns(&self) -> u64 {
         self.began.iter().map(|evidence| evidence.asked_ns).min().unwrap_or(0)
     }
 
-    /// When the first of its actions had been carried out.
+    /// Returns the time at which the first action was applied.
     #[must_use]
     pub fn applied_ns(&self) -> u64 {
         self.began.iter().map(|evidence| evidence.applied_ns).min().unwrap_or(0)
     }
 
-    /// When the last of its actions was proven.
+    /// Returns the time at which the last action was verified.
     #[must_use]
     pub fn verified_ns(&self) -> u64 {
         self.began.iter().map(|evidence| evidence.verified_ns).max().unwrap_or(0)
     }
 
-    /// When the last of it had been undone; `None`: never.
+    /// Returns the time at which the last action was undone, or `None` if the fault never ended.
     #[must_use]
     pub fn undone_ns(&self) -> Option<u64> {
         self.undone.iter().map(|evidence| evidence.applied_ns).max()
     }
 
-    /// Whether it was in force at some moment of this stretch of time.
+    /// Whether the fault was active at any time in the interval.
     #[must_use]
     pub fn in_force(&self, from_ns: u64, until_ns: u64) -> bool {
         self.applied_ns() <= until_ns && self.undone_ns().is_none_or(|undone_ns| undone_ns >= from_ns)
     }
 
-    /// Whether it keeps a node from hearing a majority of the nodes that it concerns.
+    /// Whether the fault prevents `node` from receiving from a majority of the affected nodes.
     #[must_use]
     pub fn cuts_off(&self, node: NodeId) -> bool {
         let nodes: BTreeSet<NodeId> = self.links.iter().flat_map(|link| [link.from, link.to]).collect();
@@ -271,7 +271,7 @@ impl FaultSpan {
         silent > 0 && nodes.len() - silent < nodes.len() / 2 + 1
     }
 
-    /// What was seen, in words.
+    /// Describes the evidence.
     #[must_use]
     pub fn proof(&self) -> String {
         self.began.iter().map(|evidence| evidence.proof.as_str()).collect::<Vec<_>>().join("; ")

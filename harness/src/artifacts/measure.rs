@@ -7,39 +7,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::lab::{Frames, Traffic, Way};
 
-/// A number, and the limits that it must keep.
+/// A measurement and its limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Measure {
-    /// What was measured.
+    /// The name of the measurement.
     pub name: String,
-    /// The worst that was seen.
+    /// The worst value observed.
     pub value: f64,
-    /// In what; empty: a mere number.
+    /// The unit. Empty for a count.
     pub unit: String,
-    /// It must not be above this.
+    /// The upper limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_most: Option<f64>,
-    /// It must not be below this.
+    /// The lower limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_least: Option<f64>,
 }
 
 impl Measure {
-    /// A number without limits.
+    /// Creates a measurement without limits.
     #[must_use]
     pub fn new(name: &str, value: f64, unit: &str) -> Measure {
         Measure { name: name.to_owned(), value, unit: unit.to_owned(), at_most: None, at_least: None }
     }
 
-    /// Whether it keeps its limits.
+    /// Whether the value is within its limits.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.at_most.is_none_or(|limit| self.value <= limit)
             && self.at_least.is_none_or(|limit| self.value >= limit)
     }
 
-    /// Takes the value of another of the same name where that is worse: the smaller one where only a lower limit is set,
-    /// else the greater one.
+    /// Keeps the worse of two values: the smaller if there is only a lower limit, and otherwise the larger.
     pub fn worsen(&mut self, other: &Measure) {
         let low_is_bad = self.at_least.is_some() && self.at_most.is_none();
         self.value = if low_is_bad { self.value.min(other.value) } else { self.value.max(other.value) };
@@ -59,36 +58,36 @@ impl fmt::Display for Measure {
     }
 }
 
-/// What was counted on the wire.
+/// A scenario's traffic counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireCounts {
-    /// What befell frames, all ways together.
+    /// The frame counts of all directions together.
     pub frames: FrameCounts,
     /// Connections that were reset, or refused, at cut links.
     pub resets: u64,
     /// Messages between nodes, by kind.
     pub between_nodes: BTreeMap<String, KindCount>,
-    /// What befell frames, by directed way: `n1→n2`, `clients→n1`, `n1→clients`.
+    /// The frame counts by direction: `n1→n2`, `clients→n1`, `n1→clients`.
     pub ways: BTreeMap<String, FrameCounts>,
 }
 
 /// Messages of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KindCount {
-    /// How many.
+    /// The number of messages.
     pub messages: u64,
     /// Their bytes, headers included.
     pub bytes: u64,
 }
 
-/// What befell whole frames.
+/// Frames by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameCounts {
     /// Sent.
     pub sent: u64,
     /// Lost by an unreliable network.
     pub lost: u64,
-    /// Made to wait.
+    /// Delayed.
     pub delayed: u64,
     /// Overtaken by a later one.
     pub overtaken: u64,
@@ -104,7 +103,7 @@ impl From<Frames> for FrameCounts {
 }
 
 impl WireCounts {
-    /// What a lab has counted.
+    /// Summarizes the counters of a proxy.
     #[must_use]
     pub fn of(traffic: &Traffic) -> WireCounts {
         let mut counts = WireCounts {
@@ -127,9 +126,13 @@ impl fmt::Display for FrameCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FrameCounts { sent, lost, delayed, overtaken, swallowed } = self;
         write!(f, "{sent} sent")?;
-        let befallen =
-            [(lost, "lost"), (delayed, "delayed"), (overtaken, "overtaken"), (swallowed, "swallowed")];
-        befallen
+        let outcomes = [
+            (lost, "lost"),
+            (delayed, "delayed"),
+            (overtaken, "overtaken"),
+            (swallowed, "dropped at cut links"),
+        ];
+        outcomes
             .into_iter()
             .filter(|(count, _)| **count > 0)
             .try_for_each(|(count, what)| write!(f, ", {count} {what}"))
@@ -141,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_of_a_name_stays_and_says_whether_it_holds() {
+    fn a_measure_keeps_the_worst_value_and_checks_its_limits() {
         let mut slow = Measure { at_most: Some(5.0), ..Measure::new("a", 3.0, "ms") };
         slow.worsen(&Measure::new("a", 2.0, "ms"));
         assert!((slow.value - 3.0).abs() < 1e-9 && slow.holds());

@@ -21,19 +21,23 @@ pub use availability::{Absence, Availability, FaultAbsence, Figure, KindAbsence,
 pub use coverage::{Coverage, EpisodeSpan};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
-pub use require::{REQUIREMENTS_TELL, Requirement, RequirementError};
+pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub(crate) use results::{Net, OkFraction, Results, SetResults};
 pub use rundir::{RunDir, RunState, tail};
 pub use stop::Stop;
 pub use summary::{AnomalyRecord, FaultCount, Finding, Latency, Operations, SUMMARY_VERSION, Summary, Word};
 
-/// A run needs at least so much room: a history of 30 s, a report, and the logs of a few nodes.
+// Names of the first release.
+#[doc(hidden)]
+pub use self::REQUIREMENT_SYNTAX as REQUIREMENTS_TELL;
+
+/// The free space that a run needs: a history of 30 s, a report, and the logs of a few nodes.
 pub const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Names of runs that begin in the same second with the same seed are numbered up to here.
+/// The highest suffix for runs that start in the same second with the same seed.
 const SAME_NAME_MAX: u32 = 1_000;
 
-/// The name that leads to the newest run; replays leave it where it was.
+/// The name of the link to the newest run. Replays do not move it.
 pub const LATEST: &str = "latest";
 
 /// A directory of runs.
@@ -42,43 +46,43 @@ pub struct Store {
     dir: PathBuf,
 }
 
-/// A store or a run that cannot be had.
+/// An error in accessing a store or a run.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk says no.
+    /// An I/O error.
     #[error("{path}: {source}\nhint: {hint}")]
     Io {
-        /// Where.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
-        /// What to do.
+        /// Advice for the user.
         hint: String,
     },
-    /// Not enough room.
+    /// The disk has too little free space.
     #[error(
         "{path}: {free_bytes} bytes are free, a run needs {FREE_BYTES_MIN}\nhint: free some, or use --store DIR on another disk"
     )]
     Full {
-        /// Where.
+        /// The store.
         path: PathBuf,
-        /// How much is left.
+        /// The free space.
         free_bytes: u64,
     },
     /// No such run.
     #[error("no run `{name}` in {store}\nhint: `ordeal list` shows what there is, `ordeal run` makes one")]
     NoRun {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// Where it was looked for.
+        /// The store that was searched.
         store: PathBuf,
     },
-    /// A file of a run cannot be understood.
+    /// A file of a run cannot be parsed.
     #[error("{path}: {reason}\nhint: the run was damaged or is of another version of ordeal")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
 }
@@ -99,28 +103,28 @@ impl StoreError {
 }
 
 impl Store {
-    /// A store to read from; it need not exist.
+    /// Opens a store for reading. It need not exist.
     #[must_use]
     pub fn at(dir: &Path) -> Self {
         Store { dir: dir.to_owned() }
     }
 
-    /// A store to write to: made if need be, and with room for a run.
+    /// Opens a store for writing, creating it if necessary.
     ///
     /// # Errors
-    /// When it cannot be made, or has no room.
+    /// If the store cannot be created, or has too little free space for a run.
     pub fn prepare(dir: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(dir).map_err(|source| StoreError::io(dir, source))?;
         let dir = dir.canonicalize().map_err(|source| StoreError::io(dir, source))?;
         let stat = nix::sys::statvfs::statvfs(&dir).map_err(|errno| StoreError::io(&dir, errno.into()))?;
-        enough_room(&dir, stat.blocks_available().saturating_mul(stat.fragment_size()))?;
+        check_free_space(&dir, stat.blocks_available().saturating_mul(stat.fragment_size()))?;
         Ok(Store { dir })
     }
 
-    /// Makes the directory of a new run, whose name is taken by nobody, and leads `latest` to it.
+    /// Creates the directory of a new run under an unused name, and points `latest` at it.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the directory or the link cannot be created.
     pub fn create_run(&self, when: jiff::civil::DateTime, seed: u64) -> Result<RunDir, StoreError> {
         let base = format!("{}-seed{seed}", when.strftime("%Y-%m-%dT%H-%M-%S"));
         for number in 1..=SAME_NAME_MAX {
@@ -138,10 +142,10 @@ impl Store {
         Err(StoreError::io(&self.dir.join(base), io::ErrorKind::AlreadyExists.into()))
     }
 
-    /// All runs, the oldest first.
+    /// Returns all runs, oldest first. A missing store has none.
     ///
     /// # Errors
-    /// When the directory cannot be read; that it does not exist is no error, there are no runs then.
+    /// If the directory cannot be read.
     pub fn runs(&self) -> Result<Vec<RunDir>, StoreError> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -159,7 +163,7 @@ impl Store {
         Ok(paths.into_iter().map(RunDir::new).collect())
     }
 
-    /// A run by its name, by a path to it, or the newest (`latest`).
+    /// Finds a run by its name, its path or `latest`.
     ///
     /// # Errors
     /// [`StoreError::NoRun`].
@@ -173,29 +177,30 @@ impl Store {
         Err(StoreError::NoRun { name: name.to_owned(), store: self.dir.clone() })
     }
 
-    /// The name of the run that `latest` leads to.
+    /// Returns the name of the run that `latest` points at.
     #[must_use]
     pub fn latest(&self) -> Option<String> {
         fs::read_link(self.dir.join(LATEST)).ok()?.to_str().map(str::to_owned)
     }
 
-    /// Leads `latest` to a run, in one step: whoever follows it finds the old one or the new one.
+    /// Points `latest` at a run, atomically.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the link cannot be replaced.
     pub fn point_latest(&self, name: &str) -> Result<(), StoreError> {
-        let aside = self.dir.join(format!(".latest-{}-{name}", std::process::id()));
+        let temporary = self.dir.join(format!(".latest-{}-{name}", std::process::id()));
         let latest = self.dir.join(LATEST);
-        let pointed = std::os::unix::fs::symlink(name, &aside).and_then(|()| fs::rename(&aside, &latest));
+        let pointed =
+            std::os::unix::fs::symlink(name, &temporary).and_then(|()| fs::rename(&temporary, &latest));
         pointed.map_err(|source| {
-            // Whether the half-made link can be removed changes nothing for the reader of this error.
-            let _ = fs::remove_file(&aside);
+            // A failure to clean up would add nothing to this error.
+            let _ = fs::remove_file(&temporary);
             StoreError::io(&latest, source)
         })
     }
 }
 
-fn enough_room(path: &Path, free_bytes: u64) -> Result<(), StoreError> {
+fn check_free_space(path: &Path, free_bytes: u64) -> Result<(), StoreError> {
     if free_bytes < FREE_BYTES_MIN {
         return Err(StoreError::Full { path: path.to_owned(), free_bytes });
     }

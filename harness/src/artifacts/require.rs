@@ -9,35 +9,35 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::availability::{Figure, percent};
 use crate::plan::FaultKind;
 
-/// What can be said, as errors and help tell it.
-pub const REQUIREMENTS_TELL: &str = "FIGURE<LIMIT with first, gap, recover or normal and a time, or lost and a percentage: \
-    recover<5s, gap<800ms, lost<20%; of one kind of fault: kill.recover<2s";
+/// The syntax of a requirement, for errors and help.
+pub const REQUIREMENT_SYNTAX: &str = "write METRIC<LIMIT, with a time for first, gap, recover or normal and a percentage for lost: \
+    recover<5s, gap<800ms, lost<20%; for one fault kind: kill.recover<2s";
 
 /// A limit that no fault may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Requirement {
-    /// Of which kind of fault; `None`: of all.
+    /// The fault kind that the limit applies to, or `None` for all.
     pub kind: Option<FaultKind>,
-    /// Of which figure.
+    /// The metric.
     pub figure: Figure,
-    /// It must be below this: nanoseconds, or thousandths of the throughput.
+    /// The exclusive upper limit: nanoseconds, or thousandths of the throughput.
     pub limit: u64,
 }
 
-/// A requirement that cannot be understood.
+/// An invalid requirement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}\nhint: {REQUIREMENTS_TELL}")]
+#[error("{what}\nhint: {REQUIREMENT_SYNTAX}")]
 pub struct RequirementError {
     what: String,
 }
 
-/// A longer time than a run can take requires nothing.
+/// A limit longer than any run would be meaningless.
 const LIMIT_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
 /// All of the throughput.
 const LIMIT_PERMILLE_MAX: u64 = 1_000;
 
 impl Requirement {
-    /// Whether it speaks of faults of this kind.
+    /// Whether the requirement applies to faults of this kind.
     #[must_use]
     pub fn is_about(&self, kind: FaultKind) -> bool {
         self.kind.is_none_or(|own| own == kind)
@@ -47,7 +47,7 @@ impl Requirement {
 impl FromStr for Requirement {
     type Err = RequirementError;
 
-    /// Reads `FIGURE<LIMIT` or `KIND.FIGURE<LIMIT`, spaces where one likes.
+    /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`. Spaces around each part are ignored.
     fn from_str(text: &str) -> Result<Self, RequirementError> {
         let wrong = |what: String| RequirementError { what };
         let Some((subject, limit)) = text.split_once('<') else {
@@ -66,31 +66,32 @@ impl FromStr for Requirement {
             }
         };
         let Some(figure) = Figure::ALL.into_iter().find(|known| known.to_string() == figure) else {
-            return Err(wrong(format!("`{text}`: no figure is named `{figure}`")));
+            return Err(wrong(format!("`{text}`: no metric is named `{figure}`")));
         };
         let limit = limit.trim();
         let read = match figure {
             Figure::Lost => read_permille(limit),
             Figure::First | Figure::Gap | Figure::Recover | Figure::Normal => read_ns(limit),
         };
-        let limit = read.ok_or_else(|| wrong(format!("`{text}`: `{limit}` is no limit of {figure}")))?;
+        let limit =
+            read.ok_or_else(|| wrong(format!("`{text}`: `{limit}` is not a valid limit for {figure}")))?;
         Ok(Requirement { kind, figure, limit })
     }
 }
 
-/// A positive time of at most a day, to the millisecond.
+/// Parses a time from one millisecond to one day.
 fn read_ns(text: &str) -> Option<u64> {
     let ns = crate::plan::span(text).ok()?.as_nanos().try_into().ok()?;
     (1_000_000..=LIMIT_NS_MAX).contains(&ns).then_some(ns)
 }
 
-/// A percentage above 0 and up to 100, to the tenth.
+/// Parses a percentage above 0 and up to 100, truncated to a tenth.
 fn read_permille(text: &str) -> Option<u64> {
     let permille = read_thousandths(text.strip_suffix('%')?.trim_end())? / 100;
     (1..=LIMIT_PERMILLE_MAX).contains(&permille).then_some(permille)
 }
 
-/// A decimal number with up to three digits behind the point.
+/// Parses a decimal number with up to three fractional digits.
 fn read_thousandths(number: &str) -> Option<u64> {
     let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -137,13 +138,13 @@ mod tests {
     fn check(text: &str, kind: Option<FaultKind>, figure: Figure, limit: u64) {
         let read: Requirement = text.parse().unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(read, Requirement { kind, figure, limit }, "{text}");
-        assert_eq!(read.to_string().parse(), Ok(read), "what is written is read again: {read}");
+        assert_eq!(read.to_string().parse(), Ok(read), "round trip: {read}");
         let json = serde_json::to_string(&read).unwrap();
         assert_eq!(serde_json::from_str::<Requirement>(&json).unwrap(), read, "{json}");
     }
 
     #[test]
-    fn each_figure_has_a_limit_of_its_unit() {
+    fn each_metric_has_a_limit_in_its_unit() {
         check("recover<5s", None, Figure::Recover, 5_000_000_000);
         check("gap < 800ms", None, Figure::Gap, 800_000_000);
         check("first<1.5s", None, Figure::First, 1_500_000_000);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_all_that_can_be_said() {
+    fn invalid_requirements_are_rejected_with_the_syntax() {
         for text in [
             "",
             "recover",

@@ -1,5 +1,5 @@
-//! The figures of a Maelstrom test: `results.json`, and the `maelstrom` field of its JSON verdict. The names are
-//! those of Maelstrom's `results.edn`.
+//! The metrics of a Maelstrom test: `results.json`, and the `maelstrom` field of its JSON verdict. The names
+//! are those of Maelstrom's `results.edn`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::lab::router::{MessageCounts, NetworkCounts};
 
-/// The figures that the Gossip Glomers challenges are graded on.
+/// The metrics that the Gossip Glomers challenges are graded on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Results {
     /// Missing if the harness was killed.

@@ -31,14 +31,14 @@ pub struct RunDir {
     path: PathBuf,
 }
 
-/// How far a run got.
+/// The state of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RunState {
-    /// It is alive.
+    /// The run is in progress.
     Running,
-    /// Its harness ended before it could judge.
+    /// The harness exited before it reached a verdict.
     Interrupted,
-    /// It was judged.
+    /// The run has a verdict.
     Judged(Box<Summary>),
 }
 
@@ -47,74 +47,75 @@ impl RunDir {
         RunDir { path }
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its name.
+    /// Returns the name of the run.
     #[must_use]
     pub fn name(&self) -> String {
         self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// What clients saw.
+    /// Returns the path of the history.
     #[must_use]
     pub fn history(&self) -> PathBuf {
         self.path.join(HISTORY)
     }
 
-    /// Phases and faults.
+    /// Returns the path of the event log.
     #[must_use]
     pub fn events(&self) -> PathBuf {
         self.path.join(EVENTS)
     }
 
-    /// The verdict for people.
+    /// Returns the path of the HTML report.
     #[must_use]
     pub fn report(&self) -> PathBuf {
         self.path.join(REPORT)
     }
 
-    /// A directory for each node.
+    /// Returns the directory that has a subdirectory for each node.
     #[must_use]
     pub fn nodes(&self) -> PathBuf {
         self.path.join(NODES)
     }
 
-    /// What nodes left to be seen when the run was stopped at a violation.
+    /// Returns the directory of the diagnostics that are saved when a run is stopped at a violation.
     #[must_use]
     pub fn stopped(&self) -> PathBuf {
         self.path.join(STOPPED)
     }
 
-    /// Reads what was to be done.
+    /// Reads the plan.
     ///
     /// # Errors
-    /// When it is missing or damaged.
+    /// If the file is missing or damaged.
     pub fn read_plan(&self) -> Result<Plan, StoreError> {
         read_json(&self.path.join(PLAN))
     }
 
-    /// Writes what is to be done.
+    /// Writes the plan.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_plan(&self, plan: &Plan) -> Result<(), StoreError> {
         write_json(&self.path.join(PLAN), plan)
     }
 
-    /// Its faults and settings as `ordeal run --schedule` plays them again: at first as they were planned, in the end as they came.
+    /// Returns the path of the schedule for `ordeal run --schedule`. It holds the planned faults during the
+    /// run, and the actual ones afterwards.
     #[must_use]
     pub fn schedule(&self) -> PathBuf {
         self.path.join(SCHEDULE)
     }
 
-    /// Writes its schedule.
+    /// Writes the schedule, with `remark` as a comment.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_schedule(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
         self.write_schedule_with(script, &Options::default(), remark)
     }
@@ -125,7 +126,7 @@ impl RunDir {
         options: &Options,
         remark: &str,
     ) -> Result<(), StoreError> {
-        write_aside(&self.schedule(), format!("# {remark}\n{options}{script}").as_bytes())
+        write_atomically(&self.schedule(), format!("# {remark}\n{options}{script}").as_bytes())
     }
 
     /// Reads the options from the run's schedule. A run without a schedule has the defaults.
@@ -142,34 +143,34 @@ impl RunDir {
         parsed.map_err(|error| StoreError::Damaged { path, reason: error.to_string() })
     }
 
-    /// The shortest schedule known that fails in the same way.
+    /// Returns the path of the shortest known schedule that fails in the same way.
     #[must_use]
     pub fn shrunk(&self) -> PathBuf {
         self.path.join(SHRUNK)
     }
 
-    /// Writes that one.
+    /// Writes the shrunk schedule, with `remark` as a comment.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_shrunk(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
         let options = self.read_options()?;
-        write_aside(&self.shrunk(), format!("# {remark}\n{options}{script}").as_bytes())
+        write_atomically(&self.shrunk(), format!("# {remark}\n{options}{script}").as_bytes())
     }
 
-    /// Reads what is required of its availability: nothing where nothing was written.
+    /// Reads the availability requirements. A missing file means that there are none.
     ///
     /// # Errors
-    /// When it is damaged.
+    /// If the file is damaged.
     pub fn read_requirements(&self) -> Result<Vec<Requirement>, StoreError> {
         let path = self.path.join(REQUIRE);
         if path.exists() { read_json(&path) } else { Ok(Vec::new()) }
     }
 
-    /// Writes what is required of its availability, if anything is.
+    /// Writes the availability requirements, if there are any.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_requirements(&self, requirements: &[Requirement]) -> Result<(), StoreError> {
         if requirements.is_empty() {
             return Ok(());
@@ -177,33 +178,33 @@ impl RunDir {
         write_json(&self.path.join(REQUIRE), &requirements)
     }
 
-    /// Reads phases and faults; of a torn last line nothing.
+    /// Reads the event log, ignoring a torn last line.
     ///
     /// # Errors
-    /// When the file is missing or damaged in the middle.
+    /// If the file is missing, or damaged before its last line.
     pub fn read_events(&self) -> Result<Vec<Event>, StoreError> {
         read_events(&self.events())
     }
 
-    /// How far the run got.
+    /// Returns the state of the run.
     ///
     /// # Errors
-    /// When its verdict cannot be understood.
+    /// If the verdict cannot be parsed.
     pub fn state(&self) -> Result<RunState, StoreError> {
         let verdict = self.path.join(VERDICT);
         if verdict.exists() {
             return Ok(RunState::Judged(Box::new(read_json(&verdict)?)));
         }
-        // A live run holds the lock of its events.
+        // A live run holds the lock on its event log.
         let alive = File::open(self.events())
             .is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
         Ok(if alive { RunState::Running } else { RunState::Interrupted })
     }
 
-    /// Writes what came of it.
+    /// Writes the verdict.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_summary(&self, summary: &Summary) -> Result<(), StoreError> {
         write_json(&self.path.join(VERDICT), &self.covered(summary))
     }
@@ -227,7 +228,7 @@ impl RunDir {
         write_json(&self.path.join(NETWORK), counts)
     }
 
-    /// Reads the figures of a Maelstrom test.
+    /// Reads the metrics of a Maelstrom test.
     pub(crate) fn read_results(&self) -> Option<Results> {
         read_json(&self.path.join(RESULTS)).ok()
     }
@@ -239,24 +240,24 @@ impl RunDir {
     /// Writes the report.
     ///
     /// # Errors
-    /// When the disk says no.
+    /// If the file cannot be written.
     pub fn write_report(&self, html: &str) -> Result<(), StoreError> {
-        write_aside(&self.report(), html.as_bytes())
+        write_atomically(&self.report(), html.as_bytes())
     }
 
     /// Removes the data directories of all nodes; their logs stay.
     pub fn drop_data(&self) {
         for entry in fs::read_dir(self.nodes()).into_iter().flatten().flatten() {
-            // What cannot be removed only takes room.
+            // A failure to remove it only wastes space.
             let _ = fs::remove_dir_all(entry.path().join("data"));
         }
     }
 }
 
-/// The last bytes of a file, at most so many.
+/// Returns the last `bytes_max` bytes of a file, or all of a shorter one.
 ///
 /// # Errors
-/// When it cannot be read.
+/// If the file cannot be read.
 pub fn tail(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -275,18 +276,18 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoreError> {
 fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), StoreError> {
     let mut bytes = serde_json::to_vec_pretty(value).expect("our types always have a JSON form");
     bytes.push(b'\n');
-    write_aside(path, &bytes)
+    write_atomically(path, &bytes)
 }
 
-/// Writes aside and renames, so that a reader finds the whole file or none.
-fn write_aside(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let aside = path.with_extension("tmp");
+/// Writes a temporary file and renames it, so that readers never see a partial file.
+fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+    let temporary = path.with_extension("tmp");
     let written =
-        File::create(&aside).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
-    let renamed: io::Result<()> = written.and_then(|()| fs::rename(&aside, path));
+        File::create(&temporary).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    let renamed: io::Result<()> = written.and_then(|()| fs::rename(&temporary, path));
     renamed.map_err(|source| {
-        // On a full disk others need what it takes. It may never have been made.
-        let _gone = fs::remove_file(&aside);
+        // Free the space, in case the disk is full. The file may not exist.
+        let _gone = fs::remove_file(&temporary);
         StoreError::io(path, source)
     })
 }

@@ -6,35 +6,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::seconds;
 
-/// The violation, and the standstill of all nodes. Times are nanoseconds of the run.
+/// The first violation, and when the nodes were frozen. Times are nanoseconds of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
-    /// The operation with whose return it showed.
+    /// The operation whose completion revealed the violation.
     pub op: u64,
-    /// One that it contradicts, if one is known.
+    /// An operation that it contradicts, if one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<u64>,
     /// The key.
     pub key: String,
-    /// What is wrong, in a few words.
+    /// A short description of the violation.
     pub what: String,
-    /// When the operation had returned.
+    /// When the operation returned.
     pub returned_ns: u64,
-    /// When it had been judged.
+    /// When the checker found the violation.
     pub found_ns: u64,
-    /// When all nodes stood still.
+    /// When all nodes were frozen.
     pub frozen_ns: u64,
 }
 
 impl Stop {
-    /// From the return that shows the violation until all nodes stood still, in milliseconds.
+    /// Returns the time from the operation's completion until all nodes were frozen, in milliseconds.
     #[must_use]
     pub fn late_ms(&self) -> f64 {
         self.frozen_ns.saturating_sub(self.returned_ns) as f64 / 1e6
     }
 }
 
-/// `#17 on k3, returned 12.345 s (a value was …): found 2.1 ms and all nodes stopped 4.9 ms after its return`
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Stop { op, key, what, .. } = self;

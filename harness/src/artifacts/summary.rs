@@ -11,7 +11,7 @@ use crate::plan::{FaultKind, Settings};
 /// The version of `verdict.json` and of `--json`.
 pub const SUMMARY_VERSION: u32 = 1;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// [`SUMMARY_VERSION`].
@@ -20,69 +20,70 @@ pub struct Summary {
     pub run: String,
     /// Its directory.
     pub dir: String,
-    /// The judge's word.
+    /// The verdict.
     pub verdict: Word,
     /// The verdict in a sentence.
     pub sentence: String,
     /// The exit code.
     pub exit: u8,
-    /// Everything that keeps the exit code from being 0, the most important first.
+    /// The reasons for a non-zero exit code, the most important first.
     pub findings: Vec<Finding>,
-    /// The scenario that was played; `None`: a plan was carried out.
+    /// The name of the scenario, or `None` if the run followed a plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
-    /// What was tested.
+    /// The name of the system under test.
     pub system: String,
-    /// Network lab; `None` when none could be had.
+    /// The network backend, or `None` if none could be set up.
     pub lab: Option<LabKind>,
-    /// Why this one.
+    /// The reason for choosing that backend.
     pub lab_reason: String,
-    /// What was asked for.
+    /// The settings of the run.
     pub settings: Settings,
-    /// Operations that had to be completed, so that whoever plays it again asks for as many.
+    /// The value of `--require-ops`, which replays reuse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub require_ops: Option<usize>,
-    /// How long clients were at work, in milliseconds.
+    /// The time for which clients ran, in milliseconds.
     pub clients_ms: u64,
-    /// Operations by what came of them.
+    /// Operations by outcome.
     pub operations: Operations,
-    /// Operations answered in a second, on average.
+    /// The mean number of successful operations per second.
     pub ok_per_s: f64,
-    /// Time from call to answer.
+    /// The time from invocation to completion.
     pub latency_ms: Latency,
-    /// The longest time without an answer to any client, in milliseconds.
+    /// The longest time without a successful operation, in milliseconds.
     pub gap_longest_ms: u64,
-    /// How many keys were used.
+    /// The number of keys used.
     pub keys: usize,
-    /// How many keys could not be read at the end.
+    /// The number of keys that could not be read at the end.
     pub keys_unread: usize,
     /// Faults by kind.
     pub faults: Vec<FaultCount>,
-    /// How available the system was around them; `None` of scenarios, which have limits of their own.
+    /// Availability around the faults. `None` for scenarios, which have their own limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
-    /// Where it was stopped at its first violation, if it was.
+    /// The violation that stopped the run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stop>,
-    /// How long after the last healing the cluster served again, in milliseconds; `None`: it did not, or was not asked.
+    /// The time from the final healing until the cluster served again, in milliseconds. `None` if it never
+    /// did, or was not probed.
     pub recovery_ms: Option<u64>,
-    /// How long judging took, in milliseconds.
+    /// The duration of the check, in milliseconds.
     pub check_ms: u64,
-    /// What is broken, the most telling first; at most [`Summary::ANOMALIES_MAX`].
+    /// The anomalies, the most significant first; at most [`Summary::ANOMALIES_MAX`].
     pub anomalies: Vec<AnomalyRecord>,
-    /// How many promises are broken in all.
+    /// The total number of anomalies.
     pub anomalies_count: usize,
-    /// What a reader should know beside it.
+    /// Warnings that qualify the verdict.
     pub warnings: Vec<String>,
-    /// Numbers of a scenario, with its limits.
+    /// A scenario's measurements and limits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub measures: Vec<Measure>,
-    /// What a scenario's lab counted.
+    /// A scenario's traffic counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wire: Option<WireCounts>,
 }
 
-/// The judge's word.
+/// The verdict of a run or a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Word {
@@ -90,42 +91,42 @@ pub enum Word {
     Valid,
     /// Not linearizable.
     NotLinearizable,
-    /// Nodes broke a promise of safety that no client has seen broken.
+    /// The nodes violated a safety invariant, although no client observed an anomaly.
     Unsafe,
-    /// The judge gave up.
+    /// The checker could not decide within its limits.
     Unknown,
-    /// There was nothing to judge, or not all of it was recorded, and nothing is wrong with the rest.
+    /// The history is empty or incomplete, and has no anomaly. Displayed as `unknown`.
     NotJudged,
 }
 
-/// Something that keeps a run from being a success.
+/// A reason why a run failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The exit code that stands for it.
+    /// The corresponding exit code.
     pub code: u8,
-    /// In words.
+    /// A description.
     pub what: String,
 }
 
-/// Operations by what came of them.
+/// Operations by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operations {
-    /// Answered.
+    /// Succeeded.
     pub completed: usize,
-    /// Surely without effect.
+    /// Definitely had no effect.
     pub failed: usize,
-    /// Unknown.
+    /// May or may not have taken effect.
     pub unknown: usize,
 }
 
-/// Time from call to answer, in milliseconds.
+/// The time from invocation to completion, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
-    /// Half were faster.
+    /// The median.
     pub p50: f64,
-    /// 99 of 100 were faster.
+    /// The 99th percentile.
     pub p99: f64,
-    /// The slowest.
+    /// The maximum.
     pub max: f64,
 }
 
@@ -134,34 +135,34 @@ pub struct Latency {
 pub struct FaultCount {
     /// The kind.
     pub kind: FaultKind,
-    /// How many the plan has.
+    /// The number planned.
     pub planned: usize,
-    /// How many were proven to be in force.
+    /// The number verified to have taken effect.
     pub verified: usize,
-    /// How many were proven to be undone.
+    /// The number verified to have been undone.
     pub undone: usize,
-    /// How many changes the cluster could not make in their time because of other faults.
+    /// The number abandoned, because other faults kept the cluster from making the change in time.
     #[serde(default)]
     pub missed: usize,
 }
 
-/// One broken promise.
+/// An anomaly, as stored in the verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnomalyRecord {
-    /// What kind, in words.
+    /// The name of the anomaly.
     pub kind: String,
     /// The key.
     pub key: String,
-    /// What happened, and which faults were in force.
+    /// A description, with the faults that were active.
     pub sentence: String,
     /// The operations that show it.
     pub operations: Vec<u64>,
-    /// When it showed, in nanoseconds of the run.
+    /// When the anomaly appeared, in nanoseconds of the run.
     pub at_ns: u64,
 }
 
 impl Summary {
-    /// A system that is broken is broken a thousandfold; the first ones show how.
+    /// The number of anomalies that are stored. A faulty system can produce thousands.
     pub const ANOMALIES_MAX: usize = 50;
 
     /// Returns the verdict for display. Not every workload is checked for linearizability.
@@ -179,8 +180,7 @@ impl fmt::Display for Word {
             Word::Valid => "valid",
             Word::NotLinearizable => "not linearizable",
             Word::Unsafe => "unsafe",
-            Word::Unknown => "unknown",
-            Word::NotJudged => "not judged",
+            Word::Unknown | Word::NotJudged => "unknown",
         })
     }
 }

@@ -30,28 +30,28 @@ fn plan() -> crate::plan::Plan {
 }
 
 #[test]
-fn runs_of_the_same_second_and_seed_do_not_meet() {
+fn runs_with_the_same_second_and_seed_get_distinct_names() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::prepare(&dir.path().join("runs")).unwrap();
     let names: Vec<String> = (0..3)
         .map(|_| {
             let run = store.create_run(when(), 42).unwrap();
             run.write_plan(&plan()).unwrap();
-            assert_eq!(store.find(LATEST).unwrap(), run, "latest leads to the newest");
+            assert_eq!(store.find(LATEST).unwrap(), run, "latest points at the newest");
             run.name()
         })
         .collect();
     let base = "2026-11-22T07-00-12-seed42";
     assert_eq!(names, [base.to_owned(), format!("{base}-2"), format!("{base}-3")]);
     let listed: Vec<String> = store.runs().unwrap().iter().map(RunDir::name).collect();
-    assert_eq!(listed, names, "links and strangers are not listed");
+    assert_eq!(listed, names, "links and unrelated files are not listed");
     assert_eq!(store.find(base).unwrap().read_plan().unwrap(), plan());
     let by_path = Store::at(Path::new("/nowhere")).find(store.runs().unwrap()[1].path().to_str().unwrap());
     assert_eq!(by_path.unwrap().name(), names[1]);
 }
 
 #[test]
-fn what_is_not_there_is_said_with_a_hint() {
+fn store_errors_have_hints() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::at(&dir.path().join("none"));
     assert!(store.runs().unwrap().is_empty());
@@ -64,9 +64,9 @@ fn what_is_not_there_is_said_with_a_hint() {
 }
 
 #[test]
-fn a_full_disk_is_said_before_the_run() {
-    assert!(enough_room(Path::new("/runs"), FREE_BYTES_MIN).is_ok());
-    let error = enough_room(Path::new("/runs"), FREE_BYTES_MIN - 1).unwrap_err().to_string();
+fn a_full_disk_is_reported_before_the_run() {
+    assert!(check_free_space(Path::new("/runs"), FREE_BYTES_MIN).is_ok());
+    let error = check_free_space(Path::new("/runs"), FREE_BYTES_MIN - 1).unwrap_err().to_string();
     assert!(
         error.contains("/runs") && error.contains("67108863 bytes") && error.contains("hint:"),
         "{error}"
@@ -74,7 +74,7 @@ fn a_full_disk_is_said_before_the_run() {
 }
 
 #[test]
-fn a_run_is_running_then_interrupted_unless_it_was_judged() {
+fn a_run_without_a_verdict_is_running_or_interrupted() {
     let dir = tempfile::tempdir().unwrap();
     let run = Store::prepare(dir.path()).unwrap().create_run(when(), 1).unwrap();
     let log = EventLog::create(&run.events()).unwrap();
@@ -86,7 +86,7 @@ fn a_run_is_running_then_interrupted_unless_it_was_judged() {
 }
 
 #[test]
-fn events_come_back_and_a_torn_line_is_left_out_at_every_byte() {
+fn events_round_trip_and_a_torn_line_is_ignored() {
     let evidence = |at_ns| {
         vec![Evidence {
             asked_ns: at_ns,
@@ -124,7 +124,7 @@ fn events_come_back_and_a_torn_line_is_left_out_at_every_byte() {
 }
 
 #[test]
-fn spans_know_when_a_fault_was_in_force() {
+fn spans_know_when_a_fault_was_active() {
     let evidence = |applied_ns| {
         vec![Evidence { asked_ns: 5, applied_ns, verified_ns: applied_ns + 2, proof: "seen".into() }]
     };
@@ -141,13 +141,13 @@ fn spans_know_when_a_fault_was_in_force() {
     assert_eq!((spans[0].applied_ns(), spans[0].verified_ns(), spans[0].undone_ns()), (10, 12, Some(20)));
     assert!(spans[0].in_force(0, 10) && spans[0].in_force(20, 30) && spans[0].in_force(12, 13));
     assert!(!spans[0].in_force(0, 9) && !spans[0].in_force(21, 30));
-    assert!(spans[1].in_force(1_000, 1_001), "never undone, still in force");
+    assert!(spans[1].in_force(1_000, 1_001), "never undone, still active");
     let cut_off: Vec<u32> = (1..=5).filter(|&node| spans[0].cuts_off(NodeId(node))).collect();
     assert_eq!(cut_off, [1, 2], "the smaller half is cut off from the majority");
 }
 
 #[test]
-fn the_end_of_a_file_is_read_and_no_more() {
+fn tail_reads_only_the_end_of_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     std::fs::write(&path, "x".repeat(2_000) + "the end").unwrap();

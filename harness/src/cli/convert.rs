@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
-use super::place::{fill, is_stdout};
+use super::place::{is_stdout, write_atomically};
 use super::{Done, Failure};
 use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
@@ -54,7 +54,7 @@ pub struct ConvertArgs {
 }
 
 #[derive(Serialize)]
-struct Moved<'a> {
+struct ConversionSummary<'a> {
     version: u32,
     file: String,
     from: &'static str,
@@ -69,17 +69,17 @@ pub(super) fn execute(args: &ConvertArgs) -> Done {
     let to = target(args)?;
     let subject = args.history.open(&args.input)?;
     let from = subject.pipeline.input.detected_format().map_err(Failure::of(Cause::BadInput))?;
-    let moved = fill(&args.output, |part| write(args, &subject, part, to))?;
-    answer(args, from, to, &moved)
+    let totals = write_atomically(&args.output, |part| write(args, &subject, part, to))?;
+    print_summary(args, from, to, &totals)
 }
 
-/// The format to write.
+/// Validates the output flags and returns the format to write.
 fn target(args: &ConvertArgs) -> Result<Format, Failure> {
     let usage = |error| Failure { cause: Cause::Usage, error };
     let shown = args.output.display();
     let to = args.to.or_else(|| Format::of_name(&args.output)).ok_or_else(|| {
         usage(anyhow::anyhow!(
-            "{shown}: the name does not say the format to write\nhint: add --to, one of {}",
+            "{shown}: cannot infer the output format from the name\nhint: add --to, one of {}",
             writable()
         ))
     })?;
@@ -88,12 +88,12 @@ fn target(args: &ConvertArgs) -> Result<Format, Failure> {
     }
     if is_stdout(&args.output) && args.json {
         return Err(usage(anyhow::anyhow!(
-            "--json: standard output has the history\nhint: leave it out, or name a file"
+            "--json: the history already goes to standard output\nhint: leave it out, or name a file"
         )));
     }
     if args.output.is_file() && !args.force {
         return Err(usage(anyhow::anyhow!(
-            "{shown} is there already\nhint: choose another name, or add --force"
+            "{shown} already exists\nhint: choose another name, or add --force"
         )));
     }
     Ok(to)
@@ -104,11 +104,11 @@ fn writable() -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// Writes it to `part`, from where it goes to `output`.
+/// Writes the converted history to the temporary file `part`.
 fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Result<Converted, Failure> {
     let (output, keys) = (&args.output, &args.history.key);
     let failed = |error: FormatError| match error {
-        // Of the file that is to be there nobody has heard yet.
+        // Name the output in the error: the user does not know the temporary file.
         FormatError::Io { path, source, .. } if path == part => Failure {
             cause: Cause::SetUp,
             error: anyhow::anyhow!(
@@ -134,13 +134,13 @@ fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Resu
         return Err(Failure { cause: Cause::Usage, error });
     }
     if to == Format::Ordeal {
-        // Our JSON lines have no place for them, which a warning says.
+        // Ordeal's JSON lines cannot hold faults. The conversion warns about that.
         converted.faults = 0;
     }
     Ok(converted)
 }
 
-/// A fault of a run as a nemesis tells it: asked for and proven, and the same of its end.
+/// Converts a fault to Jepsen nemesis entries: an invocation and a completion for its start and for its end.
 fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     let note = |time_ns: u64, what: &str, value: String| FaultNote {
         time_ns,
@@ -158,12 +158,12 @@ fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     began.into_iter().chain(ended.into_iter().flatten()).collect()
 }
 
-fn answer(args: &ConvertArgs, from: Format, to: Format, moved: &Converted) -> Done {
-    let Converted { operations, returns, faults, warnings } = moved;
+fn print_summary(args: &ConvertArgs, from: Format, to: Format, totals: &Converted) -> Done {
+    let Converted { operations, returns, faults, warnings } = totals;
     let file = args.output.display().to_string();
     if args.json {
         let (from, to) = (from.name(), to.name());
-        let moved = Moved {
+        let totals = ConversionSummary {
             version: 1,
             file,
             from,
@@ -173,12 +173,12 @@ fn answer(args: &ConvertArgs, from: Format, to: Format, moved: &Converted) -> Do
             faults: *faults,
             warnings,
         };
-        return print_json(&moved, 0);
+        return print_json(&totals, 0);
     }
     warn(warnings);
     let open = operations - returns.min(operations);
     let text = format!(
-        "{file}: {operations} operations ({open} without a return) and {faults} lines of faults, {from} to {to}"
+        "{file}: {operations} operations ({open} without a return) and {faults} fault entries, {from} to {to}"
     );
     if is_stdout(&args.output) {
         say(&text);

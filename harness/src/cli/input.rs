@@ -22,7 +22,7 @@ use super::{Failure, StoreArgs, time};
 use crate::artifacts::{FaultSpan, RunDir, Store, spans};
 use crate::exit::Cause;
 use crate::run::progress::{Screen, say};
-use crate::verdict::{Shown, isolation, maelstrom};
+use crate::verdict::{Observations, isolation, maelstrom};
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
@@ -67,7 +67,7 @@ pub(super) struct Subject {
 }
 
 impl HistoryArgs {
-    /// Whether the flags ask another question than the one that a run has stored the answer to.
+    /// Whether the flags ask for a different check than the one that the run stored.
     pub(super) fn is_custom(&self) -> bool {
         self.model.is_some()
             || self.strict
@@ -136,9 +136,9 @@ impl Subject {
         });
         screen.clear();
         if let Ok(Checked::Keys(imported, ..)) = &mut checked {
-            let mut shown = Shown::default();
-            shown.add(&imported.loaded.history);
-            imported.loaded.warnings.extend(shown.warning());
+            let mut observed = Observations::default();
+            observed.add(&imported.loaded.history);
+            imported.loaded.warnings.extend(observed.warning());
         }
         checked.map_err(|error| self.failure(error))
     }
@@ -201,10 +201,10 @@ fn buffered(stream: &Path) -> io::Result<PathBuf> {
     Ok(PathBuf::from(format!("/proc/self/fd/{}", file.into_raw_fd())))
 }
 
-/// Names that are shown of those that are there.
+/// The number of keys that a hint suggests.
 const NEAR_MAX: usize = 5;
 
-/// Characters of names that are compared: longer ones differ early or not by a slip.
+/// The number of characters compared. A longer name that differs only later is unlikely to be a typo.
 const COMPARED_CHARS_MAX: usize = 64;
 
 fn near(missing: &str, known: &BTreeSet<&str>) -> String {
@@ -218,7 +218,7 @@ fn near(missing: &str, known: &BTreeSet<&str>) -> String {
     }
 }
 
-/// How many letters must be put in, taken out or changed (Levenshtein).
+/// Returns the Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().take(COMPARED_CHARS_MAX).collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_names_stand_first() {
+    fn the_closest_keys_come_first() {
         assert_eq!((distance("k1", "k1"), distance("k1", "k12"), distance("", "abc")), (0, 1, 3));
         assert_eq!(distance("kitten", "sitting"), 3);
         let known = BTreeSet::from(["k1", "k2", "k3", "k4", "k5", "k12", "other"]);

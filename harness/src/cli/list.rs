@@ -14,11 +14,11 @@ use crate::run::progress::say;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal list\n      \
-        the runs in ./ordeal-runs, the oldest first\n  \
+        list the runs in ./ordeal-runs, oldest first\n  \
     ordeal list --store /tmp/runs --json\n      \
-        the runs elsewhere, one JSON object a line")]
+        list another store, as one JSON object per line")]
 pub struct ListArgs {
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub(super) fn execute(args: &ListArgs) -> Done {
     print(&if rows.is_empty() { String::new() } else { head + &lines.collect::<String>() }, 0)
 }
 
-/// A damaged run is listed as such: one of many must not hide the others.
+/// A damaged run is listed as damaged, so that it does not hide the others.
 fn row(run: &RunDir) -> Row {
     let plan = run.read_plan().ok();
     let settings = plan.as_ref().map(|plan| &plan.settings);

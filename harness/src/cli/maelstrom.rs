@@ -63,7 +63,7 @@ struct TestArgs {
     /// Duration of the workload, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = |text: &str| number(text, 1.0, 86_400.0))]
     time_limit: f64,
-    /// Number of tests; the first that fails is the last
+    /// Number of tests; stops after the first failure
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     test_count: u64,
     /// Isolation levels that transactions must satisfy [default: strict-serializable]

@@ -1,8 +1,7 @@
-//! The commands of the harness: `ordeal run`, `replay`, `shrink`, `catalog`, `list`, `show`, `check`,
-//! `convert`, `report`; and the doors to `doctor` and `cluster`.
+//! The harness's subcommands, such as `ordeal run`, `check` and `report`.
 //!
-//! Results go to stdout, everything else to stderr. An error is one line with a hint, and its exit code says what kind it
-//! is (see [`crate::exit`]).
+//! Results go to stdout and everything else to stderr. An error is one line with a hint, and the exit code
+//! gives its kind (see [`crate::exit`]).
 
 mod catalog;
 mod check;
@@ -36,17 +35,17 @@ use crate::run::progress::{explain, say};
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]
 pub enum HarnessCommand {
-    /// Start a cluster, torment it, judge what its clients saw
+    /// Start a cluster, inject faults and check the history of its clients
     Run(Box<run::RunArgs>),
     /// Test unattended for a time budget, group the failures and write one report
     Nightly(Box<nightly::NightlyArgs>),
     /// Test a node that was written for Maelstrom or Gossip Glomers
     Maelstrom(Box<maelstrom::MaelstromArgs>),
-    /// Play a stored run again and again: how often does it end in the same way?
+    /// Rerun the schedule of a stored run and measure how often the result reproduces
     Replay(replay::ReplayArgs),
-    /// Make the schedule of a failing run short: the few faults that matter
+    /// Reduce the schedule of a failing run to the faults that it needs
     Shrink(shrink::ShrinkArgs),
-    /// List the scenarios that `ordeal run --scenario` plays
+    /// List the scenarios for `ordeal run --scenario`
     Catalog(catalog::CatalogArgs),
     /// List the stored runs
     List(list::ListArgs),
@@ -56,18 +55,18 @@ pub enum HarnessCommand {
     Check(check::CheckArgs),
     /// Write a history in another format
     Convert(convert::ConvertArgs),
-    /// Print the path of a run's report, or open it; make one of a history file
+    /// Print the path of a run's HTML report or open it, or create a report for a history file
     Report(report::ReportArgs),
-    /// Run a cluster by hand: up, kill, pause, partition, heal, down
+    /// Operate a local cluster manually: up, kill, pause, partition, heal, down
     Cluster(ClusterArgs),
     /// Describe another system to test: list the presets, write an example, check a system file
     System(system::SystemArgs),
-    /// What this machine can do, what is missing, and how to install it
+    /// Check what this machine supports, and show how to install what is missing
     Doctor(DoctorArgs),
 }
 
 impl HarnessCommand {
-    /// Carries it out.
+    /// Runs the command and returns its exit code.
     #[must_use]
     pub fn execute(self) -> ExitCode {
         let done = match self {
@@ -93,7 +92,7 @@ impl HarnessCommand {
     }
 }
 
-/// A command that could not do what it was asked for.
+/// A command's error, with the cause that determines its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     cause: Cause,
@@ -101,7 +100,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Of this kind.
+    /// Returns a function that wraps an error with this cause.
     fn of<E: Into<anyhow::Error>>(cause: Cause) -> impl Fn(E) -> Failure {
         move |error| Failure { cause, error: error.into() }
     }
@@ -109,7 +108,7 @@ impl Failure {
 
 type Done = Result<ExitCode, Failure>;
 
-/// Where runs are kept.
+/// The `--store` flag.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
     /// Directory where runs are kept

@@ -1,4 +1,4 @@
-//! Results on stdout. A closed pipe is success: whoever closed it has seen enough.
+//! Writes results to stdout. A closed pipe counts as success.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{Done, Failure};
 use crate::exit::Cause;
 
-/// Prints a result, then ends with this code.
+/// Prints a result and returns `code` as the exit code.
 pub(super) fn print(text: &str, code: u8) -> Done {
     // Keys, values and node names come from files and servers.
     let text = text.split('\n').map(printable).collect::<Vec<_>>().join("\n");
@@ -23,7 +23,7 @@ pub(super) fn print(text: &str, code: u8) -> Done {
     }
 }
 
-/// Prints a result as one line of JSON, then ends with this code.
+/// Like [`print()`], as one line of JSON.
 pub(super) fn print_json<T: Serialize>(value: &T, code: u8) -> Done {
     let text = serde_json::to_string(value).map_err(Failure::of(Cause::SetUp))?;
     print(&format!("{text}\n"), code)

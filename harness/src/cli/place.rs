@@ -1,5 +1,7 @@
-//! Where a file goes that a command writes: it is there when it is whole, or not at all. What was there before is in its place until then, so
-//! that a file can be read and replaced at once. A pipe may be closed before its end: whoever closed it has seen enough.
+//! Writes output files atomically.
+//!
+//! An existing file stays in place until the new one is complete, so a command can replace its own input. If
+//! the output is a pipe, the reader may close it early.
 
 use std::fs::{File, OpenOptions, remove_file, rename};
 use std::io::{self, Write};
@@ -12,25 +14,28 @@ use signal_hook::iterator::Signals;
 use super::Failure;
 use crate::exit::Cause;
 
-/// Has a file written aside, and then takes it to its place.
-pub(super) fn fill<T>(output: &Path, write: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
+/// Calls `write` with a temporary path, then moves the result to `output`.
+pub(super) fn write_atomically<T>(
+    output: &Path,
+    write: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let not_written = |error: io::Error| {
         let error = anyhow::anyhow!("{}: {error}\nhint: check the path", output.display());
         Failure { cause: Cause::SetUp, error }
     };
-    let place = Place::of(output).map_err(not_written)?;
-    let part = place.part();
-    leave_nothing_when_interrupted(&part).map_err(not_written)?;
-    let written = write(&part).and_then(|done| place.take(&part).map(|()| done).map_err(not_written));
+    let destination = Destination::of(output).map_err(not_written)?;
+    let part = destination.part();
+    remove_on_signal(&part).map_err(not_written)?;
+    let written = write(&part).and_then(|done| destination.commit(&part).map(|()| done).map_err(not_written));
     if written.is_err() {
-        // What cannot be finished leaves no file behind that looks like one.
+        // Leave no partial file behind.
         let _ = remove_file(&part);
     }
     written
 }
 
-/// Who is told to end takes away what is half written.
-fn leave_nothing_when_interrupted(part: &Path) -> io::Result<()> {
+/// Removes the partial file on SIGINT or SIGTERM.
+fn remove_on_signal(part: &Path) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
     let part = part.to_owned();
     let wait = move || {
@@ -46,43 +51,44 @@ pub(super) fn is_stdout(output: &Path) -> bool {
     output == Path::new("-")
 }
 
-enum Place {
-    /// In the place of this file, or of the one that a link leads to.
+enum Destination {
+    /// A regular file, with symbolic links resolved.
     File(PathBuf),
-    /// Into a pipe or a device, which stays what it is.
+    /// A pipe or a device, which is written to and never replaced.
     Stream(PathBuf),
     Stdout,
 }
 
-impl Place {
-    fn of(output: &Path) -> io::Result<Place> {
+impl Destination {
+    fn of(output: &Path) -> io::Result<Destination> {
         if is_stdout(output) {
-            return Ok(Place::Stdout);
+            return Ok(Destination::Stdout);
         }
         match output.metadata() {
             Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-            Ok(found) if found.is_file() => output.canonicalize().map(Place::File),
-            Ok(_) => Ok(Place::Stream(output.to_owned())),
-            // Whatever is wrong with the path is met when the file is written.
-            Err(_) => Ok(Place::File(output.to_owned())),
+            Ok(found) if found.is_file() => output.canonicalize().map(Destination::File),
+            Ok(_) => Ok(Destination::Stream(output.to_owned())),
+            // Any problem with the path is reported when the file is written.
+            Err(_) => Ok(Destination::File(output.to_owned())),
         }
     }
 
-    /// Where it is written until it is whole: beside its place, so that it can be renamed, or with the temporary files.
+    /// Returns the temporary path: next to a file, so that it can be renamed, and otherwise in the temporary
+    /// directory.
     fn part(&self) -> PathBuf {
         let (dir, name) = match self {
-            Place::File(path) => (path.parent().map(Path::to_owned), path.file_name()),
-            Place::Stream(_) | Place::Stdout => (Some(std::env::temp_dir()), None),
+            Destination::File(path) => (path.parent().map(Path::to_owned), path.file_name()),
+            Destination::Stream(_) | Destination::Stdout => (Some(std::env::temp_dir()), None),
         };
         let name = name.unwrap_or("ordeal".as_ref()).to_string_lossy();
         dir.unwrap_or_default().join(format!(".{name}.{}.part", std::process::id()))
     }
 
-    fn take(&self, part: &Path) -> io::Result<()> {
+    fn commit(&self, part: &Path) -> io::Result<()> {
         let mut stream: Box<dyn Write> = match self {
-            Place::File(path) => return rename(part, path),
-            Place::Stream(path) => Box::new(OpenOptions::new().write(true).open(path)?),
-            Place::Stdout => Box::new(io::stdout().lock()),
+            Destination::File(path) => return rename(part, path),
+            Destination::Stream(path) => Box::new(OpenOptions::new().write(true).open(path)?),
+            Destination::Stdout => Box::new(io::stdout().lock()),
         };
         match io::copy(&mut File::open(part)?, &mut stream).and_then(|_| stream.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),

@@ -1,4 +1,4 @@
-//! `ordeal replay`: how often a run ends in the same way when its schedule is played again.
+//! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
 use std::process::ExitCode;
 
@@ -18,50 +18,51 @@ use crate::shrink::Rate;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal replay latest\n      \
-        play its schedule ten times, and tell how often it ends in the same way\n  \
+        run its schedule ten times and report how often the result reproduces\n  \
     ordeal replay 2026-11-22T07-00-12-seed42 --times 50 --json\n      \
-        more often, and the rate as one line of JSON\n\n\
-    The same is what ends with the same exit code, or has it among its findings: for 10 any violation of linearizability,\n\
-    for 12 any node that exited unexpectedly or a cluster that did not recover, and so on. Replays in which a fault could not be\n\
-    carried out count for nothing. Each replay is a stored run.\n\n\
-    Exit codes: as of runs, the most important one of all replays; 3 the run is missing or has no schedule.")]
+        run it 50 times and print the rate as one line of JSON\n\n\
+    A replay reproduces the result if the original exit code is its own or among its findings: for 10 any \
+    consistency violation, for 12 any unexpected node exit or failure to recover, and so on. Replays in which \
+    a fault could not be injected are not counted. Each replay is stored as a run.\n\n\
+    Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
+    schedule.")]
 pub struct ReplayArgs {
-    /// Name of a run, or a path to it
+    /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
-    /// How often
+    /// Number of replays
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
-    /// Network lab
+    /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
-    /// The result as one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     store: StoreArgs,
 }
 
-/// What came of all replays.
+/// The result of all replays, as JSON.
 #[derive(Debug, Serialize)]
 struct Outcome {
     version: u32,
     run: String,
-    /// The exit code that is to come again.
+    /// The exit code to reproduce.
     code: u8,
     same: u32,
     replays: u32,
-    /// By 95 % confidence the true rate is between these.
+    /// The 95 % confidence interval of the reproduction rate.
     low: f64,
     high: f64,
-    /// The exit code of each.
+    /// The exit code of each replay.
     codes: Vec<u8>,
-    /// Their names.
+    /// The name of each replay.
     runs: Vec<String>,
 }
 
 pub(super) fn execute(args: &ReplayArgs) -> Done {
-    // Before a lab is built for nothing.
+    // Fail on a missing run before setting up the network.
     let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
     // `Again::of` reports a damaged schedule.
     let options = run.read_options().unwrap_or_default();
@@ -75,21 +76,21 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
     let (mut rate, mut summaries, mut broken) = (Rate::default(), Vec::new(), false);
     for number in 1..=args.times {
         let summary = again.play(&again.script, args.store.store.clone());
-        // `latest` stays what is replayed, to be shrunk or shown next.
+        // Keep `latest` pointing at the original run, which the user may shrink or show next.
         if let Err(error) = latest.iter().try_for_each(|run| store.point_latest(run)) {
             say(&error.to_string());
         }
         let summary = match summary {
             Ok(summary) => summary,
             Err(error) if summaries.is_empty() => return Err(Failure { cause: Cause::SetUp, error }),
-            // What those before found is told all the same.
+            // Still report the earlier replays.
             Err(error) => {
                 say(&format!("replay {number} of {}: {error:#}", args.times));
                 broken = true;
                 break;
             }
         };
-        say(&format!("replay {number} of {}: {}", args.times, told(&summary)));
+        say(&format!("replay {number} of {}: {}", args.times, describe(&summary)));
         let is_over = has(&summary, Cause::Interrupted.code());
         let is_same = again.is_same(&summary);
         if is_same || !(is_over || again.says_nothing(&summary)) {
@@ -124,8 +125,8 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
     print_json(&outcome, exit)
 }
 
-/// One replay in a line.
-fn told(summary: &Summary) -> String {
+/// Describes one replay in a line.
+fn describe(summary: &Summary) -> String {
     let what = summary.findings.first().map_or(summary.sentence.as_str(), |first| first.what.as_str());
     format!("exit code {}, run {}: {what}", summary.exit, summary.run)
 }

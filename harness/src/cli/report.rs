@@ -12,31 +12,31 @@ use ordeal_history::check::Checked;
 
 use super::input::{HistoryArgs, is_history, stream};
 use super::output::print;
-use super::place::{fill, is_stdout};
+use super::place::{is_stdout, write_atomically};
 use super::{Done, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
-use crate::report::{GENERATOR, Paper, analysis_page, html_around, html_of_file};
-use crate::verdict::{Concluded, Known, conclude, packets_around, recall};
+use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_around, html_of_file};
+use crate::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
-/// In so many bytes at its beginning a report says that it is one.
+/// The [`GENERATOR`] tag occurs within this many bytes of the start of a report.
 const HEAD_BYTES: u64 = 512;
 
 /// Flags of `ordeal report`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal report\n      \
-        the path of the newest run's report.html\n  \
+        print the path of the newest run's report.html\n  \
     ordeal report latest --open\n      \
         open it in a browser\n  \
     ordeal report history.edn -o picture.html\n      \
         check and draw a history file; without -o, as report.html next to it\n\n\
-    Exit codes: 0 the report is there (whatever its verdict), 3 the run or file is missing or damaged, 2 a report is in the way.")]
+    Exit codes: 0 the report exists (whatever its verdict), 3 the run or file is missing or damaged, 2 the output already exists.")]
 pub struct ReportArgs {
-    /// Name of a run, or a path to it, or a history file of any format
+    /// The name or path of a run, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     run: String,
-    /// Where to write it, for a history file; an older report is replaced, no other file is. `-` is standard output
+    /// Output for a history file, or `-` for standard output. Replaces an older report, but no other file
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Open the report in a browser
@@ -45,7 +45,7 @@ pub struct ReportArgs {
     /// Regenerate the report even if it exists
     #[arg(long)]
     again: bool,
-    /// Show the packets or messages around this moment of the run, e.g. 12.55s, where they were recorded
+    /// Show the recorded packets or messages around this time of the run, e.g. 12.55s
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "again")]
     around: Option<u64>,
     #[command(flatten)]
@@ -74,7 +74,7 @@ pub(super) fn execute(args: &ReportArgs) -> Done {
     print(&format!("{}\n", run.report().display()), 0)
 }
 
-/// Checks a file and draws it.
+/// Checks a history file and writes its report.
 fn execute_file(args: &ReportArgs) -> Done {
     let file = Path::new(if stream(&args.run).is_some() { "" } else { &args.run });
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
@@ -85,7 +85,7 @@ fn execute_file(args: &ReportArgs) -> Done {
         );
         return Err(Failure { cause: Cause::Usage, error });
     }
-    if is_in_the_way(&output) {
+    if is_other_file(&output) {
         let error = anyhow::anyhow!(
             "{} is there already, and is no report\nhint: -o names another file",
             output.display()
@@ -94,7 +94,7 @@ fn execute_file(args: &ReportArgs) -> Done {
     }
     let subject = args.history.open(&args.run)?;
     let page = match subject.check()? {
-        Checked::Keys(imported, _, report) => html_of_file(&Paper {
+        Checked::Keys(imported, _, report) => html_of_file(&CheckedHistory {
             name: &subject.name,
             history: &imported.loaded.history,
             report: &report,
@@ -106,7 +106,7 @@ fn execute_file(args: &ReportArgs) -> Done {
     if is_stdout(&output) {
         return print(&page, 0);
     }
-    fill(&output, |part| {
+    write_atomically(&output, |part| {
         std::fs::write(part, page).map_err(|error| Failure {
             cause: Cause::SetUp,
             error: anyhow::anyhow!(
@@ -121,8 +121,8 @@ fn execute_file(args: &ReportArgs) -> Done {
     print(&format!("{}\n", output.display()), 0)
 }
 
-/// Whether this is a file with anything but a report in it: perhaps the history itself.
-fn is_in_the_way(output: &Path) -> bool {
+/// Whether `output` is a file other than a report, such as the history itself.
+fn is_other_file(output: &Path) -> bool {
     if is_stdout(output) || !output.is_file() {
         return false;
     }
@@ -133,11 +133,11 @@ fn is_in_the_way(output: &Path) -> bool {
 
 fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
     let mut concluded: Concluded = match run.state()? {
-        RunState::Judged(summary) => recall(run, *summary)?,
+        RunState::Judged(summary) => reload(run, *summary)?,
         RunState::Interrupted => {
             let what = "the harness ended before it could judge; this is the verdict on what it had recorded";
             let causes = vec![(Cause::Interrupted, what.to_owned())];
-            let known = Known { causes, system: "not recorded".to_owned(), ..Known::default() };
+            let known = RunFacts { causes, system: "not recorded".to_owned(), ..RunFacts::default() };
             conclude(run, known, &Budget::default(), &|_| {})?
         }
         RunState::Running => {

@@ -9,7 +9,7 @@ use clap::Args;
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};
-use super::scenarios::{self, Bill};
+use super::scenarios::{self, ScenarioOptions};
 use super::{Done, Failure, StoreArgs, time};
 use crate::artifacts::Requirement;
 use crate::exit::Cause;
@@ -26,8 +26,8 @@ use crate::run::progress::say;
 use crate::run::{Ended, Order, execute_with, setup};
 use crate::system::ExternalSystem;
 
-/// What a scenario says for itself.
-const NOT_OF_SCENARIOS: &[&str] = &[
+/// The flags that conflict with `--scenario`, because a scenario defines these settings itself.
+const SCENARIO_CONFLICTS: &[&str] = &[
     "system",
     "set",
     "tls",
@@ -86,7 +86,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     schedule: Option<PathBuf>,
     /// Run a scenario from `ordeal catalog`, or all; can be repeated
-    #[arg(long, value_name = "NAME", conflicts_with_all = NOT_OF_SCENARIOS)]
+    #[arg(long, value_name = "NAME", conflicts_with_all = SCENARIO_CONFLICTS)]
     scenario: Vec<String>,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
@@ -128,8 +128,8 @@ pub struct RunArgs {
 
 pub(super) fn execute(args: &RunArgs) -> Done {
     if !args.scenario.is_empty() {
-        let bill = args.bill()?;
-        return if args.dry_run { scenarios::rehearse(&bill) } else { scenarios::play(&bill) };
+        let options = args.scenario_options()?;
+        return if args.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) };
     }
     let (order, options) = args.order()?;
     if args.dry_run {
@@ -162,11 +162,11 @@ impl RunArgs {
             None => self.faults.clone(),
         };
         let is_uniform = written.is_none() && !options.is_aimed();
-        let means = match options.is_maelstrom() {
+        let capabilities = match options.is_maelstrom() {
             true => setup::maelstrom_capabilities(&settings, &wanted),
             false => setup::capabilities(&settings, self.net, external.as_ref(), &wanted),
         };
-        let resolved = wanted.resolve_for(&means, is_uniform);
+        let resolved = wanted.resolve_for(&capabilities, is_uniform);
         let left_out;
         (settings.faults, left_out) = resolved.map_err(Failure::of(Cause::Usage))?;
         let nodes = setup::nodes(&settings, &options).map_err(Failure::of(Cause::Usage))?;
@@ -185,7 +185,7 @@ impl RunArgs {
         let faults = written.as_deref().unwrap_or_default();
         options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));
         episodes::validate(faults, &settings).map_err(Failure::of(Cause::Usage))?;
-        are_measured(&self.require, &settings.faults)?;
+        check_measurable(&self.require, &settings.faults)?;
         self.check_flags(settings.workload).map_err(Failure::of(Cause::Usage))?;
         check_written_for(faults, &settings, &nodes).map_err(Failure::of(Cause::Usage))?;
         let order = Order {
@@ -224,7 +224,8 @@ impl RunArgs {
     /// Merges the flags, the schedule file and the strategy's defaults, in that order of precedence.
     fn merged(&self) -> Result<(Asked, Options, Option<Vec<PlannedFault>>), Failure> {
         let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
-        let (written, set) = script.map(|script| (self.in_time(script.faults), script.asked)).unzip();
+        let (written, set) =
+            script.map(|script| (self.truncate_to_time(script.faults), script.asked)).unzip();
         let mut asked = self.asked.clone().or(set.unwrap_or_default());
         let mut options = self.options.clone().or(stored.unwrap_or_default());
         if !options.consistency_models.is_empty()
@@ -251,7 +252,7 @@ impl RunArgs {
         };
         options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
         if is_uniform {
-            say_when_longer(written.as_deref().unwrap_or_default(), &asked);
+            warn_if_longer(written.as_deref().unwrap_or_default(), &asked);
         }
 
         setup::resolve_upgrade(&mut options, written.as_deref().unwrap_or_default())
@@ -262,8 +263,8 @@ impl RunArgs {
         Ok((asked, options, written))
     }
 
-    /// The faults of a schedule that begin in the time of a flag, none of them longer than it.
-    fn in_time(&self, mut faults: Vec<PlannedFault>) -> Vec<PlannedFault> {
+    /// Drops the faults that start after `--time`, and shortens those that end after it.
+    fn truncate_to_time(&self, mut faults: Vec<PlannedFault>) -> Vec<PlannedFault> {
         let Some(time) = self.asked.time else { return faults };
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let all = faults.len();
@@ -280,8 +281,8 @@ impl RunArgs {
         faults
     }
 
-    fn bill(&self) -> Result<Bill, Failure> {
-        Ok(Bill {
+    fn scenario_options(&self) -> Result<ScenarioOptions, Failure> {
+        Ok(ScenarioOptions {
             scenarios: scenarios::named(&self.scenario)?,
             seed: self.asked.seed.unwrap_or_else(fresh_seed),
             store: self.store.store.clone(),
@@ -297,8 +298,8 @@ impl RunArgs {
     }
 }
 
-/// A recorded schedule may go on a little longer than its run was to take; one with a slip in a number, for hours.
-fn say_when_longer(faults: &[PlannedFault], asked: &Asked) {
+/// Warns if the faults outlast the run. A recorded schedule may do so slightly; one with a typo, by hours.
+fn warn_if_longer(faults: &[PlannedFault], asked: &Asked) {
     let last_ms = faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0);
     if let Some(time) = asked.time.filter(|time| Duration::from_millis(last_ms) > *time) {
         let last = Duration::from_millis(last_ms);
@@ -334,28 +335,30 @@ fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
     };
     let hint = "hint: `ordeal run --dry-run` prints a schedule to begin with";
     let unread = |error: std::io::Error| wrong(format!("{error}\n{hint}"));
-    // In the kernel lab this program starts itself once more, and reads it again: of a pipe nothing would be left.
+    // With the kernel backend this program re-executes itself and reads the file again, which a pipe does not
+    // allow.
     if !std::fs::metadata(path).map_err(unread)?.is_file() {
         let hint = "hint: write it to a file first, and name that: `--schedule faults.txt`";
         return Err(wrong(format!("it is no regular file, and is read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(unread)?;
     let (script, options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;
-    // Inside the namespaces this is the second reading.
+    // Warn once: inside the namespaces, the file is being read for the second time.
     if script.faults.is_empty() && !crate::lab::is_inside() {
         say(&format!("warning: schedule {} has no faults, so none will be injected", path.display()));
     }
     Ok((script, options))
 }
 
-/// That each requirement is about a fault that the run has: what nothing is measured by holds always.
-pub(super) fn are_measured(requirements: &[Requirement], faults: &[FaultKind]) -> Result<(), Failure> {
-    let vain = requirements.iter().find(|requirement| !faults.iter().any(|kind| requirement.is_about(*kind)));
-    let Some(vain) = vain else { return Ok(()) };
+/// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.
+pub(super) fn check_measurable(requirements: &[Requirement], faults: &[FaultKind]) -> Result<(), Failure> {
+    let vacuous =
+        requirements.iter().find(|requirement| !faults.iter().any(|kind| requirement.is_about(*kind)));
+    let Some(vacuous) = vacuous else { return Ok(()) };
     let names: Vec<String> = faults.iter().map(FaultKind::to_string).collect();
     let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let error = anyhow::anyhow!(
-        "--require {vain}: the run has no such fault\nhint: its faults are {has}; --faults adds others"
+        "--require {vacuous}: the run has no such fault\nhint: its faults are {has}; --faults adds others"
     );
     Err(Failure { cause: Cause::Usage, error })
 }

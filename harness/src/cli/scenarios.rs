@@ -21,8 +21,6 @@ use crate::run::progress::Screen;
 use crate::scenario::{Scenario, ScenarioContext, catalog, find, perform};
 use crate::system::{OrdealOptions, OrdealSystem};
 
-pub(super) use self::{ScenarioOptions as Bill, dry_run as rehearse, run as play};
-
 /// The name that selects every scenario.
 const ALL: &str = "all";
 

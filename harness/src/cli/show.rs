@@ -16,9 +16,9 @@ use super::{Done, Failure, time};
 use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::plan::Plan;
-use crate::report::{asked, came, text};
+use crate::report::{call_text, result_text, text};
 use crate::run::progress::say;
-use crate::verdict::{anomalies, failing, figures, full_stop, recorded, window};
+use crate::verdict::{anomalies, failing, full_stop, metrics, recorded, window};
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;
@@ -71,7 +71,7 @@ pub struct ShowArgs {
 
 /// A run without a verdict, as JSON.
 #[derive(Serialize)]
-struct Prefix<'a> {
+struct Unfinished<'a> {
     version: u32,
     run: String,
     state: &'a str,
@@ -89,7 +89,7 @@ pub(super) fn execute(args: &ShowArgs) -> Done {
     let run = Store::at(&args.history.store.store).find(&args.what).map_err(Failure::of(Cause::BadInput))?;
     let plan = run.read_plan().map_err(Failure::of(Cause::BadInput))?;
     let state = run.state().map_err(Failure::of(Cause::BadInput))?;
-    // A harness that was killed very early has not begun the file.
+    // A harness that was killed very early never created the file.
     let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
     match state {
         RunState::Judged(summary) if args.json => print_json(&run.covered(&summary), 0),
@@ -97,27 +97,27 @@ pub(super) fn execute(args: &ShowArgs) -> Done {
             let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
             print(&text, 0)
         }
-        RunState::Running => show_prefix(args, &run, &plan, &events, "running, no verdict yet"),
-        RunState::Interrupted => show_prefix(args, &run, &plan, &events, "interrupted, no verdict"),
+        RunState::Running => show_unfinished(args, &run, &plan, &events, "running, no verdict yet"),
+        RunState::Interrupted => show_unfinished(args, &run, &plan, &events, "interrupted, no verdict"),
     }
 }
 
 fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
     let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
-    format!("{}\n{first}\n{}{}", run.name(), text::faults(&spans(events)), text::troubles(events))
+    format!("{}\n{first}\n{}{}", run.name(), text::faults(&spans(events)), text::incidents(events))
 }
 
-/// What there is of a run that has no verdict.
-fn show_prefix(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], state: &str) -> Done {
+/// Shows what a run without a verdict has recorded so far.
+fn show_unfinished(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], state: &str) -> Done {
     let (history, warnings) = match run.history().exists() {
         true => recorded(run).map_err(Failure::of(Cause::BadInput))?,
         false => Default::default(),
     };
-    let operations = figures(&history, window(events, &history)).operations;
+    let operations = metrics(&history, window(events, &history)).operations;
     if args.json {
         let faults_verified = spans(events).len();
         return print_json(
-            &Prefix { version: 1, run: run.name(), state, operations, faults_verified, warnings },
+            &Unfinished { version: 1, run: run.name(), state, operations, faults_verified, warnings },
             0,
         );
     }
@@ -319,8 +319,8 @@ impl View<'_> {
             client: op.client.0,
             keys: vec![op.key.to_string()],
             function: String::new(),
-            argument: asked(op, self.value_chars()),
-            result: came(op, self.value_chars()),
+            argument: call_text(op, self.value_chars()),
+            result: result_text(op, self.value_chars()),
             status: match op.answer() {
                 Some(_) => Status::Ok,
                 None if op.is_failed() => Status::Failed,

@@ -1,4 +1,4 @@
-//! `ordeal shrink`: the few faults of a failing run that matter.
+//! `ordeal shrink`: reduces the schedule of a failing run to the faults that it needs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,48 +15,48 @@ use crate::lab::NetChoice;
 use crate::plan::{Script, kinds};
 use crate::run::progress::{explain, say};
 use crate::run::replay::{Again, Entry, enter_for, has, shown_ms};
-use crate::shrink::{Oracle, Seen, shrink};
+use crate::shrink::{Oracle, Trial, shrink};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal shrink latest\n      \
-        take out of its schedule what is not needed for it to fail\n  \
+        remove everything from its schedule that the failure does not need\n  \
     ordeal shrink 2026-11-22T07-00-12-seed42 --budget 1h\n      \
-        the same with more time: more can go, and more replays say so\n\n\
-    The shortest schedule so far is always in the file `shrunk` of the run's directory, also after Ctrl-C; `ordeal run --schedule`\n\
-    plays it. What counts as the same failure: `ordeal replay --help`.\n\n\
-    Exit codes: 0 a schedule is left that still fails, 11 it never failed again, 3 the run is missing, did not fail, only missed\n\
-    --require-ops, or has no schedule, 130 interrupted.")]
+        allow more time, for a smaller schedule and more evidence\n\n\
+        The shortest schedule so far is always in the file `shrunk` in the run's directory, even after Ctrl-C. Run \
+        it with `ordeal run --schedule`. `ordeal replay --help` explains what counts as the same failure.\n\n\
+        Exit codes: 0 the reduced schedule still fails, 11 the failure did not reproduce, 3 the run is missing, \
+        did not fail, only missed --require-ops, or has no schedule, 130 interrupted.")]
 pub struct ShrinkArgs {
-    /// Name of a run, or a path to it
+    /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
-    /// How long replays may go on
+    /// Time limit for all replays
     #[arg(long, value_name = "TIME", default_value = "20m", value_parser = time::parse)]
     budget: Duration,
-    /// Network lab
+    /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
     #[command(flatten)]
     store: StoreArgs,
 }
 
-/// Times that a schedule is played whose faults cannot be carried out; then it counts as one that does not fail.
+/// The attempts to inject all faults of a schedule. After the last one, the schedule counts as passing.
 const TRIES: u32 = 3;
 
-/// Plays schedules as runs.
-struct Player {
+/// An [`Oracle`] that executes each schedule as a real run.
+struct Replayer {
     again: Again,
-    /// The run that is made short.
+    /// The run being shrunk.
     run: RunDir,
-    /// Where replays are kept, the last one that failed and no other.
+    /// The store for replays. Only the last failing one is kept.
     replays: PathBuf,
     last_failed: Option<String>,
     until: Instant,
     plays: u32,
     interrupted: bool,
-    /// Why it could not go on.
+    /// The error that ended the search.
     broken: Option<anyhow::Error>,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
         return Err(Failure { cause: Cause::BadInput, error });
     }
     let (script, code) = (again.script.clone(), again.code);
-    let mut player = Player {
+    let mut replayer = Replayer {
         again,
         replays: run.path().join("replays"),
         run,
@@ -93,23 +93,24 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
         interrupted: false,
         broken: None,
     };
-    let short = shrink(&script, &mut player);
-    if let Some(error) = player.broken {
+    let short = shrink(&script, &mut replayer);
+    if let Some(error) = replayer.broken {
         return Err(Failure { cause: Cause::SetUp, error });
     }
     let Some(short) = short else {
-        let plays = player.plays;
-        let exit = if player.interrupted { Cause::Interrupted } else { Cause::Undecided }.code();
+        let plays = replayer.plays;
+        let exit = if replayer.interrupted { Cause::Interrupted } else { Cause::Undecided }.code();
         return print(&format!("none of {plays} replays ended with exit code {code} again\n"), exit);
     };
-    player.run.write_shrunk(&short.script, &short.to_string()).map_err(Failure::of(Cause::SetUp))?;
-    let required = player.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
-    let command = command(&player.run.shrunk(), &short.script, &required);
-    let exit = if player.interrupted { Cause::Interrupted.code() } else { 0 };
-    print(&format!("{}{}\n`{command}` runs it\n{short}\n", player.again.options, short.script), exit)
+    replayer.run.write_shrunk(&short.script, &short.to_string()).map_err(Failure::of(Cause::SetUp))?;
+    let required = replayer.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
+    let command = command(&replayer.run.shrunk(), &short.script, &required);
+    let exit = if replayer.interrupted { Cause::Interrupted.code() } else { 0 };
+    print(&format!("{}{}\n`{command}` runs it\n{short}\n", replayer.again.options, short.script), exit)
 }
 
-/// What plays the schedule in this file again, with what was required of the run as far as faults are left that it is about.
+/// Returns the command that runs the schedule in `file`, with the requirements that apply to its remaining
+/// faults.
 fn command(file: &Path, script: &Script, required: &[Requirement]) -> String {
     let kinds = kinds(&script.faults);
     let is_measured = |required: &&Requirement| kinds.iter().any(|kind| required.is_about(*kind));
@@ -119,22 +120,22 @@ fn command(file: &Path, script: &Script, required: &[Requirement]) -> String {
     })
 }
 
-impl Player {
-    /// Plays it until its faults could be carried out: a replay in which they could not says nothing.
-    fn carried_out(&self, script: &Script) -> anyhow::Result<Summary> {
+impl Replayer {
+    /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
+    fn run_with_retries(&self, script: &Script) -> anyhow::Result<Summary> {
         for _ in 1..TRIES {
             let summary = self.again.play(script, self.replays.clone())?;
             if has(&summary, Cause::Interrupted.code()) || !self.again.says_nothing(&summary) {
                 return Ok(summary);
             }
-            // With all that its nodes wrote. What cannot be removed only takes room.
+            // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(summary.dir);
         }
         self.again.play(script, self.replays.clone())
     }
 
-    fn play_one(&mut self, script: &Script) -> anyhow::Result<Option<Seen>> {
-        let summary = self.carried_out(script)?;
+    fn run_one(&mut self, script: &Script) -> anyhow::Result<Option<Trial>> {
+        let summary = self.run_with_retries(script)?;
         if has(&summary, Cause::Interrupted.code()) {
             self.interrupted = true;
             return Ok(None);
@@ -147,19 +148,19 @@ impl Player {
         say(&format!("replay {}: faults {faults}, {end}; {left} s are left", self.plays));
         let needless = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
         if let Some(needless) = needless {
-            // What cannot be removed only takes room.
+            // A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(needless);
         }
-        Ok(Some(Seen { failed, at_ms }))
+        Ok(Some(Trial { failed, at_ms }))
     }
 }
 
-impl Oracle for Player {
-    fn play(&mut self, script: &Script) -> Option<Seen> {
+impl Oracle for Replayer {
+    fn play(&mut self, script: &Script) -> Option<Trial> {
         if Instant::now() >= self.until {
             return None;
         }
-        self.play_one(script).unwrap_or_else(|error| {
+        self.run_one(script).unwrap_or_else(|error| {
             self.broken = Some(error);
             None
         })
@@ -178,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_required_is_required_again_where_it_can_be() {
+    fn the_command_keeps_applicable_requirements() {
         let required = ["recover<5s", "kill.lost<30%", "pause.gap<1s"];
         let required = required.map(|text| text.parse::<Requirement>().expect(text));
         let script: Script = "1 kill n1 for 1".parse().expect("a schedule");

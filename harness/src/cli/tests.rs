@@ -1,4 +1,4 @@
-//! The commands with good and bad flags and files, each with its exit code.
+//! Tests the exit code of each command with valid and invalid flags and files.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -12,7 +12,7 @@ use crate::artifacts::{EventLog, RunDir, Store, Summary, Word};
 use crate::lab::{Choice, LabKind};
 use crate::plan::{Asked, FaultKind, Plan, Script, draw};
 use crate::run::replay::Again;
-use crate::verdict::{Known, conclude};
+use crate::verdict::{RunFacts, conclude};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]
@@ -22,7 +22,7 @@ struct Top {
 }
 
 fn execute(words: &[&str]) -> ExitCode {
-    Top::try_parse_from([&["ordeal"], words].concat()).expect("good flags").command.execute()
+    Top::try_parse_from([&["ordeal"], words].concat()).expect("valid flags").command.execute()
 }
 
 fn exits(words: &[&str], code: u8) {
@@ -49,16 +49,16 @@ fn checks(content: &str, code: u8) {
 }
 
 #[test]
-fn check_judges_files_written_by_hand() {
+fn check_accepts_minimal_histories() {
     checks(&format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\"")), 0);
     checks(&format!("{HEADER}{WRITE_A}{}", read_at_3000("null")), 10);
     checks(&format!("{HEADER}{WRITE_A}{}", read_at_3000("\"b\"")), 10);
-    // Where nothing was asked nothing was shown.
+    // An empty history proves nothing.
     checks(HEADER, 11);
 }
 
 #[test]
-fn check_takes_a_torn_end_and_refuses_other_damage() {
+fn check_accepts_a_torn_tail_and_rejects_other_damage() {
     let good = format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\""));
     checks(&good[..good.len() - 20], 0);
     checks(&good.replacen("\"op\":0", "\"op\"0", 1), 3);
@@ -74,7 +74,7 @@ const EDN: &str = "{:process 0, :type :invoke, :f :write, :value 3}\n\
     {:process 0, :type :ok, :f :write, :value 3}\n{:process 1, :type :invoke, :f :read, :value nil}\n";
 
 #[test]
-fn check_judges_what_other_tools_recorded() {
+fn check_reads_the_formats_of_other_tools() {
     checks(&format!("{EDN}{{:process 1, :type :ok, :f :read, :value 3}}\n"), 0);
     checks(&format!("{EDN}{{:process 1, :type :ok, :f :read, :value 4}}\n"), 10);
     checks(&format!("{EDN}{{:process 1, :type :ok, :f :read, :value"), 3);
@@ -86,9 +86,9 @@ fn check_judges_what_other_tools_recorded() {
     exits(&["check", file.to_str().unwrap(), "--format", "elle"], 3);
 }
 
-/// Of a system that never answered nothing is known. One that refused everything kept its promise.
+/// A system that never replied has an unknown verdict. One that rejected every request is valid.
 #[test]
-fn check_judges_no_history_without_a_known_outcome() {
+fn check_is_unknown_without_a_known_outcome() {
     let write = |kind: &str| {
         format!(
             "{{:process 0, :type :invoke, :f :write, :value 3}}\n{{:process 0, :type :{kind}, :f :write, :value 3}}\n"
@@ -116,12 +116,12 @@ fn reports_replace_reports_and_nothing_else() {
         exits(&["report", &path("a.edn"), "-o", &path("b.html")], 0);
         assert!(fs::read_to_string(path("b.html")).unwrap().ends_with("</html>\n"));
     }
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "nothing half written stays");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no partial file remains");
 }
 
-/// Beside the history there may be no room for it, or no permission.
+/// The history's directory may be full or read-only.
 #[test]
-fn who_cannot_write_a_report_is_told_to_name_another_place() {
+fn an_unwritable_report_suggests_another_path() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.edn");
     fs::write(&file, EDN).unwrap();
@@ -130,7 +130,7 @@ fn who_cannot_write_a_report_is_told_to_name_another_place() {
         panic!("it parses")
     };
     let error = report::execute(&args).expect_err("it cannot be written").error.to_string();
-    assert!(error.contains("hint: use -o FILE") && error.contains("where you may write"), "{error}");
+    assert!(error.contains("hint: use -o FILE") && error.contains("writable directory"), "{error}");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn convert_writes_whole_files_or_none() {
 }
 
 #[test]
-fn convert_leaves_links_and_pipes_what_they_are() {
+fn convert_preserves_links_and_pipes() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     fs::write(path("a.edn"), EDN).unwrap();
@@ -179,9 +179,9 @@ fn convert_leaves_links_and_pipes_what_they_are() {
     exits(&["convert", &path("a.edn"), "-", "--to", "jepsen", "--json"], 2);
 }
 
-/// As `head` does it.
+/// The reader behaves like `head`.
 #[test]
-fn who_closes_a_pipe_has_seen_enough() {
+fn a_closed_pipe_is_success() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     // More than fits into a pipe.
@@ -196,7 +196,7 @@ fn who_closes_a_pipe_has_seen_enough() {
 }
 
 #[test]
-fn a_schedule_ends_with_the_time_that_is_asked_for() {
+fn the_time_flag_truncates_a_schedule() {
     let dir = tempfile::tempdir().unwrap();
     let schedule = dir.path().join("schedule");
     fs::write(&schedule, "1.0 kill n1 for 5.0\n4.0 kill n2 for 1.0\n").unwrap();
@@ -212,9 +212,9 @@ fn a_schedule_ends_with_the_time_that_is_asked_for() {
     assert_eq!(faults(&[]), [(1_000, 5_000), (4_000, 1_000)]);
 }
 
-/// As of a pipe, of which nothing is left for the second who reads it.
+/// A pipe, for example, could not be read twice.
 #[test]
-fn a_schedule_that_is_no_file_is_refused() {
+fn a_schedule_must_be_a_regular_file() {
     exits(&["run", "--schedule", "/dev/null", "--dry-run"], 3);
 }
 
@@ -256,7 +256,7 @@ fn every_help_has_two_examples_that_parse() {
             after.lines().map(str::trim).filter(|line| line.starts_with("ordeal ")).collect();
         assert!(examples.len() >= 2, "{name} has {} examples", examples.len());
         for example in examples {
-            // Every second part stands in quotes, as a shell sees it.
+            // Every second part is quoted, and so is one shell word.
             let parts = example.split('"').enumerate();
             let words = parts.flat_map(|(number, part)| match number % 2 {
                 0 => part.split_whitespace().collect::<Vec<_>>(),
@@ -269,36 +269,36 @@ fn every_help_has_two_examples_that_parse() {
 }
 
 #[test]
-fn what_is_required_is_understood_before_anything_starts() {
+fn requirements_are_validated_before_the_run() {
     let refused = |words: &[&str], part: &str| {
         let error = match Top::try_parse_from([&["ordeal", "run"], words].concat()) {
             Err(error) => error.to_string(),
             Ok(Top { command: HarnessCommand::Run(args) }) => {
-                let failure = args.order().expect_err("it makes no sense");
+                let failure = args.order().expect_err("an invalid requirement");
                 assert_eq!(failure.cause, Cause::Usage, "{words:?}");
                 failure.error.to_string()
             }
-            Ok(_) => panic!("a run was asked for"),
+            Ok(_) => panic!("expected the run command"),
         };
         assert!(error.contains(part) && error.contains("hint:"), "{words:?}: {error}");
     };
     refused(&["--require", "recover>5s"], "`recover>5s` has no limit");
-    refused(&["--require", "gap<1s,speed<5s"], "no figure is named `speed`");
-    refused(&["--require", "lost<5s"], "`5s` is no limit of lost");
+    refused(&["--require", "gap<1s,speed<5s"], "no metric is named `speed`");
+    refused(&["--require", "lost<5s"], "`5s` is not a valid limit for lost");
     refused(&["--faults", "kill", "--require", "partition.gap<1s"], "the run has no such fault");
     refused(&["--faults", "none", "--require", "gap<1s"], "the run has no such fault");
     let words = ["ordeal", "run", "--require", "gap<1s,kill.lost<5%", "--require", "first<2s"];
     let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(words) else {
         panic!("it parses")
     };
-    let (order, _) = args.order().expect("it makes sense");
-    let told: Vec<String> = order.require.iter().map(ToString::to_string).collect();
-    assert_eq!(told, ["gap<1s", "kill.lost<5%", "first<2s"]);
+    let (order, _) = args.order().expect("valid requirements");
+    let parsed: Vec<String> = order.require.iter().map(ToString::to_string).collect();
+    assert_eq!(parsed, ["gap<1s", "kill.lost<5%", "first<2s"]);
 }
 
-/// Whoever leaves and comes back would be a member of all groups.
+/// A node that leaves and rejoins would become a member of every group.
 #[test]
-fn members_stay_where_each_group_has_nodes_of_its_own() {
+fn membership_faults_need_every_node_in_every_group() {
     let order = |replicas: &str, faults: &str| {
         let words =
             ["ordeal", "run", "--strategy=uniform", "--groups=2", "--replicas", replicas, "--faults", faults];
@@ -319,10 +319,10 @@ fn plan() -> Plan {
     else {
         panic!("the default run parses")
     };
-    draw(&args.order().expect("the defaults make sense").0.settings)
+    draw(&args.order().expect("valid defaults").0.settings)
 }
 
-/// A run whose harness was killed: a prefix of its files.
+/// Creates the files that a killed harness leaves behind.
 fn interrupted(store: &Path, history: &str) -> RunDir {
     let when = jiff::civil::date(2026, 11, 22).at(7, 0, 12, 0);
     let run = Store::prepare(store).unwrap().create_run(when, 42).unwrap();
@@ -333,7 +333,7 @@ fn interrupted(store: &Path, history: &str) -> RunDir {
 }
 
 #[test]
-fn the_prefix_of_a_killed_harness_is_listed_shown_judged_and_reported() {
+fn a_killed_run_can_be_listed_shown_checked_and_reported() {
     let dir = tempfile::tempdir().unwrap();
     let store = dir.path().to_str().unwrap();
     exits(&["list", "--store", store], 0);
@@ -350,8 +350,8 @@ fn the_prefix_of_a_killed_harness_is_listed_shown_judged_and_reported() {
         exits(&[&words[..], &["--store", store]].concat(), 0);
     }
     let html = fs::read_to_string(run.report()).unwrap();
-    assert!(html.contains("ended before it could judge"), "{html}");
-    assert!(!run.path().join("verdict.json").exists(), "a report is no verdict");
+    assert!(html.contains("exited before the final check"), "{html}");
+    assert!(!run.path().join("verdict.json").exists(), "a report must not store a verdict");
     // Killed before anything was recorded.
     fs::remove_file(run.history()).unwrap();
     fs::remove_file(run.events()).unwrap();
@@ -359,25 +359,25 @@ fn the_prefix_of_a_killed_harness_is_listed_shown_judged_and_reported() {
     exits(&["check", "latest", "--store", store], 3);
 }
 
-/// As `ordeal check` does it. That nobody answered is a verdict of the run where nothing else explains it.
+/// This matches `ordeal check`. The lack of replies is the finding unless another cause explains it.
 #[test]
-fn a_run_without_a_known_outcome_is_not_judged() {
+fn a_run_without_a_known_outcome_is_unknown() {
     let dir = tempfile::tempdir().unwrap();
     let (write, _) = WRITE_A.split_once('\n').unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{write}\n"));
-    let summary = conclude(&run, Known::default(), &Budget::default(), &|_| {}).unwrap().summary;
+    let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (Word::NotJudged, 11), "{summary:#?}");
-    assert_eq!(summary.sentence, "Of no operation is the outcome known.");
+    assert_eq!(summary.sentence, "No operation has a known outcome.");
 }
 
-/// Replicas that differ, two leaders: no history shows them, and they stay what they are when it is judged again.
+/// Diverged replicas and two leaders do not show in the history, but must survive a second check.
 #[test]
-fn a_run_that_was_unsafe_is_not_valid_when_it_is_judged_again() {
+fn an_unsafe_run_stays_unsafe_when_checked_again() {
     let dir = tempfile::tempdir().unwrap();
     let store = dir.path().to_str().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\"")));
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let known = Known { causes, ..Known::default() };
+    let known = RunFacts { causes, ..RunFacts::default() };
     let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (Word::Unsafe, 10), "{summary:#?}");
     assert!(summary.warnings.iter().any(|line| line.starts_with("kill: none of ")), "{:?}", summary.warnings);
@@ -387,13 +387,13 @@ fn a_run_that_was_unsafe_is_not_valid_when_it_is_judged_again() {
     exits(&["check", "latest", "--key", "k", "--store", store], 0);
 }
 
-/// What clients saw is the sentence, and what nodes said of themselves stands beside it.
+/// The anomaly in the history is the headline, and the violated invariant is listed separately.
 #[test]
-fn a_run_that_is_wrong_in_two_ways_tells_each_once() {
+fn two_violations_are_each_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let known = Known { causes, ..Known::default() };
+    let known = RunFacts { causes, ..RunFacts::default() };
     let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
     let text = crate::report::text::result(&summary);
@@ -402,12 +402,12 @@ fn a_run_that_is_wrong_in_two_ways_tells_each_once() {
     }
 }
 
-/// Of a run that failed: others that end otherwise count only where they had the same faults.
+/// A replay with a different result counts only if it had the same faults.
 #[test]
-fn a_replay_that_missed_faults_says_nothing() {
+fn a_replay_that_missed_faults_is_inconclusive() {
     let dir = tempfile::tempdir().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
-    let failed = conclude(&run, Known::default(), &Budget::default(), &|_| {}).unwrap().summary;
+    let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     run.write_summary(&failed).unwrap();
     run.write_schedule(&Script { asked: Asked::of(&plan().settings), faults: plan().faults }, "").unwrap();
     let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, untreated: None };
@@ -417,16 +417,17 @@ fn a_replay_that_missed_faults_says_nothing() {
     other.faults[0].missed = 1;
     assert!(again.says_nothing(&other));
     other.exit = failed.exit;
-    assert!(!again.says_nothing(&other), "it failed all the same");
+    assert!(!again.says_nothing(&other), "it failed anyway");
 }
 
 #[test]
-fn the_defaults_are_those_of_the_main_job() {
+fn the_uniform_strategy_has_the_documented_defaults() {
     let plan = plan();
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
-    // A test cannot enter namespaces as the binary does, nor start a program in place of itself, so that packets and clocks may be left alone here.
+    // A test cannot enter namespaces or re-execute itself as the binary does, so packet and clock faults may
+    // be unavailable here.
     let means = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
-    let can_be_had = |kind: &FaultKind| !kind.is_of_groups() && means.lack(*kind).is_none();
-    let of_one_group = FaultKind::ALL.into_iter().filter(can_be_had);
+    let is_available = |kind: &FaultKind| !kind.is_of_groups() && means.lack(*kind).is_none();
+    let of_one_group = FaultKind::ALL.into_iter().filter(is_available);
     assert!(plan.settings.faults.iter().copied().eq(of_one_group) && plan.faults.len() >= 25);
 }

@@ -9,13 +9,13 @@ use super::escape::{head, tail};
 
 /// Describes a call. Long values are shortened to their last `chars_max` characters.
 #[must_use]
-pub fn asked(op: &Operation, chars_max: usize) -> String {
+pub fn call_text(op: &Operation, chars_max: usize) -> String {
     op.call_text(chars_max)
 }
 
 /// Describes an outcome. It starts with a sign, so that colour is never the only cue.
 #[must_use]
-pub fn came(op: &Operation, chars_max: usize) -> String {
+pub fn result_text(op: &Operation, chars_max: usize) -> String {
     op.result(chars_max)
 }
 

@@ -71,10 +71,10 @@ pub(super) fn table<const N: usize>(
     page.push_str("</tbody></table>\n");
 }
 
-/// Writes a row of large figures, each with its label.
-pub(super) fn figures<'a>(page: &mut String, figures: impl IntoIterator<Item = (&'a str, String)>) {
+/// Writes a row of large numbers, each with its label.
+pub(super) fn numbers<'a>(page: &mut String, numbers: impl IntoIterator<Item = (&'a str, String)>) {
     page.push_str("<div class=\"numbers\">");
-    for (label, value) in figures {
+    for (label, value) in numbers {
         let _ = write!(page, "<div><b>{}</b>{}</div>", cell(&value), cell(label));
     }
     page.push_str("</div>\n");

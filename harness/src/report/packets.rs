@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use super::escape::head;
 use super::sequence::{Arrow, Diagram, moment};
-use crate::lab::net::impairment::{Befell, Sighting, Window};
+use crate::lab::net::impairment::{PacketOutcome, Sighting, Window};
 
 /// The characters of a packet's description, and of its whole label.
 const CARRIES_CHARS: usize = 40;
@@ -43,11 +43,11 @@ fn draw(window: &Window) -> String {
 fn arrow(packet: &Sighting) -> Arrow {
     let Sighting { at_ns, link, befell, bytes, carries, number, wait_us } = packet;
     let (class, way) = match befell {
-        Befell::Passed => ("passed", 1.0),
-        Befell::Late | Befell::Copied | Befell::Changed => ("odd", 1.0),
-        Befell::Lost | Befell::Full => ("gone", 0.6),
-        Befell::Cut => ("gone", 0.85),
-        Befell::Held => ("gone", 0.3),
+        PacketOutcome::Passed => ("passed", 1.0),
+        PacketOutcome::Late | PacketOutcome::Copied | PacketOutcome::Changed => ("odd", 1.0),
+        PacketOutcome::Lost | PacketOutcome::Full => ("gone", 0.6),
+        PacketOutcome::Cut => ("gone", 0.85),
+        PacketOutcome::Held => ("gone", 0.3),
     };
     let outcome = if class == "passed" { String::new() } else { format!(" {befell}") };
     Arrow {

@@ -16,13 +16,13 @@ use super::timeline::{self, Scene};
 use super::{availability, cycle, messages, packets, plots, run, stopped};
 use crate::artifacts::{AnomalyRecord, Word, spans};
 use crate::plan::{Settings, seconds};
-use crate::verdict::{self, Concluded, failing, full_stop, promise_words, word};
+use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, word};
 
 /// The tag that identifies a file as one of our reports.
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
 
 /// A checked key-value history from a file.
-pub struct Paper<'a> {
+pub struct CheckedHistory<'a> {
     /// The name of the file.
     pub name: &'a str,
     /// The history.
@@ -100,8 +100,8 @@ pub(crate) fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
 
 /// Returns the report of a key-value history file.
 #[must_use]
-pub fn html_of_file(of: &Paper<'_>) -> String {
-    let &Paper { name, history, report, .. } = of;
+pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
+    let &CheckedHistory { name, history, report, .. } = of;
     let verdict = word(report.verdict, report.counts.known());
     let anomalies = verdict::anomalies(report, history, &[]);
     let sentence = match (verdict, anomalies.first()) {
@@ -250,7 +250,7 @@ fn guarantees(
     let _ = writeln!(page, "<h2>Consistency guarantees</h2>");
     let rows = std::iter::once(linearizability.map(str::to_owned)).chain(weaker);
     markup::table(page, ["guarantee", "verdict", "example"], rows);
-    promise_words(&promises).iter().skip(1).for_each(|line| markup::note(page, &full_stop(line)));
+    describe_guarantees(&promises).iter().skip(1).for_each(|line| markup::note(page, &full_stop(line)));
     if let Some(worst) = &promises.staleness.worst {
         markup::note(page, &format!("The stalest read: {worst}."));
     }

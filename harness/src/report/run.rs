@@ -49,7 +49,7 @@ pub(super) fn warnings(page: &mut String, summary: &Summary) {
 
 pub(super) fn metrics(page: &mut String, summary: &Summary) {
     page.push_str("<h2>Metrics</h2>\n");
-    let figures = [
+    let numbers = [
         ("completed", summary.operations.completed.to_string()),
         ("failed", summary.operations.failed.to_string()),
         ("unknown", summary.operations.unknown.to_string()),
@@ -61,7 +61,7 @@ pub(super) fn metrics(page: &mut String, summary: &Summary) {
         ("keys", summary.keys.to_string()),
         ("to check", seconds(summary.check_ms)),
     ];
-    markup::figures(page, figures);
+    markup::numbers(page, numbers);
     if let Some(results) = summary.run_dir().read_results() {
         let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
         markup::table(page, ["Maelstrom's figure", "value"], rows);
@@ -82,7 +82,7 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
         ("snapshots installed", coverage.snapshots_installed),
     ];
     let counts = counts.into_iter().filter_map(|(label, count)| Some((label, count?.to_string())));
-    markup::figures(
+    markup::numbers(
         page,
         counts.chain(coverage.failover_ms.map(|ms| ("median failover", format!("{ms} ms")))),
     );

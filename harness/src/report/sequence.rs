@@ -29,7 +29,7 @@ pub(super) struct Arrow {
     pub arrived_ns: u64,
     /// The CSS classes: `passed`, `odd` or `gone`, and perhaps `shows`.
     pub class: &'static str,
-    /// The part of the way that it got, from 0 to 1.
+    /// The fraction of the distance that the message travelled.
     pub way: f64,
     pub label: String,
     pub tooltip: String,

@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use super::escape::Escaped;
 use crate::artifacts::Stop;
-use crate::verdict::Kept;
+use crate::verdict::SavedFile;
 
 /// Writes the section, if the run was stopped.
-pub(super) fn section(page: &mut String, stop: Option<&Stop>, kept: &[Kept]) {
+pub(super) fn section(page: &mut String, stop: Option<&Stop>, files: &[SavedFile]) {
     let Some(stop) = stop else { return };
     let _ = writeln!(
         page,
@@ -15,7 +15,7 @@ pub(super) fn section(page: &mut String, stop: Option<&Stop>, kept: &[Kept]) {
          <code>stopped</code> of the run. Their last lines follow.</p>",
         Escaped(&stop.to_string())
     );
-    for Kept { name, text } in kept {
+    for SavedFile { name, text } in files {
         // The status is short, so it is not folded.
         let open = if name == "status" { " open" } else { "" };
         let (name, text) = (Escaped(name), Escaped(text));

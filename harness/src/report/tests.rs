@@ -13,8 +13,8 @@ use crate::artifacts::{
 };
 use crate::cluster::Evidence;
 use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadKind, draw};
-use crate::verdict::{Concluded, Kept};
-use crate::verdict::{figures, window};
+use crate::verdict::{Concluded, SavedFile};
+use crate::verdict::{metrics, window};
 
 const EVIL: &str = "<script>alert('\"&')</script>";
 
@@ -110,7 +110,7 @@ fn ok(answer: Answer) -> Option<Outcome> {
 
 fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -> Concluded {
     let history = History { operations };
-    let figures = figures(&history, window(&events, &history));
+    let figures = metrics(&history, window(&events, &history));
     let report = check(&history, &Budget::default(), &|_| {});
     Concluded { summary, plan: plan(), history, events, figures, report, kept: vec![], packets: None }
 }
@@ -127,7 +127,7 @@ fn stale_read() -> Concluded {
         operation(7, EVIL, Call::Delete, Some(Outcome::Failed(EVIL.to_owned()))),
     ];
     let sentence =
-        format!("The read by c5 is stale: {EVIL}. During that read the partition isolate n2 was in force.");
+        format!("The read by c5 is stale: {EVIL}. During that read the partition isolate n2 was active.");
     let anomaly = AnomalyRecord {
         kind: "stale read".to_owned(),
         key: EVIL.to_owned(),
@@ -169,17 +169,17 @@ fn unscripted(html: &str) -> String {
 }
 
 #[test]
-fn a_failure_shows_the_sentence_the_guilty_operations_and_the_fault() {
+fn a_failure_shows_the_sentence_the_counterexample_and_the_fault() {
     let html = html(&stale_read());
     check_markup(&html);
     assert_eq!(html.matches("<script").count(), 2, "the data and the script");
     let html = unscripted(&html);
     let sentence = "The read by c5 is stale: &lt;script&gt;";
     let verdict = html.find("<h1>✗ Not linearizable</h1>").expect("the verdict");
-    let told = html.find(sentence).expect("the sentence");
+    let headline = html.find(sentence).expect("the sentence");
     let numbers = html.find("<h2>Metrics</h2>").expect("the numbers");
-    assert!(verdict < told && told < numbers, "the verdict sentence stands first");
-    assert!(html.contains("During that read the partition isolate n2 was in force."));
+    assert!(verdict < headline && headline < numbers, "the verdict sentence comes first");
+    assert!(html.contains("During that read the partition isolate n2 was active."));
     assert_eq!(
         html.matches("<g class=\"op ").count(),
         3,
@@ -211,7 +211,7 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
 }
 
 #[test]
-fn however_much_happened_the_file_stays_small() {
+fn the_report_of_a_large_run_stays_small() {
     let evil = EVIL.repeat(500);
     let value = || Value::from(evil.clone());
     let operations: Vec<Operation> = (0..20_000)
@@ -237,11 +237,11 @@ fn however_much_happened_the_file_stays_small() {
 fn an_empty_run_has_a_report_too() {
     let html = html(&concluded(summary(Word::NotJudged, "Set-up failed: no lab.", vec![]), vec![], vec![]));
     check_markup(&html);
-    assert!(html.contains("<h1>? Not judged</h1>") && html.contains("Set-up failed: no lab."));
+    assert!(html.contains("<h1>? Unknown</h1>") && html.contains("Set-up failed: no lab."));
 }
 
 #[test]
-fn the_terminal_gets_a_table_and_one_sentence_with_the_word_first() {
+fn the_terminal_summary_ends_with_the_verdict() {
     let valid =
         text::result(&summary(Word::Valid, "Valid: 12 operations on 3 keys are linearizable.", vec![]));
     assert!(
@@ -258,7 +258,7 @@ fn the_terminal_gets_a_table_and_one_sentence_with_the_word_first() {
 }
 
 #[test]
-fn a_run_that_could_not_begin_tells_why_and_no_numbers() {
+fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     let mut failed = summary(Word::NotJudged, "Set-up failed: no lab.", vec![]);
     failed.exit = 13;
     failed.findings = vec![Finding { code: 13, what: "set-up failed: no lab".to_owned() }];
@@ -266,7 +266,7 @@ fn a_run_that_could_not_begin_tells_why_and_no_numbers() {
     let text = text::result(&failed);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].trim_start().starts_with("run "), "{text}");
-    assert_eq!(lines[1..], ["not judged: Set-up failed: no lab."]);
+    assert_eq!(lines[1..], ["unknown: Set-up failed: no lab."]);
 }
 
 fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultAbsence {
@@ -283,10 +283,10 @@ fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultA
 }
 
 #[test]
-fn availability_is_told_after_the_verdict_and_leads_to_the_picture() {
+fn availability_follows_the_verdict_and_links_to_the_timeline() {
     let mut late = summary(Word::Valid, "Valid: 1 operation on 1 key is linearizable.", vec![]);
     late.exit = 15;
-    let what = "recover<1s is broken: it took 1.234 s from the end of kill n3".to_owned();
+    let what = "recover<1s is violated: it took 1.234 s from the end of kill n3".to_owned();
     late.findings = vec![Finding { code: 15, what }];
     let faults =
         vec![absence(0, FaultKind::Kill, "kill n3", 1_234), absence(1, FaultKind::Partition, EVIL, 20)];
@@ -294,10 +294,10 @@ fn availability_is_told_after_the_verdict_and_leads_to_the_picture() {
     let text = text::result(&late);
     let lines: Vec<&str> = text.lines().rev().take(2).collect();
     assert!(
-        lines[0].starts_with("availability: recover<1s is broken") && lines[1].starts_with("valid: "),
+        lines[0].starts_with("availability: recover<1s is violated") && lines[1].starts_with("valid: "),
         "{text}"
     );
-    assert!(!text.contains("  but "), "it is said once: {text}");
+    assert!(!text.contains("  but "), "it is printed once: {text}");
     assert!(
         text.contains("worst of 1 kill: first -, gap -, lost 21.3 %, recover 1.234 s (s3), normal -"),
         "{text}"
@@ -316,7 +316,7 @@ fn availability_is_told_after_the_verdict_and_leads_to_the_picture() {
 }
 
 #[test]
-fn a_stop_is_told_with_its_figures_and_what_was_kept() {
+fn a_stopped_run_shows_its_timing_and_saved_files() {
     let mut stopped = summary(Word::NotLinearizable, "Phantom: c1 read x.", vec![]);
     let stop = Stop {
         op: 17,
@@ -335,7 +335,7 @@ fn a_stop_is_told_with_its_figures_and_what_was_kept() {
         assert!(text.contains(part), "`{part}` is not in:\n{text}");
     }
     let mut of = concluded(stopped, vec![operation(1, "k1", Call::Read, ok(Answer::Value(None)))], vec![]);
-    let kept = |name: &str, text: &str| Kept { name: name.to_owned(), text: text.to_owned() };
+    let kept = |name: &str, text: &str| SavedFile { name: name.to_owned(), text: text.to_owned() };
     of.kept = vec![kept("status", "n1: pid 7 is stopped\n"), kept("n1.said", EVIL)];
     let html = html(&of);
     check_markup(&html);

@@ -9,6 +9,9 @@ use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::verdict::full_stop;
 
+#[doc(hidden)]
+pub use self::incidents as troubles;
+
 /// The size of the default summary.
 const LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 100;
@@ -89,7 +92,7 @@ fn wrap(text: &str, lines_max: usize) -> Vec<String> {
 /// The full summary.
 #[must_use]
 pub fn result(summary: &Summary) -> String {
-    // Where nothing could begin, why it could not is all that there is to say.
+    // If set-up failed, there are no metrics to show.
     let is_empty = summary.operations == Operations::default() && summary.measures.is_empty();
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
     let mut text = if has_begun { numbers(summary) } else { String::new() };
@@ -101,20 +104,20 @@ pub fn result(summary: &Summary) -> String {
     for warning in &summary.warnings {
         let _ = writeln!(text, "  {:<12} {warning}", "warning");
     }
-    let is_said = |what: &str| summary.sentence.contains(what) || summary.sentence == full_stop(what);
-    let first = summary.findings.first().filter(|first| !is_said(&first.what));
+    let is_in_headline = |what: &str| summary.sentence.contains(what) || summary.sentence == full_stop(what);
+    let first = summary.findings.first().filter(|first| !is_in_headline(&first.what));
     if let (Some(first), true) = (first.filter(|first| !is_late(first)), summary.exit != 10) {
         let _ = writeln!(text, "  {:<12} {} (exit code {})", "but", first.what, first.code);
     }
     let _ = writeln!(text, "{}", verdict_line(summary));
-    // Whether it was right comes first; then whether it was there.
+    // Consistency comes first, then availability.
     for finding in summary.findings.iter().filter(is_late) {
         let _ = writeln!(text, "availability: {} (exit code {})", finding.what, finding.code);
     }
     text
 }
 
-/// What was counted and measured, a row each.
+/// Formats one row per metric.
 fn numbers(summary: &Summary) -> String {
     let mut text = String::new();
     let mut row = |name: &str, value: String| {
@@ -133,7 +136,7 @@ fn numbers(summary: &Summary) -> String {
         "latency",
         format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", latency.p50, latency.p99, latency.max),
     );
-    row("faults", fault_words(summary));
+    row("faults", describe_faults(summary));
     for (label, value) in summary.run_dir().read_coverage().iter().flat_map(Coverage::rows) {
         row(label, value);
     }
@@ -165,7 +168,7 @@ fn numbers(summary: &Summary) -> String {
     text
 }
 
-/// The worst figures of each kind of fault, a line each.
+/// Formats the worst metrics of each fault kind, one kind per line.
 #[must_use]
 pub fn availability(availability: &Availability) -> Vec<String> {
     let line = |worst: &KindAbsence| {
@@ -175,7 +178,7 @@ pub fn availability(availability: &Availability) -> Vec<String> {
     availability.worst.iter().map(line).collect()
 }
 
-/// The verdict's word and its sentence, the word once.
+/// Formats the verdict and its sentence, without repeating the verdict.
 #[must_use]
 pub fn verdict_line(summary: &Summary) -> String {
     let word = summary.verdict_name();
@@ -187,7 +190,7 @@ pub fn verdict_line(summary: &Summary) -> String {
     format!("{word}: {sentence}")
 }
 
-fn fault_words(summary: &Summary) -> String {
+fn describe_faults(summary: &Summary) -> String {
     if summary.faults.is_empty() {
         return "none".to_owned();
     }
@@ -202,7 +205,7 @@ fn fault_words(summary: &Summary) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// The faults of a run, one a line.
+/// Formats the faults of a run, one per line.
 #[must_use]
 pub fn faults(spans: &[FaultSpan]) -> String {
     spans.iter().fold(String::new(), |mut text, span| {
@@ -216,9 +219,9 @@ pub fn faults(spans: &[FaultSpan]) -> String {
     })
 }
 
-/// Crashes, changes that were not made and faults without effect, one a line.
+/// Formats crashes, abandoned or unverified faults, and early stops, one per line.
 #[must_use]
-pub fn troubles(events: &[Event]) -> String {
+pub fn incidents(events: &[Event]) -> String {
     let at = |ns: &u64| seconds(ns / 1_000_000);
     events.iter().fold(String::new(), |mut text, event| {
         let _ = match event {

@@ -13,45 +13,49 @@ use crate::plan::{Asked, PlannedFault, Script, kinds};
 
 pub use odds::{Odds, Rate};
 
-/// Plays from which it is estimated how often the whole schedule fails.
-const FIRST_PLAYS: u32 = 5;
-/// If it never fails in so many, there is nothing to make short.
-const FIRST_PLAYS_MAX: u32 = 20;
-/// Plays without each fault that is left, at most.
-const PLAYS_WITHOUT: u32 = 20;
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{Shrunk as Short, Trial as Seen};
 
-/// What was seen in one play.
+/// The replays that estimate the failure rate of the original schedule.
+const FIRST_REPLAYS: u32 = 5;
+/// The replays after which a failure counts as not reproducible.
+const FIRST_REPLAYS_MAX: u32 = 20;
+/// The most replays without each remaining fault.
+const REPLAYS_WITHOUT: u32 = 20;
+
+/// The result of one replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
-    /// Whether it failed in the way that is meant.
+pub struct Trial {
+    /// Whether the replay reproduced the failure.
     pub failed: bool,
-    /// When that showed, in milliseconds since the clients began; `None`: nobody knows.
+    /// When the failure appeared, in milliseconds since the clients started, if known.
     pub at_ms: Option<u64>,
 }
 
-/// Who plays schedules.
+/// Runs candidate schedules.
 pub trait Oracle {
-    /// Plays one; `None`: there is no time for it any more.
-    fn play(&mut self, script: &Script) -> Option<Seen>;
+    /// Runs a schedule once. Returns `None` if the budget is used up.
+    fn play(&mut self, script: &Script) -> Option<Trial>;
 
-    /// A shorter one was found that fails as well. It is to be kept, as this may end at any moment.
+    /// Saves the best schedule so far, because the search may end at any time.
     fn keep(&mut self, best: &Script);
 }
 
-/// What is left.
+/// The result of shrinking.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Short {
-    /// The schedule.
+pub struct Shrunk {
+    /// The reduced schedule.
     pub script: Script,
-    /// How often it failed.
+    /// Its failure rate.
     pub rate: Rate,
-    /// How many faults there were at first.
+    /// The number of faults in the original schedule.
     pub faults_before: usize,
-    /// How often it fails without each fault that is left.
+    /// The failure rate without each remaining fault.
     pub without: Vec<(PlannedFault, Rate)>,
-    /// Plays in all.
+    /// The total number of replays.
     pub plays: u32,
-    /// Whether the budget was over before nothing more could be taken out.
+    /// Whether the budget ran out before the search finished.
     pub cut_short: bool,
 }
 
@@ -60,18 +64,18 @@ struct Search<'a> {
     oracle: &'a mut dyn Oracle,
     odds: Odds,
     best: Script,
-    /// What was the best before, the newest last: where to go back to.
+    /// The previous best schedules, newest last, for backtracking.
     before: Vec<Script>,
-    /// What is known of each schedule that was played, by its text.
+    /// The failure rate of each schedule that was run, by its text.
     known: BTreeMap<String, Rate>,
-    /// The latest moment at which the best one was seen to fail.
+    /// The latest time at which the best schedule was seen to fail.
     failed_ms: Option<u64>,
     plays: u32,
     over: bool,
 }
 
-/// Makes a schedule short. `None`: it never failed again.
-pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Short> {
+/// Shrinks a schedule. Returns `None` if the failure did not reproduce.
+pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
     let settings = script.asked.settings(0, kinds(&script.faults));
     let asked = Asked { node_args: vec![], ..script.asked.clone() }.or(Asked::of(&settings));
     let asked = Asked { node_args: script.asked.node_args.clone(), ..asked };
@@ -89,14 +93,14 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Short> {
     search.reduce();
     let without = loop {
         let without = search.reasons();
-        // What was needed beside others may not be any more.
+        // A fault may have become unnecessary since others were removed.
         let needless = without.iter().find(|(_, rate)| search.odds.decide(*rate) == Some(true));
         let Some((fault, _)) = needless else { break without };
         let shorter = search.without(fault);
         search.take(shorter);
     };
     let rate = search.rate(&search.best);
-    Some(Short {
+    Some(Shrunk {
         rate,
         faults_before: script.faults.len(),
         without,
@@ -107,11 +111,11 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Short> {
 }
 
 impl Search<'_> {
-    /// Finds out how often the whole schedule fails.
+    /// Estimates the failure rate of the original schedule.
     fn begin(&mut self) -> Option<()> {
         let whole = self.best.clone();
         let mut rate = Rate::default();
-        while rate.plays < FIRST_PLAYS || (rate.failed == 0 && rate.plays < FIRST_PLAYS_MAX) {
+        while rate.plays < FIRST_REPLAYS || (rate.failed == 0 && rate.plays < FIRST_REPLAYS_MAX) {
             if self.play(&whole).is_none() {
                 break;
             }
@@ -121,16 +125,16 @@ impl Search<'_> {
         (rate.failed > 0).then_some(())
     }
 
-    /// Takes out what can go. Faults first: each of them costs more time than all the rest.
+    /// Applies the reduction steps. Faults go before clients and keys, because they cost the most time.
     fn reduce(&mut self) {
-        for step in [Search::cut_the_end, Search::thin, Search::calm, Search::shorten] {
+        for step in [Search::truncate, Search::remove_faults, Search::reduce_load, Search::shorten] {
             let known_good = self.before.len();
             step(self);
             self.confirm(known_good);
         }
     }
 
-    /// Plays the best one anew. Now and then one is kept by luck: then all that was built on it is given up.
+    /// Retests the best schedule. If it was accepted by luck, backtracks to an earlier one.
     fn confirm(&mut self, known_good: usize) {
         while self.before.len() > known_good {
             let (mut rate, best) = (Rate::default(), self.best.clone());
@@ -144,16 +148,16 @@ impl Search<'_> {
             if holds {
                 return;
             }
-            self.best = self.before.pop().expect("there is one more than is known to be good");
+            self.best = self.before.pop().expect("checked by the loop condition");
             self.oracle.keep(&self.best);
         }
     }
 
-    /// How often it fails without each fault that is left: each gets as many plays as the others.
+    /// Measures the failure rate without each remaining fault, spreading the replays evenly.
     fn reasons(&mut self) -> Vec<(PlannedFault, Rate)> {
         let faults = self.best.faults.clone();
         let candidates: Vec<Script> = faults.iter().map(|fault| self.without(fault)).collect();
-        for plays in 1..=PLAYS_WITHOUT {
+        for plays in 1..=REPLAYS_WITHOUT {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
                 let is_needless = self.odds.decide(rate) == Some(true);
@@ -172,8 +176,8 @@ impl Search<'_> {
         script
     }
 
-    /// Takes the other schedule in, if it fails as well.
-    fn try_this(&mut self, candidate: Script) -> bool {
+    /// Accepts `candidate` as the best schedule if it also fails.
+    fn try_candidate(&mut self, candidate: Script) -> bool {
         if candidate == self.best {
             return false;
         }
@@ -197,7 +201,7 @@ impl Search<'_> {
         self.oracle.keep(&self.best);
     }
 
-    fn play(&mut self, script: &Script) -> Option<Seen> {
+    fn play(&mut self, script: &Script) -> Option<Trial> {
         if self.over {
             return None;
         }
@@ -218,8 +222,7 @@ impl Search<'_> {
     }
 }
 
-/// In sentences.
-impl fmt::Display for Short {
+impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (left, all) = (self.script.faults.len(), self.faults_before);
         match left {
@@ -228,13 +231,13 @@ impl fmt::Display for Short {
             _ => write!(f, "{left} of {all} faults are needed")?,
         }
         if self.cut_short {
-            write!(f, " at most: the budget was over before it was clear of all")?;
+            write!(f, " at most: the budget ran out before all were tested")?;
         }
         for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
             write!(f, "; without `{}` {} of {} replays fail", fault.fault, rate.failed, rate.plays)?;
         }
         let Rate { failed, plays } = self.rate;
-        write!(f, "; as it is left {failed} of {plays} fail, in {} replays altogether", self.plays)
+        write!(f, "; the reduced schedule fails in {failed} of {plays}; {} replays in total", self.plays)
     }
 }
 

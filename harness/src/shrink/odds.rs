@@ -2,24 +2,24 @@
 
 use std::fmt;
 
-/// Plays of one schedule.
+/// The failure rate of one schedule.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rate {
-    /// Those that failed in the way that is meant.
+    /// The number of replays that reproduced the failure.
     pub failed: u32,
-    /// All of them.
+    /// The total number of replays.
     pub plays: u32,
 }
 
 impl Rate {
-    /// One more.
+    /// Counts a replay.
     pub fn note(&mut self, failed: bool) {
         self.failed += u32::from(failed);
         self.plays += 1;
     }
 
-    /// Between which shares the true one lies with a confidence of 95 % (Wilson, 1927): also of few plays, and of none or all
-    /// that failed, it is of use.
+    /// Returns the 95 % confidence interval of the rate (Wilson, 1927). It remains useful for few replays,
+    /// and if none or all of them failed.
     #[must_use]
     pub fn interval(self) -> (f64, f64) {
         if self.plays == 0 {
@@ -35,7 +35,6 @@ impl Rate {
     }
 }
 
-/// `9 of 10 (90 %, by 95 % confidence 60 % to 98 %)`.
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (low, high) = self.interval();
@@ -43,28 +42,29 @@ impl fmt::Display for Rate {
         let share = f64::from(self.failed) / f64::from(self.plays.max(1));
         let Rate { failed, plays } = self;
         let (low, high) = (percent(low), percent(high));
-        write!(f, "{failed} of {plays} ({}, by 95 % confidence {low} to {high})", percent(share))
+        write!(f, "{failed} of {plays} ({}, 95 % confidence interval {low} to {high})", percent(share))
     }
 }
 
-/// Tells by as few plays as it can whether a schedule fails often or hardly ever (Wald's sequential test, 1945).
+/// Decides in as few replays as possible whether a schedule fails often or rarely (Wald's sequential
+/// probability ratio test, 1945).
 #[derive(Debug, Clone, Copy)]
 pub struct Odds {
-    /// So often it fails if the failure is still in it.
+    /// The assumed failure rate if the schedule still triggers the bug.
     often: f64,
-    /// So often it fails if it is not.
+    /// The assumed failure rate if it does not.
     rarely: f64,
 }
 
-/// Once in so many times a schedule counts as failing that does hardly ever: that would mislead all that follows.
+/// The inverse of the false positive rate. Accepting a schedule wrongly misleads the rest of the search.
 const ONE_IN_WRONGLY_KEPT: f64 = 100.0;
-/// Once in so many times one counts as not failing that does: then it only stays longer than it had to.
+/// The inverse of the false negative rate. Rejecting a schedule wrongly only leaves the result longer.
 const ONE_IN_WRONGLY_DROPPED: f64 = 20.0;
-/// Then what is more likely counts.
-const PLAYS_MAX: u32 = 40;
+/// After this many replays, the more likely hypothesis wins.
+const REPLAYS_MAX: u32 = 40;
 
 impl Odds {
-    /// For schedules made of one that failed so often.
+    /// Creates the test for candidates derived from a schedule with this failure rate.
     #[must_use]
     pub fn of(rate: Rate) -> Odds {
         let share = f64::from(rate.failed + 1) / f64::from(rate.plays + 2);
@@ -73,7 +73,7 @@ impl Odds {
         Odds { often, rarely: often / 5.0 }
     }
 
-    /// Whether it fails often; `None`: that is not clear yet.
+    /// Returns whether the schedule fails often, or `None` if more replays are needed.
     #[must_use]
     pub fn decide(self, rate: Rate) -> Option<bool> {
         let (failed, passed) = (f64::from(rate.failed), f64::from(rate.plays - rate.failed));
@@ -84,7 +84,7 @@ impl Odds {
         } else if likelihood <= -ONE_IN_WRONGLY_DROPPED.ln() {
             Some(false)
         } else {
-            (rate.plays >= PLAYS_MAX).then_some(likelihood > 0.0)
+            (rate.plays >= REPLAYS_MAX).then_some(likelihood > 0.0)
         }
     }
 }
@@ -97,7 +97,7 @@ mod tests {
     use crate::rng::{Stream, generator};
 
     #[test]
-    fn intervals_are_those_of_the_books() {
+    fn intervals_match_reference_values() {
         let check = |failed, plays, low: f64, high: f64| {
             let (found_low, found_high) = Rate { failed, plays }.interval();
             assert!((found_low - low).abs() < 5e-4, "{failed} of {plays}: {found_low}");
@@ -108,16 +108,16 @@ mod tests {
         check(10, 10, 0.7225, 1.0);
         check(9, 10, 0.5958, 0.9821);
         check(5, 20, 0.1119, 0.4687);
-        let told = Rate { failed: 9, plays: 10 }.to_string();
-        assert_eq!(told, "9 of 10 (90 %, by 95 % confidence 60 % to 98 %)");
+        let text = Rate { failed: 9, plays: 10 }.to_string();
+        assert_eq!(text, "9 of 10 (90 %, 95 % confidence interval 60 % to 98 %)");
     }
 
-    /// Of a thousand schedules that hardly ever fail, and of a thousand that do, how many are taken for the other.
+    /// Counts the misclassifications of 1,000 schedules that rarely fail and 1,000 that often do.
     #[test]
-    fn the_test_errs_as_rarely_as_it_says_and_is_short() {
+    fn the_sequential_test_meets_its_error_rates_in_few_replays() {
         let odds = Odds::of(Rate { failed: 10, plays: 10 });
         let mut rng = generator(1, Stream::Script);
-        let mut tell = |share: f64| {
+        let mut classify = |share: f64| {
             let mut rate = Rate::default();
             loop {
                 rate.note(rng.random_bool(share));
@@ -126,11 +126,11 @@ mod tests {
                 }
             }
         };
-        let rare: Vec<(bool, u32)> = (0..1_000).map(|_| tell(0.02)).collect();
+        let rare: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.02)).collect();
         assert!(rare.iter().filter(|(often, _)| *often).count() <= 10);
-        let often: Vec<(bool, u32)> = (0..1_000).map(|_| tell(0.9)).collect();
+        let often: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.9)).collect();
         assert!(often.iter().filter(|(often, _)| !often).count() <= 50);
         let mean = rare.iter().chain(&often).map(|(_, plays)| plays).sum::<u32>() / 2_000;
-        assert!(mean <= 4, "{mean} plays on average");
+        assert!(mean <= 4, "{mean} replays on average");
     }
 }

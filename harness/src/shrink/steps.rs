@@ -5,14 +5,14 @@ use std::time::Duration;
 use super::Search;
 use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, Script, TIME_MS_MIN, has_episodes};
 
-/// After the latest moment at which it was seen to fail: other plays may be somewhat later.
+/// The time kept after the latest observed failure, because other replays may fail a little later.
 const MARGIN_MS: u64 = 1_000;
-/// Faults are not made shorter than this: what takes less is over before it is proven.
+/// The shortest fault. A shorter one would end before it is verified.
 const FAULT_MS_MIN: u64 = 250;
 
 impl Search<'_> {
-    /// What comes after the failure does not matter.
-    pub(super) fn cut_the_end(&mut self) {
+    /// Removes the time after the failure.
+    pub(super) fn truncate(&mut self) {
         let time_ms = self.time_ms();
         let by_failure = self.failed_ms.map(|ms| (ms + MARGIN_MS).next_multiple_of(100));
         for shorter_ms in [by_failure, Some(time_ms / 2), Some(time_ms * 3 / 4)].into_iter().flatten() {
@@ -20,16 +20,16 @@ impl Search<'_> {
                 let mut script = self.best.clone();
                 script.asked.time = Some(Duration::from_millis(shorter_ms));
                 script.faults.retain(|planned| planned.at_ms < shorter_ms);
-                // The moments of failures that are known are those of the longer one.
-                if self.try_this(script) {
+                // The observed failure times belong to the longer schedule.
+                if self.try_candidate(script) {
                     self.failed_ms = None;
                 }
             }
         }
     }
 
-    /// Takes out as many faults as can go, in halves first, one by one last.
-    pub(super) fn thin(&mut self) {
+    /// Removes as many faults as possible, in halves at first and finally one by one.
+    pub(super) fn remove_faults(&mut self) {
         let mut size = self.best.faults.len();
         while size > 0 {
             let mut kept = 0;
@@ -37,7 +37,7 @@ impl Search<'_> {
                 let mut script = self.best.clone();
                 script.faults.drain(kept..(kept + size).min(script.faults.len()));
                 close_gaps(&mut script);
-                if !self.try_this(script) {
+                if !self.try_candidate(script) {
                     kept += size;
                 }
             }
@@ -45,8 +45,8 @@ impl Search<'_> {
         }
     }
 
-    /// Fewer clients, keys, groups and shards.
-    pub(super) fn calm(&mut self) {
+    /// Reduces the numbers of clients, keys, groups and shards.
+    pub(super) fn reduce_load(&mut self) {
         let numbers: [fn(&mut Asked) -> &mut Option<u32>; 4] = [
             |asked| &mut asked.clients,
             |asked| &mut asked.keys,
@@ -54,7 +54,7 @@ impl Search<'_> {
             |asked| &mut asked.shards,
         ];
         for of in numbers {
-            // One of them, if that is enough; else half as many, as long as it goes.
+            // Try 1 first, and otherwise halve the number while the schedule still fails.
             if !self.lower(of, |_| 1) {
                 while self.lower(of, |number| number.div_ceil(2)) {}
             }
@@ -68,10 +68,10 @@ impl Search<'_> {
         let Asked { clients, keys, groups, shards, .. } = &script.asked;
         let keys_min = clients.map(|clients| clients.div_ceil(CLIENTS_PER_KEY_MAX));
         let is_valid = *keys >= keys_min && shards >= groups;
-        is_valid && self.try_this(script)
+        is_valid && self.try_candidate(script)
     }
 
-    /// Faults that may be shorter.
+    /// Halves the duration of each fault where possible.
     pub(super) fn shorten(&mut self) {
         // An episode decides its own duration.
         if has_episodes(&self.best.faults) {
@@ -81,7 +81,7 @@ impl Search<'_> {
             let mut script = self.best.clone();
             let for_ms = &mut script.faults[at].for_ms;
             *for_ms = (*for_ms / 2 / 10 * 10).max(FAULT_MS_MIN.min(*for_ms));
-            self.try_this(script);
+            self.try_candidate(script);
         }
     }
 

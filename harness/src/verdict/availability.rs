@@ -11,70 +11,71 @@ use ordeal_history::{History, Outcome};
 use super::metrics::window_of;
 use crate::artifacts::{Absence, Event, FaultAbsence, FaultSpan, Wait, spans};
 
-/// A longer pause between two operations on a shard says nothing of it: clients were elsewhere.
+/// A longer pause between two operations on a shard means that clients were busy elsewhere.
 const PAUSE_NS_MAX: u64 = 1_000_000_000;
-/// Throughput before a fault is that of so long before it,
+/// The length of the window before a fault that gives the baseline throughput.
 const BEFORE_NS: u64 = 2_000_000_000;
-/// of at least so long where clients have just begun,
+/// The shortest usable baseline window, for faults just after the clients start.
 const BEFORE_NS_MIN: u64 = 200_000_000;
-/// and of at least so many successes: fewer come and go by chance.
+/// The fewest successes in a usable baseline. Smaller counts are mostly noise.
 const BEFORE_SUCCESSES_MIN: usize = 10;
-/// What is lost is counted over at least so long: a hand-over is a moment, and what it costs is not.
+/// The shortest window for lost throughput. A leadership transfer is instantaneous, but its cost is not.
 const LOST_NS_MIN: u64 = 1_000_000_000;
-/// Throughput is normal again in the first stretch of this length
+/// The length of the window in which throughput must be normal again.
 const NORMAL_NS: u64 = 500_000_000;
-/// with so many thousandths of the successes of before.
+/// The share of the baseline that counts as normal, in thousandths.
 const NORMAL_PERMILLE: u64 = 900;
 
-/// What was asked, by shard: what the figures need of a history, in 24 bytes an operation.
+/// The times and outcomes of requests by shard: all that the metrics need, in 24 bytes per operation.
 #[derive(Debug, Default)]
-pub struct Asks {
+pub struct RequestLog {
     shards: BTreeMap<u32, Shard>,
 }
 
 /// Operations on one shard.
 #[derive(Debug, Default)]
 struct Shard {
-    /// By ascending call, as soon as all are there.
-    asks: Vec<Ask>,
-    /// When successes returned, ascending.
+    /// In order of invocation, once sorted.
+    requests: Vec<Request>,
+    /// The completion times of successful requests, ascending.
     successes: Vec<u64>,
-    /// The longest operation of those that returned.
+    /// The longest duration of a request that returned.
     longest_ns: u64,
-    /// When the first was called that never returned.
+    /// The invocation time of the first request that never returned.
     endless: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Ask {
+struct Request {
     called_ns: u64,
-    /// Of one that never returned the end of time.
+    /// `u64::MAX` if the request never returned.
     ended_ns: u64,
     is_success: bool,
 }
 
-/// A stretch of time in which a shard was asked.
+/// An interval in which a shard had requests.
 #[derive(Debug, Clone, Copy)]
-struct Stretch {
+struct Interval {
     from_ns: u64,
     until_ns: u64,
 }
 
-/// How shards came back after a fault.
+/// The recovery of the shards after a fault.
 #[derive(Debug, Clone, Copy)]
 struct Recovery {
     longest: Wait,
-    /// When the last of them had: a wait begins with a call, which may come a little after the end of the fault.
+    /// When the last shard recovered. A wait starts with a request, which may come shortly after the fault
+    /// ends.
     over_ns: u64,
 }
 
-impl Asks {
-    /// Takes operations in, those of a part of the keys or of all.
+impl RequestLog {
+    /// Adds the operations of a history, which may cover only some of the keys.
     pub fn add(&mut self, history: &History, shards: u32) {
         for operation in &history.operations {
             let ShardId(number) = shard_of(operation.key.as_bytes(), shards.max(1));
             let shard = self.shards.entry(number).or_default();
-            shard.asks.push(Ask {
+            shard.requests.push(Request {
                 called_ns: operation.invoked_ns,
                 ended_ns: operation.returned.as_ref().map_or(u64::MAX, |(ns, _)| *ns),
                 is_success: matches!(operation.returned, Some((_, Outcome::Ok(..)))),
@@ -82,71 +83,73 @@ impl Asks {
         }
     }
 
-    /// Takes those of another over.
-    pub fn join(&mut self, other: Asks) {
+    /// Adds the requests of another log.
+    pub fn join(&mut self, other: RequestLog) {
         for (number, shard) in other.shards {
-            self.shards.entry(number).or_default().asks.extend(shard.asks);
+            self.shards.entry(number).or_default().requests.extend(shard.requests);
         }
     }
 
-    /// The figures of every fault that began while clients were at work.
+    /// Returns the metrics of every fault that began while clients were running.
     #[must_use]
     pub fn of_run(self, events: &[Event]) -> Vec<FaultAbsence> {
-        let asks = || self.shards.values().flat_map(|shard| &shard.asks);
-        let ends = |ask: &Ask| if ask.ended_ns == u64::MAX { ask.called_ns } else { ask.ended_ns };
-        let first_ns = asks().map(|ask| ask.called_ns).min().unwrap_or(0);
-        let window = window_of(events, first_ns, asks().map(ends).max().unwrap_or(first_ns));
+        let requests = || self.shards.values().flat_map(|shard| &shard.requests);
+        let ends = |request: &Request| {
+            if request.ended_ns == u64::MAX { request.called_ns } else { request.ended_ns }
+        };
+        let first_ns = requests().map(|request| request.called_ns).min().unwrap_or(0);
+        let window = window_of(events, first_ns, requests().map(ends).max().unwrap_or(first_ns));
         self.around(&spans(events), window)
     }
 
-    /// The same from the one to the other, in nanoseconds of the run.
+    /// Returns the metrics of the faults that began within a window, given in nanoseconds of the run.
     fn around(mut self, spans: &[FaultSpan], (from_ns, until_ns): (u64, u64)) -> Vec<FaultAbsence> {
         self.shards.values_mut().for_each(Shard::sort);
-        let mut all: Vec<Ask> = self.shards.values().flat_map(|shard| &shard.asks).copied().collect();
-        all.sort_unstable_by_key(|ask| ask.called_ns);
+        let mut all: Vec<Request> = self.shards.values().flat_map(|shard| &shard.requests).copied().collect();
+        all.sort_unstable_by_key(|request| request.called_ns);
         let mut successes: Vec<u64> =
             self.shards.values().flat_map(|shard| &shard.successes).copied().collect();
         successes.sort_unstable();
-        let around = Around {
+        let measurements = Measurements {
             shards: &self.shards,
             soonest: soonest(&all),
-            called: all.iter().map(|ask| ask.called_ns).collect(),
+            called: all.iter().map(|request| request.called_ns).collect(),
             successes,
             from_ns,
             until_ns,
         };
         let began = |span: &&FaultSpan| (from_ns..until_ns).contains(&span.applied_ns());
-        spans.iter().filter(began).map(|span| around.fault(span, spans)).collect()
+        spans.iter().filter(began).map(|span| measurements.fault(span, spans)).collect()
     }
 }
 
-/// Of each operation and all that were called after it, when the first success returned.
-fn soonest(asks: &[Ask]) -> Vec<u64> {
-    let mut soonest = vec![u64::MAX; asks.len()];
+/// Returns, for each request, the earliest success among it and all later requests.
+fn soonest(requests: &[Request]) -> Vec<u64> {
+    let mut soonest = vec![u64::MAX; requests.len()];
     let mut first = u64::MAX;
-    for (at, ask) in asks.iter().enumerate().rev() {
-        if ask.is_success {
-            first = first.min(ask.ended_ns);
+    for (at, request) in requests.iter().enumerate().rev() {
+        if request.is_success {
+            first = first.min(request.ended_ns);
         }
         soonest[at] = first;
     }
     soonest
 }
 
-/// What faults are measured by.
-struct Around<'a> {
+/// The data from which the metrics of each fault are computed.
+struct Measurements<'a> {
     shards: &'a BTreeMap<u32, Shard>,
-    /// When operations were called, ascending, and the first success of those from there on.
+    /// The invocation times in ascending order; `soonest` has the earliest success from each one on.
     called: Vec<u64>,
     soonest: Vec<u64>,
-    /// When successes returned, of all shards.
+    /// The completion times of successful requests on all shards.
     successes: Vec<u64>,
-    /// When clients were at work.
+    /// The window in which clients were running.
     from_ns: u64,
     until_ns: u64,
 }
 
-impl Around<'_> {
+impl Measurements<'_> {
     fn fault(&self, span: &FaultSpan, all: &[FaultSpan]) -> FaultAbsence {
         let began_ns = span.applied_ns();
         let ended_ns = span.undone_ns().filter(|&ns| ns < self.until_ns).map(|ns| ns.max(began_ns));
@@ -180,7 +183,8 @@ impl Around<'_> {
         }
     }
 
-    /// Until the first success of an operation that was called after the fault began: an answer on its way then says nothing.
+    /// Returns the time to the first success of a request invoked after the fault began. A reply that was
+    /// already in flight proves nothing.
     fn first(&self, began_ns: u64) -> Wait {
         let at = self.called.partition_point(|&called_ns| called_ns < began_ns);
         match self.soonest.get(at) {
@@ -207,32 +211,35 @@ impl Around<'_> {
         })
     }
 
-    /// Successes just before a fault, and in how long; `None` where they are too few to be a measure.
+    /// Returns the baseline: the successes just before a fault and the length of that window, or `None` if
+    /// there are too few.
     fn before(&self, began_ns: u64) -> Option<(u64, u64)> {
         let from_ns = began_ns.saturating_sub(BEFORE_NS).max(self.from_ns);
         let count = self.count(from_ns, began_ns);
         let length_ns = began_ns.saturating_sub(from_ns);
-        let is_measure = length_ns >= BEFORE_NS_MIN && count >= BEFORE_SUCCESSES_MIN;
-        is_measure.then_some((count as u64, length_ns))
+        let is_usable = length_ns >= BEFORE_NS_MIN && count >= BEFORE_SUCCESSES_MIN;
+        is_usable.then_some((count as u64, length_ns))
     }
 
-    /// Thousandths of what would have been expected by what was before.
+    /// Returns the lost share of the baseline throughput, in thousandths.
     fn lost(&self, began_ns: u64, ended_ns: Option<u64>, (count, length_ns): (u64, u64)) -> u64 {
         let until_ns = ended_ns.unwrap_or(self.until_ns).max(began_ns + LOST_NS_MIN).min(self.until_ns);
         let expected = u128::from(count) * u128::from(until_ns - began_ns);
-        let came = self.count(began_ns, until_ns) as u128 * u128::from(length_ns);
-        let lost = (expected.saturating_sub(came) * 1_000).checked_div(expected).unwrap_or(0);
-        u64::try_from(lost).expect("a part of a thousand")
+        let actual = self.count(began_ns, until_ns) as u128 * u128::from(length_ns);
+        let lost = (expected.saturating_sub(actual) * 1_000).checked_div(expected).unwrap_or(0);
+        u64::try_from(lost).expect("at most 1000")
     }
 
-    /// Until the first stretch of [`NORMAL_NS`] with nearly as many successes as before. Such a stretch ends with one of them.
+    /// Returns the time until the first window of [`NORMAL_NS`] with nearly the baseline throughput. Such a
+    /// window ends with a success.
     fn normal(&self, ended_ns: u64, (count, length_ns): (u64, u64)) -> Option<Wait> {
         let needed = u128::from(count) * u128::from(NORMAL_NS) * u128::from(NORMAL_PERMILLE);
         let needed = needed.div_ceil(u128::from(length_ns) * 1_000);
         let needed = usize::try_from(needed).ok()?.max(1);
         let after = &self.successes[self.successes.partition_point(|&ns| ns < ended_ns)..];
         let after = &after[..after.partition_point(|&ns| ns < self.until_ns)];
-        // Of so many successes in a row the first and the last lie in one stretch, which may begin when the fault ended.
+        // Find `needed` consecutive successes within one window, which may start as early as the end of the
+        // fault.
         let normal = after.windows(needed).find_map(|row| {
             let last = row[needed - 1];
             let begins = last.saturating_sub(NORMAL_NS).max(ended_ns);
@@ -255,29 +262,36 @@ impl Around<'_> {
 
 impl Shard {
     fn sort(&mut self) {
-        self.asks.sort_unstable_by_key(|ask| ask.called_ns);
-        self.successes = self.asks.iter().filter(|ask| ask.is_success).map(|ask| ask.ended_ns).collect();
+        self.requests.sort_unstable_by_key(|request| request.called_ns);
+        self.successes = self
+            .requests
+            .iter()
+            .filter(|request| request.is_success)
+            .map(|request| request.ended_ns)
+            .collect();
         self.successes.sort_unstable();
-        let is_endless = |ask: &&Ask| ask.ended_ns == u64::MAX;
-        self.endless = self.asks.iter().find(is_endless).map(|ask| ask.called_ns);
-        let returned = self.asks.iter().filter(|ask| !is_endless(ask));
-        self.longest_ns = returned.map(|ask| ask.ended_ns.saturating_sub(ask.called_ns)).max().unwrap_or(0);
+        let is_endless = |request: &&Request| request.ended_ns == u64::MAX;
+        self.endless = self.requests.iter().find(is_endless).map(|request| request.called_ns);
+        let returned = self.requests.iter().filter(|request| !is_endless(request));
+        self.longest_ns =
+            returned.map(|request| request.ended_ns.saturating_sub(request.called_ns)).max().unwrap_or(0);
     }
 
-    /// The longest stretch within these moments in which it was asked and gave no success; `None`: it was not asked.
+    /// Returns the longest interval in the range with requests but no success, or `None` if there were no
+    /// requests.
     fn gap(&self, from_ns: u64, until_ns: u64) -> Option<Wait> {
         let first = self.successes.partition_point(|&ns| ns <= from_ns);
         let within = &self.successes[first..];
         let within = &within[..within.partition_point(|&ns| ns < until_ns)];
         let (mut longest, mut last) = (None::<Wait>, from_ns);
         for (&next, is_success) in within.iter().map(|ns| (ns, true)).chain([(&until_ns, false)]) {
-            // A success that returned at the end of this is one, too.
+            // A success exactly at the end of the range also counts.
             let is_success = is_success || self.successes.binary_search(&next).is_ok();
             if longest.is_none_or(|wait| wait.ns < next - last) {
-                for stretch in self.asked(last, next) {
+                for interval in self.requested(last, next) {
                     let wait = Wait {
-                        ns: stretch.until_ns - stretch.from_ns,
-                        at_least: !(is_success && stretch.until_ns == next),
+                        ns: interval.until_ns - interval.from_ns,
+                        at_least: !(is_success && interval.until_ns == next),
                         shard: None,
                     };
                     longest = longest.filter(|longest| longest.ns >= wait.ns).or(Some(wait));
@@ -288,44 +302,48 @@ impl Shard {
         longest
     }
 
-    /// From a moment until it gives a success, or from its first call where that comes a little later; `None`: it is not asked then.
+    /// Returns the time to the next success, from `from_ns` or from a request shortly after it. Returns
+    /// `None` if there were no requests then.
     fn recover(&self, from_ns: u64, until_ns: u64) -> Option<Recovery> {
         let at = self.successes.partition_point(|&ns| ns < from_ns);
         let success = self.successes.get(at).copied().filter(|&ns| ns <= until_ns);
         let end_ns = success.unwrap_or(until_ns);
-        // Whoever asked in vain just before still waits.
+        // A client whose request failed just before is still waiting.
         let before = at.checked_sub(1).map_or(0, |last| self.successes[last]);
         let since_ns = before.max(from_ns.saturating_sub(PAUSE_NS_MAX));
-        let stretches = self.asked(since_ns, end_ns);
-        let waits = stretches.into_iter().find(|stretch| stretch.until_ns >= from_ns)?;
+        let intervals = self.requested(since_ns, end_ns);
+        let waits = intervals.into_iter().find(|interval| interval.until_ns >= from_ns)?;
         let begins = waits.from_ns.max(from_ns);
-        let is_asked = begins <= from_ns.saturating_add(PAUSE_NS_MAX);
+        let is_requested = begins <= from_ns.saturating_add(PAUSE_NS_MAX);
         let at_least = success != Some(waits.until_ns);
         let longest = Wait { ns: waits.until_ns - begins, at_least, shard: None };
-        is_asked.then_some(Recovery { longest, over_ns: waits.until_ns })
+        is_requested.then_some(Recovery { longest, over_ns: waits.until_ns })
     }
 
-    /// The stretches within these moments in which it was asked, ascending. Who had returned when they begin asks no more.
-    fn asked(&self, from_ns: u64, until_ns: u64) -> Vec<Stretch> {
-        let mut stretches: Vec<Stretch> = Vec::new();
+    /// Returns the intervals in the range with requests, ascending. Requests that returned by `from_ns` do
+    /// not count.
+    fn requested(&self, from_ns: u64, until_ns: u64) -> Vec<Interval> {
+        let mut intervals: Vec<Interval> = Vec::new();
         if self.endless.is_some_and(|called_ns| called_ns <= from_ns) {
-            return vec![Stretch { from_ns, until_ns }];
+            return vec![Interval { from_ns, until_ns }];
         }
-        let first = self.asks.partition_point(|ask| ask.called_ns < from_ns.saturating_sub(self.longest_ns));
-        let last = self.asks.partition_point(|ask| ask.called_ns <= until_ns);
-        for ask in self.asks[first..last.max(first)]
+        let first = self
+            .requests
+            .partition_point(|request| request.called_ns < from_ns.saturating_sub(self.longest_ns));
+        let last = self.requests.partition_point(|request| request.called_ns <= until_ns);
+        for request in self.requests[first..last.max(first)]
             .iter()
-            .filter(|ask| ask.ended_ns > from_ns || ask.called_ns >= from_ns)
+            .filter(|request| request.ended_ns > from_ns || request.called_ns >= from_ns)
         {
-            let (begins, ends) = (ask.called_ns.max(from_ns), ask.ended_ns.min(until_ns));
-            match stretches.last_mut() {
+            let (begins, ends) = (request.called_ns.max(from_ns), request.ended_ns.min(until_ns));
+            match intervals.last_mut() {
                 Some(open) if begins <= open.until_ns.saturating_add(PAUSE_NS_MAX) => {
                     open.until_ns = open.until_ns.max(ends);
                 }
-                Some(_) | None => stretches.push(Stretch { from_ns: begins, until_ns: ends }),
+                Some(_) | None => intervals.push(Interval { from_ns: begins, until_ns: ends }),
             }
         }
-        stretches
+        intervals
     }
 }
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use ordeal_history::formats::{Format, FormatError, load};
 use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
 
-use super::availability::Asks;
+use super::availability::RequestLog;
 use super::check as words;
-use super::metrics::{Figures, figures, window};
+use super::metrics::{Metrics, metrics, window};
 use super::require::{Required, required};
-use super::stop::{self, Kept};
-use super::untested::{Shown, never_came};
+use super::stop::{self, SavedFile};
+use super::untested::{Observations, no_effect_warning};
 use super::{isolation, maelstrom};
 use crate::artifacts::{
     AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, Results,
@@ -21,71 +21,71 @@ use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
 use crate::plan::{FaultKind, Plan};
 
-/// A recorded history with its judgement.
-pub struct Judged {
+/// A history and the result of checking it.
+pub struct HistoryCheck {
     /// The history.
     pub history: History,
-    /// The judgement.
+    /// The checker's report.
     pub report: Report,
-    /// What a reader should know beside it.
+    /// Warnings about the history.
     pub warnings: Vec<String>,
 }
 
-/// What a run knows beside what it recorded.
+/// Measurements from the end of a run that its files do not hold.
 #[derive(Debug, Default)]
-pub struct Course {
-    /// How long the cluster took to serve again.
+pub struct RunStats {
+    /// The time that the cluster took to serve again.
     pub recovery_ms: Option<u64>,
-    /// How many keys could not be read at the end.
+    /// The number of keys that could not be read at the end.
     pub keys_unread: usize,
 }
 
-/// What is known of a run beside what it recorded.
+/// The facts about a run that its files do not hold.
 #[derive(Debug, Default)]
-pub struct Known {
-    /// Why it is no success, so far.
+pub struct RunFacts {
+    /// The reasons for failure found so far.
     pub causes: Vec<(Cause, String)>,
-    /// What was tested.
+    /// The name of the system under test.
     pub system: String,
-    /// Network lab.
+    /// The network backend.
     pub lab: Option<LabKind>,
-    /// Why this one.
+    /// The reason for choosing that backend.
     pub lab_reason: String,
-    /// Whether the history broke off before its end. What was not recorded may be wrong.
+    /// Whether the recording ended early. The missing part may contain a violation.
     pub broke_off: bool,
-    /// Operations that must be answered.
+    /// The number of operations that must complete.
     pub require_ops: Option<usize>,
-    /// From the cluster's end.
-    pub course: Course,
-    /// Numbers of a scenario, with its limits.
+    /// Measurements from the end of the run.
+    pub course: RunStats,
+    /// A scenario's measurements and limits.
     pub measures: Vec<Measure>,
-    /// What its lab counted.
+    /// A scenario's traffic counts.
     pub wire: Option<WireCounts>,
 }
 
 /// Everything that a report shows.
 pub struct Concluded {
-    /// What came of it.
+    /// The result.
     pub summary: Summary,
-    /// What was to be done.
+    /// The plan.
     pub plan: Plan,
-    /// What clients saw.
+    /// The history of the clients.
     pub history: History,
-    /// What happened beside it.
+    /// The event log.
     pub events: Vec<Event>,
-    /// Numbers.
-    pub figures: Figures,
-    /// The judgement.
+    /// Throughput and latency.
+    pub figures: Metrics,
+    /// The checker's report.
     pub report: Report,
-    /// What nodes left to be seen, where the run was stopped at a violation.
-    pub kept: Vec<Kept>,
-    /// Packets around the moment that tells most, where any were recorded.
+    /// The nodes' diagnostics, if the run was stopped at a violation.
+    pub kept: Vec<SavedFile>,
+    /// The packets around the most relevant time, if any were recorded.
     pub packets: Option<Window>,
 }
 
 /// The result of checking a run's history with the checker of its workload.
 pub(super) struct RunCheck {
-    pub(super) judged: Judged,
+    pub(super) checked: HistoryCheck,
     pub(super) anomalies: Vec<AnomalyRecord>,
     /// Describes the first anomaly, or else states the verdict.
     pub(super) headline: String,
@@ -96,74 +96,74 @@ pub(super) struct RunCheck {
 }
 
 impl RunCheck {
-    pub(super) fn of_keys(judged: Judged, anomalies: Vec<AnomalyRecord>) -> RunCheck {
-        let headline = anomalies.first().map_or_else(|| judged.report.sentence(), |it| it.sentence.clone());
-        let keys = judged.report.keys.len();
-        RunCheck { judged, anomalies, headline, keys, causes: Vec::new(), results: None }
+    pub(super) fn of_keys(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>) -> RunCheck {
+        let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
+        let keys = checked.report.keys.len();
+        RunCheck { checked, anomalies, headline, keys, causes: Vec::new(), results: None }
     }
 }
 
-/// Of a system that never answered.
-const NOTHING_KNOWN: &str = "of no operation is the outcome known";
-/// Packets around a moment: what a reader can follow with a finger.
+/// The finding for a system that never replied.
+const NOTHING_KNOWN: &str = "no operation has a known outcome";
+/// The limits of a packet diagram that stays readable.
 const PACKETS_MAX: usize = 150;
 const PACKETS_REACH_NS: u64 = 250_000_000;
 
-/// The packets that were on their way around this moment of a run.
+/// Returns the packets in flight around a time of the run.
 #[must_use]
 pub fn packets_around(dir: &RunDir, around_ns: u64) -> Option<Window> {
     Window::read(&dir.path().join(JOURNAL), around_ns, PACKETS_REACH_NS, PACKETS_MAX)
 }
 
-/// Those around the first violation, or, where there is none, at the beginning of the first fault that treated them.
-fn telling_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option<Window> {
+/// Returns the packets around the first violation, or else around the start of the first packet fault.
+fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option<Window> {
     let violation = summary.stopped.as_ref().map(|stop| stop.returned_ns);
     let violation = violation.or_else(|| Some(summary.anomalies.first()?.at_ns));
     let spans = spans(events);
-    let treated = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
-    packets_around(dir, violation.or(treated)?)
+    let impaired = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
+    packets_around(dir, violation.or(impaired)?)
 }
 
-/// Judges a history file of this format, or of the one that it begins like.
+/// Checks a history file. Without a `format`, it is detected.
 ///
 /// # Errors
-/// When it is missing or damaged.
-pub fn judge_file(
+/// If the file is missing or damaged.
+pub fn check_file(
     path: &Path,
     format: Option<Format>,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
-) -> Result<Judged, FormatError> {
+) -> Result<HistoryCheck, FormatError> {
     let loaded = load(path, format)?.loaded;
-    Ok(judge(loaded.history, loaded.warnings, budget, progress))
+    Ok(check_history(loaded.history, loaded.warnings, budget, progress))
 }
 
-/// Judges a history; what a reader of it should know goes along.
+/// Checks a history, and adds to `warnings` if it tested nothing.
 #[must_use]
-pub fn judge(
+pub fn check_history(
     history: History,
     warnings: Vec<String>,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
-) -> Judged {
+) -> HistoryCheck {
     let report = check(&history, budget, progress);
     with_warnings(history, report, warnings)
 }
 
-fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> Judged {
-    let mut shown = Shown::default();
-    shown.add(&history);
-    let warnings = warnings.into_iter().chain(shown.warning()).collect();
-    Judged { history, report, warnings }
+fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
+    let mut observed = Observations::default();
+    observed.add(&history);
+    let warnings = warnings.into_iter().chain(observed.warning()).collect();
+    HistoryCheck { history, report, warnings }
 }
 
-/// Judges what a run recorded, and puts everything together.
+/// Checks the history of a run and assembles its result.
 ///
 /// # Errors
-/// When a file of the run is missing or damaged.
+/// If a file of the run is missing or damaged.
 pub fn conclude(
     dir: &RunDir,
-    mut known: Known,
+    mut known: RunFacts,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
@@ -178,38 +178,40 @@ pub fn conclude(
     if !known.broke_off {
         known.causes.extend(check.causes.iter().cloned());
     }
-    let judged = &check.judged;
-    let figures = figures(&judged.history, window(&events, &judged.history));
-    let absences = absences(&plan, &events, &judged.history);
-    let required = required(&dir.read_requirements()?, absences.as_deref().unwrap_or_default());
+    let checked = &check.checked;
+    let figures = metrics(&checked.history, window(&events, &checked.history));
+    let unavailability = unavailability(&plan, &events, &checked.history);
+    let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
     let mut summary = summarize(dir, &plan, known, &check, &events, &figures, &required);
-    summary.availability = absences.map(Availability::of);
-    let (history, report, kept) = (check.judged.history, check.judged.report, stop::kept(dir));
-    let packets = telling_packets(dir, &summary, &events);
+    summary.availability = unavailability.map(Availability::of);
+    let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
+    let packets = relevant_packets(dir, &summary, &events);
     Ok(Concluded { summary, plan, history, events, figures, report, kept, packets })
 }
 
-/// Puts together what a run recorded with the verdict that it was given. What was recorded is judged again for the orders and
-/// cores that a picture shows; the verdict stays the one that was given.
+/// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
+/// report draws, but the stored verdict is kept.
 ///
 /// # Errors
-/// When a file of the run is missing or damaged.
-pub fn recall(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
+/// If a file of the run is missing or damaged.
+pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let Judged { history, report, .. } = check_run(dir, &plan, &[], &Budget::default(), &|_| {})?.judged;
+    let HistoryCheck { history, report, .. } =
+        check_run(dir, &plan, &[], &Budget::default(), &|_| {})?.checked;
     // The run may have been moved since.
     summary.dir = dir.path().display().to_string();
-    let figures = figures(&history, window(&events, &history));
-    summary.availability = absences(&plan, &events, &history).map(Availability::of);
-    let packets = telling_packets(dir, &summary, &events);
-    Ok(Concluded { summary, plan, history, events, figures, report, kept: stop::kept(dir), packets })
+    let figures = metrics(&history, window(&events, &history));
+    summary.availability = unavailability(&plan, &events, &history).map(Availability::of);
+    let packets = relevant_packets(dir, &summary, &events);
+    Ok(Concluded { summary, plan, history, events, figures, report, kept: stop::saved_files(dir), packets })
 }
 
-/// How available the system was around each fault; of a scenario nothing, whose clients do not go on all the time.
-fn absences(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultAbsence>> {
-    let mut asks = Asks::default();
-    asks.add(history, plan.settings.shards);
-    plan.scenario.is_none().then(|| asks.of_run(events))
+/// Returns the availability around each fault, or `None` for a scenario, whose clients do not run
+/// continuously.
+fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultAbsence>> {
+    let mut requests = RequestLog::default();
+    requests.add(history, plan.settings.shards);
+    plan.scenario.is_none().then(|| requests.of_run(events))
 }
 
 /// Reads the operations of a run without checking them, and the warnings about its history.
@@ -233,9 +235,9 @@ fn check_run(
     }
     let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
     let Some(result) = isolation::check(dir, &loaded.history, budget)? else {
-        let judged = judge(loaded.history, loaded.warnings, budget, progress);
-        let anomalies = words::anomalies(&judged.report, &judged.history, spans);
-        return Ok(RunCheck::of_keys(judged, anomalies));
+        let checked = check_history(loaded.history, loaded.warnings, budget, progress);
+        let anomalies = words::anomalies(&checked.report, &checked.history, spans);
+        return Ok(RunCheck::of_keys(checked, anomalies));
     };
     let anomalies = isolation::anomalies(&result, &loaded.history, spans);
     let headline = match anomalies.first() {
@@ -243,23 +245,23 @@ fn check_run(
         None => result.sentence(),
     };
     let report = isolation::as_report(&result, &loaded.history);
-    let judged = with_warnings(loaded.history, report, loaded.warnings);
-    Ok(RunCheck { headline, keys: result.keys, ..RunCheck::of_keys(judged, anomalies) })
+    let checked = with_warnings(loaded.history, report, loaded.warnings);
+    Ok(RunCheck { headline, keys: result.keys, ..RunCheck::of_keys(checked, anomalies) })
 }
 
 fn summarize(
     dir: &RunDir,
     plan: &Plan,
-    known: Known,
+    known: RunFacts,
     check: &RunCheck,
     events: &[Event],
-    numbers: &Figures,
+    metrics: &Metrics,
     required: &Required,
 ) -> Summary {
-    let (spans, judged) = (spans(events), &check.judged);
+    let (spans, checked) = (spans(events), &check.checked);
     let safety_broken = known.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
-    let word = match words::word(judged.report.verdict, judged.report.counts.known()) {
-        // What nodes say of themselves is as good a proof as what clients saw.
+    let word = match words::word(checked.report.verdict, checked.report.counts.known()) {
+        // An invariant that the nodes violated is as conclusive as an anomaly in the history.
         Word::Valid | Word::Unknown | Word::NotJudged if safety_broken => Word::Unsafe,
         Word::Valid
             if known.broke_off || known.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
@@ -270,9 +272,9 @@ fn summarize(
         word => word,
     };
     let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
-    let mut causes = causes(&known, &judged.report, &headline, numbers, required);
+    let mut causes = causes(&known, &checked.report, &headline, metrics, required);
     let stopped = stop::stop_of(events);
-    if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &judged.report)) {
+    if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
         causes.push((Cause::OwnBug, what));
         causes.sort_by_key(|(cause, _)| *cause);
     }
@@ -285,9 +287,9 @@ fn summarize(
     };
     let kinds: Vec<Cause> = causes.iter().map(|(cause, _)| *cause).collect();
     let faults = fault_counts(plan, events, &spans);
-    // Where nothing could begin no fault was to come, either: why it could not says all.
-    let has_begun = !judged.history.operations.is_empty() || !kinds.contains(&Cause::SetUp);
-    let warnings = if has_begun { remarks(judged, required, events, &faults) } else { Vec::new() };
+    // If set-up failed, warnings about faults that never happened would only be noise.
+    let has_begun = !checked.history.operations.is_empty() || !kinds.contains(&Cause::SetUp);
+    let warnings = if has_begun { run_warnings(checked, required, events, &faults) } else { Vec::new() };
     Summary {
         version: SUMMARY_VERSION,
         run: dir.name(),
@@ -302,18 +304,18 @@ fn summarize(
         lab_reason: known.lab_reason,
         settings: plan.settings.clone(),
         require_ops: known.require_ops,
-        clients_ms: (numbers.until_ns - numbers.from_ns) / 1_000_000,
-        operations: numbers.operations,
-        ok_per_s: numbers.ok_per_s,
-        latency_ms: numbers.latency,
-        gap_longest_ms: numbers.gap_longest_ms,
+        clients_ms: (metrics.until_ns - metrics.from_ns) / 1_000_000,
+        operations: metrics.operations,
+        ok_per_s: metrics.ok_per_s,
+        latency_ms: metrics.latency,
+        gap_longest_ms: metrics.gap_longest_ms,
         keys: check.keys,
         keys_unread: known.course.keys_unread,
         availability: None,
         stopped: stopped.cloned(),
         recovery_ms: known.course.recovery_ms,
-        check_ms: judged.report.elapsed_ms,
-        anomalies_count: judged.report.anomalies.len().max(anomalies.len()),
+        check_ms: checked.report.elapsed_ms,
+        anomalies_count: checked.report.anomalies.len().max(anomalies.len()),
         anomalies,
         warnings,
         faults,
@@ -322,33 +324,38 @@ fn summarize(
     }
 }
 
-/// What a reader should know beside the verdict.
-fn remarks(judged: &Judged, required: &Required, events: &[Event], faults: &[FaultCount]) -> Vec<String> {
-    let mut remarks = [&judged.warnings[..], &required.untested, &stop::remarks(events)].concat();
-    remarks.extend(faults.iter().filter_map(never_came));
-    remarks
+/// Returns the warnings that accompany the verdict.
+fn run_warnings(
+    checked: &HistoryCheck,
+    required: &Required,
+    events: &[Event],
+    faults: &[FaultCount],
+) -> Vec<String> {
+    let mut run_warnings = [&checked.warnings[..], &required.untested, &stop::warnings(events)].concat();
+    run_warnings.extend(faults.iter().filter_map(no_effect_warning));
+    run_warnings
 }
 
-/// Why the run is no success, the most important reason first.
+/// Returns the reasons why the run failed, the most important first.
 fn causes(
-    known: &Known,
+    known: &RunFacts,
     report: &Report,
     headline: &str,
-    numbers: &Figures,
+    metrics: &Metrics,
     required: &Required,
 ) -> Vec<(Cause, String)> {
     let mut causes = known.causes.clone();
     match report.verdict {
-        // Nothing was shown to be right. Where something else explains why, that is enough.
+        // Nothing was checked. Report that, unless another cause explains it.
         Verdict::Valid if report.counts.known() == 0 && causes.is_empty() => {
             causes.push((Cause::Undecided, NOTHING_KNOWN.to_owned()));
         }
         Verdict::Valid => {}
-        // What clients saw is the sentence; what nodes said of themselves stands beside it.
+        // The anomaly is the headline, so it precedes any violated invariant.
         Verdict::Invalid => causes.insert(0, (Cause::NotLinearizable, headline.to_owned())),
         Verdict::Unknown => causes.push((Cause::Undecided, headline.to_owned())),
     }
-    let completed = numbers.operations.completed;
+    let completed = metrics.operations.completed;
     if let Some(required) = known.require_ops
         && completed < required
     {
@@ -360,7 +367,7 @@ fn causes(
     causes
 }
 
-/// How many faults of each kind were planned, and how many proven.
+/// Counts the planned and verified faults of each kind.
 fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<FaultCount> {
     let counts = FaultKind::ALL.into_iter().map(|kind| {
         let of_kind = || spans.iter().filter(move |span| span.kind == kind);

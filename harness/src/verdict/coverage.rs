@@ -1,11 +1,11 @@
-//! The coverage figures that follow from a run's history and events.
+//! The coverage counts that follow from a run's history and events.
 
 use std::collections::BTreeSet;
 
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, spans};
 
-/// Completes what the nemesis observed.
+/// Adds those counts to the ones that the nemesis observed.
 pub(crate) fn complete(coverage: &mut Coverage, run: &Concluded) {
     let mut groups = BTreeSet::new();
     let is_change =

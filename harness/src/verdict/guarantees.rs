@@ -1,30 +1,30 @@
-//! What clients could rely on beside linearizability, in words.
+//! Describes the consistency guarantees that are weaker than linearizability.
 
 use ordeal_history::{Kept, Promises};
 
-/// A line for all promises, one for how stale reads were, and one for what was lost.
+/// Returns three lines: the verdict of each guarantee, the staleness of reads, and the counts of anomalies.
 #[must_use]
-pub fn promise_words(promises: &Promises) -> Vec<String> {
+pub fn describe_guarantees(promises: &Promises) -> Vec<String> {
     let verdicts = promises.verdicts.iter().map(|report| {
         let words = report.promise.words();
         match report.verdict {
-            Kept::Kept => format!("{words} kept"),
-            Kept::Unknown => format!("{words} not known"),
-            Kept::Broken => format!("{words} broken ({})", report.broken),
+            Kept::Kept => format!("{words} holds"),
+            Kept::Unknown => format!("{words} unknown"),
+            Kept::Broken => format!("{words} violated ({})", report.broken),
         }
     });
     let is_known = promises.verdicts.iter().any(|report| report.verdict != Kept::Unknown);
     let mut lines = vec![if is_known {
         verdicts.collect::<Vec<_>>().join(", ")
     } else {
-        "what else was kept is not known: values do not say which write they come from".to_owned()
+        "the weaker guarantees are unknown: values do not identify their writes".to_owned()
     }];
     let staleness = &promises.staleness;
     lines.push(match staleness.stale {
-        0 if staleness.reads == 0 => "how stale reads were is not known".to_owned(),
+        0 if staleness.reads == 0 => "the staleness of reads is unknown".to_owned(),
         0 => format!("none of the {} reads with a known source was stale", staleness.reads),
         stale => format!(
-            "{stale} of {} reads were stale, by {:.1} ms and by {} writes at most",
+            "{stale} of {} reads were stale, by at most {:.1} ms and {} writes",
             staleness.reads,
             staleness.worst_ns as f64 / 1e6,
             staleness.worst_writes

@@ -1,4 +1,4 @@
-//! Checks a run of a Maelstrom workload, and computes its figures.
+//! Checks a run of a Maelstrom workload, and computes its metrics.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ordeal_history::{
 };
 
 use super::check::{anomalies, full_stop, named_record};
-use super::conclude::{Judged, RunCheck};
+use super::conclude::{HistoryCheck, RunCheck};
 use crate::artifacts::{FaultSpan, Net, OkFraction, Results, RunDir, SetResults, Summary};
 use crate::exit::Cause;
 use crate::plan::WorkloadKind;
@@ -43,7 +43,7 @@ pub(crate) fn rows(dir: &RunDir) -> anyhow::Result<Vec<Row>> {
     Ok(Timeline::read(&pipeline.input, pipeline.model.is_transactional())?.rows)
 }
 
-/// Returns a history with only the times, outcomes and nodes of these operations, from which metrics are computed.
+/// Returns a history with only the times, outcomes and nodes of these operations, for computing metrics.
 pub(crate) fn outline(rows: &[Row]) -> History {
     let operation = |row: &Row| Operation {
         id: OpId(row.id),
@@ -84,7 +84,7 @@ pub(super) fn check(
         Some(Checked::Keys(imported, _, report)) => {
             let (history, warnings) = (imported.loaded.history, imported.loaded.warnings);
             let anomalies = anomalies(&report, &history, spans);
-            RunCheck::of_keys(Judged { history, report, warnings }, anomalies)
+            RunCheck::of_keys(HistoryCheck { history, report, warnings }, anomalies)
         }
         Some(Checked::Other(analysis)) => {
             set = analysis.set.as_ref().map(set_results);
@@ -102,7 +102,7 @@ pub(super) fn check(
             format!("{ok_count} of {count} operations succeeded, but --availability requires {required}");
         check.causes.push((Cause::Availability, what));
     }
-    if check.judged.report.verdict == Verdict::Valid {
+    if check.checked.report.verdict == Verdict::Valid {
         check.causes.extend(never_succeeded(&rows).map(|what| (Cause::Undecided, what)));
     }
     let net = dir.read_network_counts().map(|counts| Net::of(counts, count));
@@ -143,8 +143,8 @@ fn of_analysis(analysis: Analysis, history: History, spans: &[FaultSpan]) -> Run
         (None, _) => sentence,
     };
     let report = Report { verdict, counts, keys: Vec::new(), anomalies: Vec::new(), elapsed_ms };
-    let judged = Judged { history, report, warnings };
-    RunCheck { judged, anomalies, headline, keys, causes: Vec::new(), results: None }
+    let checked = HistoryCheck { history, report, warnings };
+    RunCheck { checked, anomalies, headline, keys, causes: Vec::new(), results: None }
 }
 
 /// A node that refuses every request of some kind would otherwise pass.

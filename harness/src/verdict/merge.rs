@@ -1,49 +1,51 @@
-//! Judgements of parts of one history, put together to that of the whole: the same words, whether it was judged at once or in
-//! parts, each of which has all operations of its keys. Held is little: what the sentences are about.
+//! Merges the results of checking a history in parts, each of which has all operations on its keys.
+//!
+//! The merged result is identical to that of a single check. Only the operations that anomalies name are kept
+//! in memory.
 
 use ordeal_history::{Certificate, History, Operation, Promises, Report, Tally};
 
-use super::availability::Asks;
+use super::availability::RequestLog;
 use super::check::anomalies;
 use super::failing::{Failing, failing, with_proofs};
 use crate::artifacts::{AnomalyRecord, FaultSpan};
 
-/// What is known of the parts so far.
+/// The results of the parts checked so far.
 #[derive(Default)]
-pub struct Gathered {
+pub struct PartialCheck {
     reports: Vec<Report>,
-    /// The operations that broken promises name.
+    /// The operations that anomalies name.
     named: Vec<Operation>,
-    /// The parts' own stories of their first keys that cannot be explained.
+    /// The counterexamples of each part's first anomalies.
     failing: Vec<Failing>,
     tally: Tally,
-    /// What availability is measured by, where it is: of a run with so many shards.
-    asks: Asks,
+    /// The input of the availability metrics, collected only if `shards` is set.
+    asks: RequestLog,
     shards: Option<u32>,
 }
 
-/// The judgement of the whole.
-pub struct Whole {
-    /// The judge's report, without the orders of valid keys.
+/// The result for the whole history.
+pub struct MergedCheck {
+    /// The checker's report, without the linearizations of valid keys.
     pub report: Report,
-    /// The broken promises, most telling first.
+    /// The anomalies, the most significant first.
     pub anomalies: Vec<AnomalyRecord>,
-    /// The same with their cores.
+    /// The counterexample of each anomaly.
     pub failing: Vec<Failing>,
-    /// What clients could rely on.
+    /// The weaker consistency guarantees.
     pub promises: Promises,
-    /// What availability is measured by; empty where it is not.
-    pub asks: Asks,
+    /// The input of the availability metrics. Empty unless the history belongs to a run.
+    pub asks: RequestLog,
 }
 
-impl Gathered {
-    /// Of a run with so many shards: what its availability is measured by is gathered, too.
+impl PartialCheck {
+    /// Creates an empty result. Given the number of shards of a run, it also collects availability data.
     #[must_use]
-    pub fn of_run(shards: Option<u32>) -> Gathered {
-        Gathered { shards, ..Gathered::default() }
+    pub fn of_run(shards: Option<u32>) -> PartialCheck {
+        PartialCheck { shards, ..PartialCheck::default() }
     }
 
-    /// With a part, which has not been taken in yet.
+    /// Adds a part. Each part must be added only once.
     pub fn add(&mut self, history: &History, mut report: Report, spans: &[FaultSpan]) {
         self.tally.add(history, &report);
         if let Some(shards) = self.shards {
@@ -51,9 +53,9 @@ impl Gathered {
         }
         let named = report.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
         self.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
-        // The keys whose story is told of the whole are among those that it is told of here.
-        let told = failing(&anomalies(&report, history, spans), &report, history);
-        self.failing.extend(told.into_iter().filter(|failing| !failing.core.is_empty()));
+        // The anomalies that get a proof in the merged result are among those that get one in their part.
+        let proven = failing(&anomalies(&report, history, spans), &report, history);
+        self.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
         for key in &mut report.keys {
             if let Certificate::Order(_) = key.certificate {
                 key.certificate = Certificate::None;
@@ -62,8 +64,8 @@ impl Gathered {
         self.reports.push(report);
     }
 
-    /// Takes other parts over.
-    pub fn join(&mut self, other: Gathered) {
+    /// Adds the parts of another result.
+    pub fn join(&mut self, other: PartialCheck) {
         self.reports.extend(other.reports);
         self.named.extend(other.named);
         self.failing.extend(other.failing);
@@ -71,16 +73,16 @@ impl Gathered {
         self.asks.join(other.asks);
     }
 
-    /// How many keys are undecided.
+    /// Returns the number of undecided keys.
     #[must_use]
     pub fn undecided(&self) -> usize {
         let keys = self.reports.iter().flat_map(|report| &report.keys);
         keys.filter(|key| key.verdict == ordeal_history::Verdict::Unknown).count()
     }
 
-    /// The judgement of all parts together.
+    /// Merges the parts.
     #[must_use]
-    pub fn finish(mut self, spans: &[FaultSpan]) -> Whole {
+    pub fn finish(mut self, spans: &[FaultSpan]) -> MergedCheck {
         let report = Report::of_parts(self.reports);
         self.named.sort_by_key(|operation| operation.id);
         self.named.dedup_by_key(|operation| operation.id);
@@ -90,6 +92,6 @@ impl Gathered {
             self.failing.iter().find(|failing| failing.operations == record.operations).cloned()
         });
         let promises = self.tally.finish(&named, &report);
-        Whole { report, anomalies, failing, promises, asks: self.asks }
+        MergedCheck { report, anomalies, failing, promises, asks: self.asks }
     }
 }

@@ -5,48 +5,49 @@ use ordeal_history::{History, Operation, Outcome};
 
 use crate::artifacts::{Event, Latency, Operations};
 
-/// The shortest bar of a chart.
+/// The shortest bucket.
 const BUCKET_NS_MIN: u64 = 250_000_000;
-/// As many bars as a chart has pixels for.
+/// The most buckets that a chart has pixels for.
 const BUCKETS_MAX: u64 = 400;
 /// Latencies beyond an hour count as an hour; no deadline is that long.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
-/// Numbers of a run.
+/// The throughput and latency of a run.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Figures {
-    /// When clients began, in nanoseconds of the run.
+pub struct Metrics {
+    /// When the clients started, in nanoseconds of the run.
     pub from_ns: u64,
-    /// When they ended.
+    /// When the clients stopped.
     pub until_ns: u64,
-    /// Operations by what came of them.
+    /// Operations by outcome.
     pub operations: Operations,
-    /// Operations answered in a second, on average.
+    /// The mean number of successful operations per second.
     pub ok_per_s: f64,
-    /// Time from call to answer.
+    /// The time from invocation to completion.
     pub latency: Latency,
-    /// The longest time without an answer to any client, in milliseconds.
+    /// The longest time without a successful operation, in milliseconds.
     pub gap_longest_ms: u64,
-    /// Length of a bucket.
+    /// The length of a bucket.
     pub bucket_ns: u64,
-    /// What happened in each.
+    /// The buckets, in order of time.
     pub buckets: Vec<Bucket>,
 }
 
-/// What happened in a short time.
+/// The operations that ended within one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Bucket {
-    /// Operations that were answered.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Operations that failed.
     pub failed: u64,
-    /// Operations that ended unknown.
+    /// Operations with an unknown outcome.
     pub unknown: u64,
-    /// The slowest answer, in milliseconds.
+    /// The highest latency, in milliseconds.
     pub slowest_ms: f64,
 }
 
-/// When clients were at work: from the phase `clients` to the phase `heal`, or to the last thing that was recorded.
+/// Returns the time in which clients ran: from the phase `clients` to the phase `heal`, or else to the last
+/// operation.
 #[must_use]
 pub fn window(events: &[Event], history: &History) -> (u64, u64) {
     let first_ns = history.operations.first().map_or(0, |operation| operation.invoked_ns);
@@ -54,7 +55,7 @@ pub fn window(events: &[Event], history: &History) -> (u64, u64) {
     window_of(events, first_ns, last_ns)
 }
 
-/// As [`window`], where this is when the first operation was called, and when the last one ended.
+/// Like [`window`], given the first invocation and the last completion.
 pub(super) fn window_of(events: &[Event], first_ns: u64, last_ns: u64) -> (u64, u64) {
     let phase = |name: &str| {
         events.iter().find_map(|event| match event {
@@ -63,7 +64,7 @@ pub(super) fn window_of(events: &[Event], first_ns: u64, last_ns: u64) -> (u64, 
         })
     };
     let from_ns = phase("clients").unwrap_or(first_ns);
-    // Nodes that we hold still cannot answer: what clients see then says nothing.
+    // Nodes that the harness has frozen cannot reply, so later operations do not count.
     let held_ns = super::stop::stop_of(events).map_or(u64::MAX, |stop| stop.found_ns);
     (from_ns, phase("heal").unwrap_or(last_ns).min(held_ns).max(from_ns))
 }
@@ -72,9 +73,9 @@ fn end_ns(operation: &Operation) -> u64 {
     operation.returned.as_ref().map_or(operation.invoked_ns, |(time_ns, _)| *time_ns)
 }
 
-/// Draws the numbers. Operations before and after the window count as operations, and in no rate.
+/// Computes the metrics. Operations outside the window count in the totals, but not in rates.
 #[must_use]
-pub fn figures(history: &History, (from_ns, until_ns): (u64, u64)) -> Figures {
+pub fn metrics(history: &History, (from_ns, until_ns): (u64, u64)) -> Metrics {
     let window_ns = until_ns.saturating_sub(from_ns);
     let bucket_ns = BUCKET_NS_MIN.max(window_ns.div_ceil(BUCKETS_MAX));
     let count = usize::try_from(window_ns.div_ceil(bucket_ns)).expect("bounded by BUCKETS_MAX");
@@ -110,11 +111,11 @@ pub fn figures(history: &History, (from_ns, until_ns): (u64, u64)) -> Figures {
         }
     }
     let seconds = window_ns as f64 / 1e9;
-    Figures {
+    Metrics {
         from_ns,
         until_ns,
         operations,
-        // To a tenth: nobody can use more, and short numbers survive being written and read.
+        // Round to a tenth, so that the number survives a round trip through JSON.
         ok_per_s: if window_ns > 0 { (answers_ns.len() as f64 / seconds * 10.0).round() / 10.0 } else { 0.0 },
         latency: Latency {
             p50: ms(latencies.value_at_quantile(0.50)),
@@ -173,20 +174,20 @@ mod tests {
             Event::Phase { at_ns: 1_000_000_000, phase: "clients".into() },
             Event::Phase { at_ns: 2_000_000_000, phase: "heal".into() },
         ];
-        let figures = figures(&history, window(&events, &history));
-        assert_eq!(figures.operations, Operations { completed: 4, failed: 1, unknown: 2 });
-        assert!((figures.ok_per_s - 3.0).abs() < 1e-9, "{}", figures.ok_per_s);
-        assert_eq!(figures.gap_longest_ms, 750);
-        let ok: Vec<u64> = figures.buckets.iter().map(|bucket| bucket.ok).collect();
+        let metrics = metrics(&history, window(&events, &history));
+        assert_eq!(metrics.operations, Operations { completed: 4, failed: 1, unknown: 2 });
+        assert!((metrics.ok_per_s - 3.0).abs() < 1e-9, "{}", metrics.ok_per_s);
+        assert_eq!(metrics.gap_longest_ms, 750);
+        let ok: Vec<u64> = metrics.buckets.iter().map(|bucket| bucket.ok).collect();
         assert_eq!(ok, [2, 0, 0, 1]);
-        assert!((figures.latency.max - 100.0).abs() < 1.0, "{:?}", figures.latency);
+        assert!((metrics.latency.max - 100.0).abs() < 1.0, "{:?}", metrics.latency);
     }
 
     #[test]
-    fn an_empty_history_has_no_numbers_and_a_long_one_few_bars() {
-        let empty = figures(&History::default(), window(&[], &History::default()));
+    fn an_empty_history_has_zero_metrics_and_a_long_one_has_bounded_buckets() {
+        let empty = metrics(&History::default(), window(&[], &History::default()));
         assert_eq!((empty.operations, empty.gap_longest_ms), (Operations::default(), 0));
         let day_ns = 24 * 3_600 * 1_000_000_000;
-        assert_eq!(figures(&History::default(), (0, day_ns)).buckets.len() as u64, BUCKETS_MAX);
+        assert_eq!(metrics(&History::default(), (0, day_ns)).buckets.len() as u64, BUCKETS_MAX);
     }
 }

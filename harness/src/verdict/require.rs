@@ -5,16 +5,16 @@ use std::cmp::Reverse;
 use crate::artifacts::{FaultAbsence, Figure, Requirement, percent};
 use crate::plan::seconds;
 
-/// What came of the requirements.
+/// The result of checking availability requirements.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Required {
-    /// A sentence for each that is broken.
+    /// A sentence for each violated requirement.
     pub broken: Vec<String>,
-    /// A line for each that no fault was measured by: that it holds says nothing.
+    /// A warning for each requirement that held only because no fault had its metric.
     pub untested: Vec<String>,
 }
 
-/// Holds the requirements against the figures of all faults.
+/// Checks the requirements against the metrics of all faults.
 #[must_use]
 pub fn required(requirements: &[Requirement], faults: &[FaultAbsence]) -> Required {
     let mut required = Required::default();
@@ -23,11 +23,11 @@ pub fn required(requirements: &[Requirement], faults: &[FaultAbsence]) -> Requir
         let mut measured: Vec<(u64, &FaultAbsence)> =
             about.filter_map(|fault| Some((fault.absence.number(requirement.figure)?, fault))).collect();
         if measured.is_empty() {
-            let line = format!("nothing was measured by --require {requirement}: no fault has this figure");
+            let line = format!("--require {requirement} was not tested: no fault has this metric");
             required.untested.push(line);
             continue;
         }
-        // The worst first; of equals the earliest.
+        // The worst comes first, and ties go to the earliest.
         measured.sort_by_key(|(number, _)| Reverse(*number));
         measured.retain(|(number, _)| *number >= requirement.limit);
         if let Some((_, worst)) = measured.first() {
@@ -37,7 +37,7 @@ pub fn required(requirements: &[Requirement], faults: &[FaultAbsence]) -> Requir
     required
 }
 
-/// `kill.recover<2s is broken: it took 3.120 s from the end of kill n3 at 14.002 s to a success of shard s5`
+/// Describes a violated requirement by its worst fault.
 fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all: &[FaultAbsence]) -> String {
     let name = &worst.name;
     let wait = worst.absence.wait(requirement.figure);
@@ -51,17 +51,17 @@ fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all:
     let (began, ended) = (at(worst.began_ns), worst.ended_ns.map_or("the end of the run".to_owned(), at));
     let what = match requirement.figure {
         Figure::First => {
-            format!("it took {time} from the beginning of {name} at {began} to the first success")
+            format!("it took {time} from the start of {name} at {began} to the first success")
         }
         Figure::Gap => {
-            format!("{shard} gave no success for {time} in the effect of {name}, which began at {began}")
+            format!("{shard} had no successful operation for {time} under {name}, which began at {began}")
         }
         Figure::Lost => {
             let lost = worst.absence.lost_permille.map_or(String::new(), percent);
-            format!("{lost} of the throughput was lost in {name} from {began} to {ended}")
+            format!("{lost} of the throughput was lost during {name} from {began} to {ended}")
         }
         Figure::Recover => {
-            format!("it took {time} from the end of {name} at {ended} to a success of {shard}")
+            format!("it took {time} from the end of {name} at {ended} to a success on {shard}")
         }
         Figure::Normal => format!("it took {time} from the end of {name} at {ended} to normal throughput"),
     };
@@ -69,14 +69,14 @@ fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all:
     let beside: Vec<&str> = worst.beside.iter().filter_map(named).collect();
     let beside = match beside.is_empty() {
         true => String::new(),
-        false => format!(" (beside it: {})", beside.join(", ")),
+        false => format!(" (concurrent: {})", beside.join(", ")),
     };
     let more = match others {
         0 => String::new(),
-        1 => "; another fault breaks it, too".to_owned(),
-        others => format!("; {others} other faults break it, too"),
+        1 => "; another fault also violates it".to_owned(),
+        others => format!("; {others} other faults also violate it"),
     };
-    format!("{requirement} is broken: {what}{beside}{more}")
+    format!("{requirement} is violated: {what}{beside}{more}")
 }
 
 #[cfg(test)]
@@ -104,42 +104,42 @@ mod tests {
             fault(1, FaultKind::Kill, 3_120, None),
             fault(2, FaultKind::Pause, 5_000, Some(999)),
         ];
-        let came = required(&[requirement.parse().expect("a requirement")], &faults);
-        assert_eq!(came.broken, Vec::from_iter(broken.map(str::to_owned)), "{requirement}");
-        assert_eq!(came.untested, Vec::<String>::new(), "{requirement}");
+        let result = required(&[requirement.parse().expect("a requirement")], &faults);
+        assert_eq!(result.broken, Vec::from_iter(broken.map(str::to_owned)), "{requirement}");
+        assert_eq!(result.untested, Vec::<String>::new(), "{requirement}");
     }
 
     #[test]
-    fn the_worst_fault_is_named_with_its_figure() {
+    fn the_worst_fault_is_named_with_its_metric() {
         check("recover<5001ms", None);
         check(
             "recover<5s",
             Some(
-                "recover<5s is broken: it took at least 5.000 s from the end of pause n2 at 14.002 s to a success of shard s5",
+                "recover<5s is violated: it took at least 5.000 s from the end of pause n2 at 14.002 s to a success on shard s5",
             ),
         );
         check("kill.recover<4s", None);
         check(
             "kill.recover<2s",
             Some(
-                "kill.recover<2s is broken: it took 3.120 s from the end of kill n1 at 14.002 s to a success of shard s5 \
-                 (beside it: pause n2)",
+                "kill.recover<2s is violated: it took 3.120 s from the end of kill n1 at 14.002 s to a success on shard s5 \
+                 (concurrent: pause n2)",
             ),
         );
         check("kill.lost<21.4%", None);
         check(
             "lost<20%",
             Some(
-                "lost<20% is broken: 99.9 % of the throughput was lost in pause n2 from 12.000 s to 14.002 s; another fault breaks it, too",
+                "lost<20% is violated: 99.9 % of the throughput was lost during pause n2 from 12.000 s to 14.002 s; another fault also violates it",
             ),
         );
     }
 
     #[test]
-    fn what_no_fault_was_measured_by_is_said() {
+    fn an_unmeasured_requirement_gives_a_warning() {
         let wanted: Requirement = "partition.recover<1s".parse().expect("a requirement");
-        let came = required(&[wanted], &[fault(0, FaultKind::Kill, 9_000, None)]);
-        assert_eq!(came.broken, Vec::<String>::new());
-        assert!(came.untested[0].contains("--require partition.recover<1s"), "{came:?}");
+        let result = required(&[wanted], &[fault(0, FaultKind::Kill, 9_000, None)]);
+        assert_eq!(result.broken, Vec::<String>::new());
+        assert!(result.untested[0].contains("--require partition.recover<1s"), "{result:?}");
     }
 }

@@ -4,21 +4,21 @@ use ordeal_history::{Report, Verdict};
 
 use crate::artifacts::{Event, RunDir, Stop, tail};
 
-/// Of each file that was kept: some 60 lines.
-const KEPT_BYTES_MAX: u64 = 8 << 10;
-/// Files that are shown.
-const KEPT_MAX: usize = 40;
+/// The size of the tail that is shown of each file: about 60 lines.
+const TAIL_BYTES_MAX: u64 = 8 << 10;
+/// The number of files shown.
+const FILES_MAX: usize = 40;
 
-/// A file that was kept: its name and its end.
+/// A diagnostic file that was saved when the run was stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
-    /// In the directory `stopped` of the run.
+pub struct SavedFile {
+    /// The name of the file in the run's `stopped` directory.
     pub name: String,
-    /// The end of what it says.
+    /// The tail of the file.
     pub text: String,
 }
 
-/// Where the run was stopped.
+/// Returns the violation that stopped the run, if any.
 pub(super) fn stop_of(events: &[Event]) -> Option<&Stop> {
     events.iter().find_map(|event| match event {
         Event::Stopped { stop } => Some(stop),
@@ -26,47 +26,45 @@ pub(super) fn stop_of(events: &[Event]) -> Option<&Stop> {
     })
 }
 
-/// A sentence where the judge of the whole does not find what the run was stopped for.
+/// Returns an error message if the final check does not confirm the violation that stopped the run.
 pub(super) fn contradiction(stop: &Stop, report: &Report) -> Option<String> {
     let verdict = report.keys.iter().find(|key| *key.key == *stop.key).map(|key| key.verdict);
     let found = match verdict {
         Some(Verdict::Invalid) => return None,
         Some(Verdict::Valid) => "finds that key linearizable",
-        Some(Verdict::Unknown) => "could not decide about that key",
-        None => "knows of no such key",
+        Some(Verdict::Unknown) => "could not decide that key",
+        None => "finds no such key",
     };
     Some(format!(
-        "a bug of Ordeal itself: the run was stopped for {stop}, and the judge of the whole history {found}; \
+        "a bug in Ordeal: the run was stopped for {stop}, but the final check {found}; \
          please keep the run's directory and report it"
     ))
 }
 
-/// What a reader should know of how far the run was judged while it went.
-pub(super) fn remarks(events: &[Event]) -> Vec<String> {
-    let told = events.iter().filter_map(|event| match event {
-        Event::JudgedMeanwhile { lost: Some(why), .. } => {
-            Some(format!("from some moment on the run was judged at its end only: {why}"))
-        }
+/// Returns warnings about what the online checker did not cover.
+pub(super) fn warnings(events: &[Event]) -> Vec<String> {
+    let warnings = events.iter().filter_map(|event| match event {
+        Event::JudgedMeanwhile { lost: Some(why), .. } => Some(format!("online checking ended early: {why}")),
         Event::JudgedMeanwhile { keys_left_out, .. } if *keys_left_out > 0 => {
-            Some(format!("{keys_left_out} keys were judged at the end only"))
+            Some(format!("{keys_left_out} keys were checked only at the end"))
         }
         _ => None,
     });
-    told.collect()
+    warnings.collect()
 }
 
-/// The files that were kept, by their names; none where it was not stopped.
-pub(super) fn kept(dir: &RunDir) -> Vec<Kept> {
+/// Returns the saved files by name. There are none unless the run was stopped.
+pub(super) fn saved_files(dir: &RunDir) -> Vec<SavedFile> {
     let entries = std::fs::read_dir(dir.stopped()).into_iter().flatten().flatten();
     let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(|path| path.is_file()).collect();
-    // How nodes were comes first.
+    // The status of the nodes comes first.
     paths.sort_by_key(|path| (!path.ends_with("status"), path.clone()));
     let read = |path: &std::path::PathBuf| {
-        let bytes = tail(path, KEPT_BYTES_MAX).ok()?;
+        let bytes = tail(path, TAIL_BYTES_MAX).ok()?;
         let name = path.file_name()?.to_string_lossy().into_owned();
-        Some(Kept { name, text: String::from_utf8_lossy(&bytes).into_owned() })
+        Some(SavedFile { name, text: String::from_utf8_lossy(&bytes).into_owned() })
     };
-    paths.iter().take(KEPT_MAX).filter_map(read).collect()
+    paths.iter().take(FILES_MAX).filter_map(read).collect()
 }
 
 #[cfg(test)]
@@ -107,22 +105,24 @@ mod tests {
         let history = History { operations: vec![read(0, "fine", None), read(1, "bad", Some("phantom"))] };
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(contradiction(&stop("bad"), &report), None);
-        let said = contradiction(&stop("fine"), &report).expect("another key is no excuse");
-        assert!(said.starts_with("a bug of Ordeal itself: the run was stopped for #1 on fine"), "{said}");
+        let message = contradiction(&stop("fine"), &report).expect("another key does not confirm it");
+        assert!(message.starts_with("a bug in Ordeal: the run was stopped for #1 on fine"), "{message}");
         assert!(
-            said.contains("finds that key linearizable") && said.contains("stopped 9.5 ms after"),
-            "{said}"
+            message.contains("finds that key linearizable") && message.contains("stopped 9.5 ms after"),
+            "{message}"
         );
-        assert!(contradiction(&stop("none"), &report).is_some_and(|said| said.contains("no such key")));
+        assert!(contradiction(&stop("none"), &report).is_some_and(|message| message.contains("no such key")));
         let mut undecided = report;
         undecided.keys.iter_mut().for_each(|key| key.verdict = Verdict::Unknown);
-        assert!(contradiction(&stop("bad"), &undecided).is_some_and(|said| said.contains("not decide")));
+        assert!(
+            contradiction(&stop("bad"), &undecided).is_some_and(|message| message.contains("not decide"))
+        );
     }
 
     #[test]
-    fn what_was_not_judged_meanwhile_is_told() {
-        let judged = |keys_left_out, lost: Option<&str>| {
-            remarks(&[Event::JudgedMeanwhile {
+    fn gaps_in_online_checking_give_warnings() {
+        let check = |keys_left_out, lost: Option<&str>| {
+            warnings(&[Event::JudgedMeanwhile {
                 at_ns: 9,
                 events: 3,
                 lag_ns_max: 1,
@@ -130,12 +130,9 @@ mod tests {
                 lost: lost.map(str::to_owned),
             }])
         };
-        assert_eq!(judged(0, None), Vec::<String>::new());
-        assert_eq!(judged(2, None), ["2 keys were judged at the end only"]);
-        let lost = judged(0, Some("more than 3 events waited"));
-        assert_eq!(
-            lost,
-            ["from some moment on the run was judged at its end only: more than 3 events waited"]
-        );
+        assert_eq!(check(0, None), Vec::<String>::new());
+        assert_eq!(check(2, None), ["2 keys were checked only at the end"]);
+        let lost = check(0, Some("more than 3 events waited"));
+        assert_eq!(lost, ["online checking ended early: more than 3 events waited"]);
     }
 }

@@ -1,55 +1,59 @@
 //! Warnings about what a valid verdict did not test: faults without effect, and histories without
 //! observations.
 
-use ordeal_history::models::Told;
+use ordeal_history::models::OpResult;
 use ordeal_history::{Answer, Call, Claim, History, Operation};
 
 use crate::artifacts::FaultCount;
 
-/// Whether any answer could have been found wrong. A history may be looked at in parts.
+/// Tracks whether any result could have exposed a violation. A history may be added in parts.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Shown {
-    /// Of some operation it is known what came of it.
+pub struct Observations {
+    /// Whether any operation has a known outcome.
     is_known: bool,
-    /// Some answer tells what was there.
-    tells: bool,
+    /// Whether any result reveals the state of a key.
+    reveals_state: bool,
 }
 
-impl Shown {
-    /// With a part.
+impl Observations {
+    /// Adds a history, or a part of one.
     pub fn add(&mut self, history: &History) {
         self.is_known |= history.operations.iter().any(|operation| !operation.is_open());
-        self.tells = self.tells || history.operations.iter().any(tells);
+        self.reveals_state = self.reveals_state || history.operations.iter().any(reveals_state);
     }
 
-    /// For whoever takes the verdict for more than it is.
+    /// Returns a warning if a valid verdict would be vacuous.
     #[must_use]
     pub fn warning(self) -> Option<String> {
-        let is_empty = self.is_known && !self.tells;
-        is_empty.then(|| "no answer shows a value: nothing was tested".to_owned())
+        let is_empty = self.is_known && !self.reveals_state;
+        is_empty.then(|| "no operation observed a value, so nothing was tested".to_owned())
     }
 }
 
-fn tells(operation: &Operation) -> bool {
+fn reveals_state(operation: &Operation) -> bool {
     let is_claimed = operation.claim().is_some_and(|claim| *claim != Claim::default());
     is_claimed
         || match operation.answer() {
             Some(Answer::Value(_) | Answer::CasDone | Answer::CasFailed(_) | Answer::CasFailedAbsent) => true,
             Some(Answer::Txn(ret)) => {
                 let compares = matches!(&operation.call, Call::Txn(txn) if !txn.compares.is_empty());
-                compares || ret.told.iter().any(|told| matches!(told, Told::Value(_) | Told::Made(Some(_))))
+                compares
+                    || ret
+                        .told
+                        .iter()
+                        .any(|result| matches!(result, OpResult::Value(_) | OpResult::Made(Some(_))))
             }
             Some(Answer::Done) | None => false,
         }
 }
 
-/// Of a kind of faults that was planned, and that no node or client ever felt.
+/// Returns a warning if faults of this kind were planned and none took effect.
 #[must_use]
-pub fn never_came(count: &FaultCount) -> Option<String> {
+pub fn no_effect_warning(count: &FaultCount) -> Option<String> {
     let FaultCount { kind, planned, verified, .. } = count;
     let is_missing = *planned > 0 && *verified == 0;
     is_missing
-        .then(|| format!("{kind}: none of {planned} planned took effect, so that nothing was tested by it"))
+        .then(|| format!("{kind}: none of {planned} planned faults took effect, so this kind was not tested"))
 }
 
 #[cfg(test)]
@@ -69,31 +73,31 @@ mod tests {
             returned: Some((2 * id + 1, outcome.clone())),
             node: None,
         };
-        let mut shown = Shown::default();
+        let mut observed = Observations::default();
         for call in (0..).zip(calls) {
-            shown.add(&History { operations: vec![operation(call)] });
+            observed.add(&History { operations: vec![operation(call)] });
         }
-        shown.warning()
+        observed.warning()
     }
 
     #[test]
-    fn where_no_answer_shows_a_value_nothing_was_tested() {
+    fn a_history_without_observations_gives_a_warning() {
         let done = |claim| (Call::Write("a".into()), Outcome::Ok(Answer::Done, claim));
         let read = (Call::Read, Outcome::Ok(Answer::Value(None), Claim::default()));
         let unknown = (Call::Read, Outcome::Unknown("timeout".to_owned()));
-        let said = "no answer shows a value: nothing was tested";
-        assert_eq!(warning(&[done(Claim::default()), unknown.clone()]).as_deref(), Some(said));
+        let expected = "no operation observed a value, so nothing was tested";
+        assert_eq!(warning(&[done(Claim::default()), unknown.clone()]).as_deref(), Some(expected));
         assert_eq!(warning(&[done(Claim::default()), read]), None);
         let made = Claim::made(Some("1.5".parse().expect("a version")), None);
         assert_eq!(warning(&[done(made)]), None, "versions can contradict each other");
-        assert_eq!(warning(&[unknown]), None, "that is no verdict at all");
+        assert_eq!(warning(&[unknown]), None, "the verdict is unknown anyway");
     }
 
     #[test]
-    fn a_kind_of_faults_that_never_came_is_named() {
+    fn a_fault_kind_without_effect_gives_a_warning() {
         let count = FaultCount { kind: FaultKind::Kill, planned: 3, verified: 0, undone: 0, missed: 3 };
-        let said = "kill: none of 3 planned took effect, so that nothing was tested by it";
-        assert_eq!(never_came(&count).as_deref(), Some(said));
-        assert_eq!(never_came(&FaultCount { verified: 1, ..count }), None);
+        let expected = "kill: none of 3 planned faults took effect, so this kind was not tested";
+        assert_eq!(no_effect_warning(&count).as_deref(), Some(expected));
+        assert_eq!(no_effect_warning(&FaultCount { verified: 1, ..count }), None);
     }
 }

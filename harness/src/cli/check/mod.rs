@@ -15,14 +15,16 @@ use serde::Serialize;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
-use super::run::are_measured;
+use super::run::check_measurable;
 use super::{Done, Failure};
 use crate::artifacts::{AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, StoreError, Word};
 use crate::exit::{Cause, code_of};
 use crate::plan::{FaultKind, Settings};
 use crate::report::text::availability;
 use crate::run::progress::{explain, say};
-use crate::verdict::{Asks, Failing, Gathered, Whole, full_stop, promise_words, recorded, required, word};
+use crate::verdict::{
+    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, recorded, required, word,
+};
 
 /// The most anomalies that are printed without `--verbose`.
 const PRINTED_MAX: usize = 10;
@@ -104,7 +106,7 @@ struct Checked {
     /// The anomalies in a history of transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     isolation: Option<IsolationReport>,
-    /// How available the system was around faults: of runs.
+    /// Availability around each fault. Only runs have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     availability: Option<Availability>,
     /// The availability requirements that were not met.
@@ -158,7 +160,7 @@ pub(super) fn execute(args: &CheckArgs) -> Done {
     }
 }
 
-/// A line for each, then the total.
+/// Prints one line per file, then the total.
 fn check_all(args: &CheckArgs, files: &[String]) -> Done {
     let mut causes: Vec<Cause> = Vec::new();
     let mut total = Total::new();
@@ -167,7 +169,7 @@ fn check_all(args: &CheckArgs, files: &[String]) -> Done {
             Ok(checked) => {
                 warn(&checked.warnings);
                 causes.extend(checked.causes());
-                total.judged(checked.verdict);
+                total.add_verdict(checked.verdict);
                 if args.json {
                     print_json(&checked, 0)?;
                 } else {
@@ -177,7 +179,7 @@ fn check_all(args: &CheckArgs, files: &[String]) -> Done {
             Err(failure) => {
                 say(&format!("error: {}", explain(&failure.error)));
                 causes.push(failure.cause);
-                total.refused(failure.cause);
+                total.add_error(failure.cause);
                 if args.json {
                     print_json(&Refused::of(file, &failure), 0)?;
                 } else {
@@ -205,27 +207,27 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
-    let (mut checked, asks) = if spill::is_large(&subject.pipeline)? {
+    let (mut checked, requests) = if spill::is_large(&subject.pipeline)? {
         let (gathered, warnings) = spill::check(&subject, shards)?;
         Checked::of_keys(&subject, gathered, warnings)
     } else {
         match subject.check()? {
             check::Checked::Keys(imported, _, report) => {
-                let mut gathered = Gathered::of_run(shards);
+                let mut gathered = PartialCheck::of_run(shards);
                 gathered.add(&imported.loaded.history, report, &subject.spans);
                 Checked::of_keys(&subject, gathered, imported.loaded.warnings)
             }
             check::Checked::Other(analysis) => {
-                let mut asks = Asks::default();
+                let mut requests = RequestLog::default();
                 if let Some((run, shards)) = run.zip(shards) {
-                    asks.add(&recorded(run).map_err(Failure::of(Cause::BadInput))?.0, shards);
+                    requests.add(&recorded(run).map_err(Failure::of(Cause::BadInput))?.0, shards);
                 }
-                (Checked::of(&subject, *analysis), asks)
+                (Checked::of(&subject, *analysis), requests)
             }
         }
     };
     if let Some(stored) = stored {
-        let faults = asks.of_run(&stored.events);
+        let faults = requests.of_run(&stored.events);
         let required = required(&stored.requirements, &faults);
         (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
         checked.warnings.extend(required.untested);
@@ -275,8 +277,8 @@ impl Checked {
         }
     }
 
-    fn of_keys(subject: &Subject, gathered: Gathered, warnings: Vec<String>) -> (Checked, Asks) {
-        let Whole { report, anomalies, failing, promises, asks } = gathered.finish(&subject.spans);
+    fn of_keys(subject: &Subject, gathered: PartialCheck, warnings: Vec<String>) -> (Checked, RequestLog) {
+        let MergedCheck { report, anomalies, failing, promises, requests } = gathered.finish(&subject.spans);
         let mut analysis = Analysis::new(report.verdict, "");
         // The same headline as at the end of the run.
         analysis.sentence = anomalies
@@ -295,7 +297,7 @@ impl Checked {
                 warnings,
                 ..Checked::of(subject, analysis)
             },
-            asks,
+            requests,
         )
     }
 
@@ -332,7 +334,10 @@ impl Checked {
         details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
         details.extend(self.core.iter().map(|line| format!("  {line}")));
         details.extend(
-            self.promises.iter().filter(|_| self.verdict == Word::NotLinearizable).flat_map(promise_words),
+            self.promises
+                .iter()
+                .filter(|_| self.verdict == Word::NotLinearizable)
+                .flat_map(describe_guarantees),
         );
         details.extend(
             self.availability.iter().flat_map(availability).map(|line| format!("availability: {line}")),
@@ -352,7 +357,7 @@ fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str
         );
         return Err(Failure { cause: Cause::Usage, error });
     };
-    are_measured(requirements, &stored.kinds)?;
+    check_measurable(requirements, &stored.kinds)?;
     stored.requirements.extend(requirements);
     Ok(())
 }
@@ -360,7 +365,7 @@ fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str
 /// The stored data from which the availability of a run is computed.
 struct Stored {
     shards: u32,
-    /// The faults that it was to have.
+    /// The fault kinds that the run planned.
     kinds: Vec<FaultKind>,
     events: Vec<Event>,
     requirements: Vec<Requirement>,
@@ -371,7 +376,7 @@ impl Stored {
     fn of(run: &RunDir) -> Result<Option<Stored>, StoreError> {
         let plan = run.read_plan()?;
         let requirements = run.read_requirements()?;
-        // A harness that was killed very early has not begun the file.
+        // A harness that was killed very early never created the file.
         let events = if run.events().exists() { run.read_events()? } else { Vec::new() };
         let Settings { shards, faults: kinds, .. } = plan.settings;
         Ok(plan.scenario.is_none().then_some(Stored { shards, kinds, events, requirements }))

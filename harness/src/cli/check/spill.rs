@@ -1,4 +1,5 @@
-//! Checks a key-value history that exceeds the memory limit: it is split by key into files, which are checked in turn.
+//! Checks a key-value history that exceeds the memory limit, by splitting it by key into files and checking
+//! each in turn.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::cli::Failure;
 use crate::cli::input::Subject;
 use crate::exit::Cause;
 use crate::run::progress::Screen;
-use crate::verdict::{Gathered, Shown};
+use crate::verdict::{Observations, PartialCheck};
 
 /// A part may take half of the memory. The search gets the other half.
 const PART_OF_MEMORY: usize = 2;
@@ -24,13 +25,19 @@ pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
 }
 
 /// Returns the result and the warnings.
-pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(Gathered, Vec<String>), Failure> {
+pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(PartialCheck, Vec<String>), Failure> {
     let (parts, spans, budget) = (divide(subject)?, &subject.spans, &subject.pipeline.budget);
     let screen = Screen::new();
-    let mut checker =
-        InParts { parts: &parts, spans, shards, screen: &screen, budget: *budget, shown: Shown::default() };
+    let mut checker = PartChecker {
+        parts: &parts,
+        spans,
+        shards,
+        screen: &screen,
+        budget: *budget,
+        observed: Observations::default(),
+    };
     checker.budget.memory_bytes /= PART_OF_MEMORY;
-    let mut gathered: Vec<Gathered> = Vec::new();
+    let mut gathered: Vec<PartialCheck> = Vec::new();
     let mut undecided = Vec::new();
     for part in 0..parts.len() {
         let of_part = checker.check(part, parts.len() - part)?;
@@ -39,7 +46,7 @@ pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(Gathered,
         }
         gathered.push(of_part);
     }
-    // Most parts need a moment: what they left of their time is for those that had too little.
+    // Most parts finish quickly. Their unused time goes to a second attempt at the undecided ones.
     for (at, &part) in undecided.iter().enumerate().filter(|_| parts.len() > 1) {
         let again = checker.check(part, undecided.len() - at)?;
         if again.undecided() < gathered[part].undecided() {
@@ -47,10 +54,10 @@ pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(Gathered,
         }
     }
     screen.clear();
-    let mut whole = Gathered::default();
+    let mut whole = PartialCheck::default();
     gathered.into_iter().for_each(|part| whole.join(part));
-    let shown = checker.shown.warning();
-    Ok((whole, parts.warnings.into_iter().chain(shown).collect()))
+    let observed = checker.observed.warning();
+    Ok((whole, parts.warnings.into_iter().chain(observed).collect()))
 }
 
 /// Writes the operations on the selected keys to parts.
@@ -75,23 +82,23 @@ fn divide(subject: &Subject) -> Result<Parts, Failure> {
     Ok(parts)
 }
 
-struct InParts<'a> {
+struct PartChecker<'a> {
     parts: &'a Parts,
     spans: &'a [FaultSpan],
-    /// Of a run.
+    /// The number of shards, if the history belongs to a run.
     shards: Option<u32>,
     screen: &'a Screen,
-    /// What is left.
+    /// The remaining budget.
     budget: Budget,
-    /// So far.
-    shown: Shown,
+    /// The observations in the parts checked so far.
+    observed: Observations,
 }
 
-impl InParts<'_> {
+impl PartChecker<'_> {
     /// Checks one of the `left` remaining parts, in its share of the time.
-    fn check(&mut self, part: usize, left: usize) -> Result<Gathered, Failure> {
+    fn check(&mut self, part: usize, left: usize) -> Result<PartialCheck, Failure> {
         let history = self.parts.load(part).map_err(Failure::of(Cause::BadInput))?;
-        self.shown.add(&history);
+        self.observed.add(&history);
         let share = u32::try_from(left).map_or(self.budget.time, |left| self.budget.time / left);
         let started = std::time::Instant::now();
         let mut report =
@@ -103,7 +110,7 @@ impl InParts<'_> {
             });
         self.parts.caveats.apply(&history, &mut report);
         self.budget.time = self.budget.time.saturating_sub(started.elapsed());
-        let mut gathered = Gathered::of_run(self.shards);
+        let mut gathered = PartialCheck::of_run(self.shards);
         gathered.add(&history, report, self.spans);
         Ok(gathered)
     }

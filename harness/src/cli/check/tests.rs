@@ -17,24 +17,24 @@ struct Flags {
     args: CheckArgs,
 }
 
-/// What the judge says, without how long it took.
-fn said(words: &[&str]) -> serde_json::Value {
-    let flags = Flags::try_parse_from([&["check"], words].concat()).expect("good flags");
+/// Returns the result of `ordeal check`, without its duration.
+fn checked(words: &[&str]) -> serde_json::Value {
+    let flags = Flags::try_parse_from([&["check"], words].concat()).expect("valid flags");
     match check(&flags.args, words[0]) {
         Ok(checked) => {
-            let mut said = serde_json::to_value(&checked).expect("it has a JSON form");
-            said["check_ms"].take();
-            said
+            let mut checked = serde_json::to_value(&checked).expect("the result serializes");
+            checked["check_ms"].take();
+            checked
         }
         Err(failure) => serde_json::Value::String(format!("{:#}", failure.error)),
     }
 }
 
-/// Keys, operations, and how often of a hundred answers are old ones.
+/// The parameters of a generated history.
 struct Recipe {
     keys: u64,
     operations: u64,
-    stale_of_100: u32,
+    stale_percent: u32,
     has_claims: bool,
 }
 
@@ -49,8 +49,8 @@ struct Open {
     call: Call,
 }
 
-/// Clients that call by turns on random keys.
-struct World<'a> {
+/// Simulates clients that take turns invoking operations on random keys.
+struct Simulation<'a> {
     recipe: &'a Recipe,
     random: Pcg64,
     keys: BTreeMap<String, Key>,
@@ -59,7 +59,7 @@ struct World<'a> {
     now: u64,
 }
 
-impl World<'_> {
+impl Simulation<'_> {
     fn invoke(&mut self, client: u32, op: OpId) -> Event {
         let key = format!("k{}", self.random.random_range(0..self.recipe.keys));
         let new = Value::from(op.0.to_string());
@@ -75,8 +75,8 @@ impl World<'_> {
     }
 
     fn answer(&mut self, client: u32) -> Event {
-        let Open { op, key, call } = self.open.remove(&client).expect("it waits");
-        let is_old = self.random.random_range(0..100) < self.recipe.stale_of_100;
+        let Open { op, key, call } = self.open.remove(&client).expect("the client has a pending operation");
+        let is_old = self.random.random_range(0..100) < self.recipe.stale_percent;
         let states = &mut self.keys.entry(key).or_default().values;
         if states.is_empty() {
             states.push((None, None));
@@ -101,7 +101,7 @@ impl World<'_> {
                 states.push((Some(new), Some(made)));
                 (Answer::CasDone, Claim::made(Some(made), version))
             }
-            Call::Append(_) | Call::Delete | Call::Txn(_) => unreachable!("nobody calls that here"),
+            Call::Append(_) | Call::Delete | Call::Txn(_) => unreachable!("never generated"),
         };
         let claim = if self.recipe.has_claims { claim } else { Claim::default() };
         let outcome = match self.random.random_range(0..50) {
@@ -113,7 +113,7 @@ impl World<'_> {
 }
 
 fn record(recipe: &Recipe, seed: u64, path: &Path) {
-    let mut world = World {
+    let mut simulation = Simulation {
         recipe,
         random: Pcg64::seed_from_u64(seed),
         keys: BTreeMap::new(),
@@ -121,36 +121,36 @@ fn record(recipe: &Recipe, seed: u64, path: &Path) {
         next_client: 8,
         now: 0,
     };
-    let format = Format::of_name(path).expect("a name that says it");
+    let format = Format::of_name(path).expect("a known extension");
     let mut writer = Writer::create(path, format, &Header::default()).expect("a fresh file");
     let mut clients: Vec<u32> = (0..8).collect();
     let mut next_op = 0;
-    while next_op < recipe.operations || !world.open.is_empty() {
-        world.now += world.random.random_range(1..1000);
-        let place = world.random.random_range(0..clients.len());
+    while next_op < recipe.operations || !simulation.open.is_empty() {
+        simulation.now += simulation.random.random_range(1..1000);
+        let place = simulation.random.random_range(0..clients.len());
         let client = clients[place];
-        let event = if world.open.contains_key(&client) {
-            if world.random.random_range(0..40) == 0 {
-                // It crashes: nobody will ever know.
-                world.open.remove(&client);
-                clients[place] = world.next_client;
-                world.next_client += 1;
+        let event = if simulation.open.contains_key(&client) {
+            if simulation.random.random_range(0..40) == 0 {
+                // The client crashes, so the outcome is never recorded.
+                simulation.open.remove(&client);
+                clients[place] = simulation.next_client;
+                simulation.next_client += 1;
                 continue;
             }
-            world.answer(client)
+            simulation.answer(client)
         } else if next_op < recipe.operations {
             next_op += 1;
-            world.invoke(client, OpId(next_op - 1))
+            simulation.invoke(client, OpId(next_op - 1))
         } else {
             continue;
         };
-        writer.push(Record::Event(event)).expect("it is written");
+        writer.push(Record::Event(event)).expect("write the file");
     }
-    writer.finish().expect("it is written");
+    writer.finish().expect("write the file");
 }
 
 #[test]
-fn in_parts_the_judge_says_the_same_as_in_memory() {
+fn checking_in_parts_matches_checking_in_memory() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut verdicts = BTreeMap::new();
     for seed in 0..24 {
@@ -158,33 +158,33 @@ fn in_parts_the_judge_says_the_same_as_in_memory() {
         let recipe = Recipe {
             keys: [3, 40, 200][usize::try_from(seed % 3).expect("small")],
             operations: 4_000,
-            stale_of_100: [0, 1, 8][usize::try_from(seed / 3 % 3).expect("small")],
+            stale_percent: [0, 1, 8][usize::try_from(seed / 3 % 3).expect("small")],
             has_claims: seed % 4 < 2,
         };
         let path = dir.path().join(format!("{seed}-{name}"));
         record(&recipe, seed, &path);
-        let file = path.to_str().expect("a plain name");
-        let (whole, in_parts) = (said(&[file]), said(&[file, "--memory", "1"]));
+        let file = path.to_str().expect("a UTF-8 path");
+        let (whole, in_parts) = (checked(&[file]), checked(&[file, "--memory", "1"]));
         assert_eq!(whole, in_parts, "seed {seed}");
         *verdicts.entry(whole["verdict"].to_string()).or_insert(0) += 1;
         for key in [&["--key", "k1"][..], &["--key", "k1", "--key", "k2"], &["--key", "nowhere"]] {
             let (all, few) = ([&[file], key].concat(), [&[file, "--memory", "1"], key].concat());
-            assert_eq!(said(&all), said(&few), "seed {seed} {key:?}");
+            assert_eq!(checked(&all), checked(&few), "seed {seed} {key:?}");
         }
         let model = ["--model", "append"];
         let (all, few) = ([&[file], &model[..]].concat(), [&[file, "--memory", "1"], &model[..]].concat());
-        assert_eq!(said(&all), said(&few), "seed {seed}: a model that it does not fit");
+        assert_eq!(checked(&all), checked(&few), "seed {seed}: mismatched model");
     }
     assert!(verdicts.len() >= 2 && verdicts.values().all(|&count| count >= 4), "{verdicts:?}");
 }
 
-/// What is wrong with a file is told in the same words.
+/// Both ways of checking report a damaged file with the same message.
 #[test]
 fn a_damaged_file_is_refused_as_in_memory() {
     let dir = tempfile::tempdir().expect("a directory");
     let good = dir.path().join("good.jsonl");
-    record(&Recipe { keys: 20, operations: 3_000, stale_of_100: 0, has_claims: true }, 7, &good);
-    let text = std::fs::read_to_string(&good).expect("it is there");
+    record(&Recipe { keys: 20, operations: 3_000, stale_percent: 0, has_claims: true }, 7, &good);
+    let text = std::fs::read_to_string(&good).expect("read the file");
     let lines: Vec<&str> = text.lines().collect();
     let nth = |what: &str, from: usize| {
         (from..lines.len()).find(|&at| lines[at].starts_with(what)).expect("such a line")
@@ -212,8 +212,8 @@ fn a_damaged_file_is_refused_as_in_memory() {
     ];
     for (name, content) in cases {
         let path = dir.path().join("damaged.jsonl");
-        std::fs::write(&path, content).expect("it is written");
-        let file = path.to_str().expect("a plain name");
-        assert_eq!(said(&[file]), said(&[file, "--memory", "1"]), "{name}");
+        std::fs::write(&path, content).expect("write the file");
+        let file = path.to_str().expect("a UTF-8 path");
+        assert_eq!(checked(&[file]), checked(&[file, "--memory", "1"]), "{name}");
     }
 }

@@ -17,19 +17,18 @@ pub(super) struct Total {
     unknown: usize,
     not_judged: usize,
     damaged: usize,
-    /// Whole ones that were asked for something that they have not.
+    /// Intact files to which the flags do not apply.
     refused: usize,
     pub(super) exit: u8,
 }
 
 impl Total {
-    /// Of no files yet.
     pub(super) fn new() -> Total {
         Total { version: 1, ..Total::default() }
     }
 
     /// Counts a verdict.
-    pub(super) fn judged(&mut self, verdict: Word) {
+    pub(super) fn add_verdict(&mut self, verdict: Word) {
         self.files += 1;
         *match verdict {
             Word::Valid => &mut self.valid,
@@ -41,12 +40,12 @@ impl Total {
     }
 
     /// Counts an error.
-    pub(super) fn refused(&mut self, cause: Cause) {
+    pub(super) fn add_error(&mut self, cause: Cause) {
         self.files += 1;
         *if cause == Cause::BadInput { &mut self.damaged } else { &mut self.refused } += 1;
     }
 
-    /// In words.
+    /// Formats the summary line.
     pub(super) fn text(&self) -> String {
         let parts = [
             (self.valid, "valid"),
@@ -68,11 +67,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_file_without_the_key_is_not_called_damaged() {
+    fn a_missing_key_does_not_count_as_damage() {
         let mut total = Total::new();
-        total.judged(Word::Valid);
-        total.refused(Cause::BadInput);
-        total.refused(Cause::Usage);
+        total.add_verdict(Word::Valid);
+        total.add_error(Cause::BadInput);
+        total.add_error(Cause::Usage);
         assert_eq!(total.text(), "3 files: 1 valid, 1 missing or damaged, 1 not checked: see the errors\n");
     }
 }

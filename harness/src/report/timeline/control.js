@@ -101,8 +101,8 @@ box.addEventListener("keydown", (event) => {
 // The wheel scrolls over the lane names, and zooms elsewhere.
 canvas.addEventListener("wheel", (event) => {
   event.preventDefault();
-  const isBeside = event.offsetX < LEFT;
-  if (isBeside || event.altKey) return scrollTo(view.scroll + event.deltaY);
+  const isOverNames = event.offsetX < LEFT;
+  if (isOverNames || event.altKey) return scrollTo(view.scroll + event.deltaY);
   if (event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY)) return pan((event.deltaX || event.deltaY) / 1000);
   zoom(Math.exp(Math.min(Math.max(event.deltaY, -300), 300) * 0.0022), event.offsetX);
 }, { passive: false });
@@ -180,8 +180,8 @@ for (const button of document.querySelectorAll("[data-do]")) button.addEventList
 
 // Fault names in tables link to their bands.
 function zoomToBand(band) {
-  const room = Math.max((bandUntil(band) - band.from) / 2, 2e8);
-  setRange(band.from - room, bandUntil(band) + room);
+  const margin = Math.max((bandUntil(band) - band.from) / 2, 2e8);
+  setRange(band.from - margin, bandUntil(band) + margin);
 }
 for (const link of document.querySelectorAll("[data-band]")) {
   const band = bandAt.get(Number(link.dataset.band));

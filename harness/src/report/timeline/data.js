@@ -72,13 +72,13 @@ function search(query) {
   const values = new Uint8Array(source.strings.length);
   if (!number) source.strings.forEach((string, place) => (values[place] = string.includes(wanted) ? 1 : 0));
   for (let op = 0; op < total; op++) {
-    const isMeant = number
+    const isMatch = number
       ? columns.id[op] === +number[1]
       : (client && columns.client[op] === +client[1]) ||
         columns.key[op] === key ||
         values[columns.argument[op]] === 1 ||
         values[columns.result[op]] === 1;
-    if (isMeant) found.push(op);
+    if (isMatch) found.push(op);
   }
   return found;
 }

@@ -45,7 +45,7 @@ function draw() {
   Object.assign(figure.dataset, { drawn: counts.drawn, marks: counts.marks, pointsDrawn: counts.points });
 }
 
-// 1, 2 or 5 times a power of ten, so that there are about eight.
+// Returns the tick interval: 1, 2 or 5 times a power of ten, for about eight ticks.
 function stepNs() {
   const rough = (view.until - view.from) / Math.max(3, (view.width - LEFT) / 130);
   const power = 10 ** Math.floor(Math.log10(rough));
@@ -220,7 +220,7 @@ function drawOperation(pen, op, left, width, py, strength) {
   pen.globalAlpha = 1;
 }
 
-// Colours of the values of a part, in the order in which they appear.
+// Assigns colours to the values of a counterexample, in order of appearance.
 function tints(part) {
   const values = [...new Set(part.ops.map(valueOf))];
   return new Map(values.map((value, place) => [value, colors[`v${place % 6}`]]));

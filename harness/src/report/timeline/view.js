@@ -110,11 +110,11 @@ function redraw() {
 function fit() {
   const ratio = window.devicePixelRatio || 1;
   view.width = Math.max(360, canvas.parentElement.clientWidth);
-  const room = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
+  const space = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
   const header = AXIS + (bandKinds.length + groups.length) * BAND + 14;
-  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((room - header) / lanes.length)));
-  view.height = Math.min(header + lanes.length * view.lane, Math.max(room, header + 6 * view.lane));
-  panel.style.maxHeight = `${Math.max(view.height, room) + MAP}px`;
+  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((space - header) / lanes.length)));
+  view.height = Math.min(header + lanes.length * view.lane, Math.max(space, header + 6 * view.lane));
+  panel.style.maxHeight = `${Math.max(view.height, space) + MAP}px`;
   for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
     element.style.height = `${height}px`;
     element.width = Math.round(view.width * ratio);
