@@ -7,8 +7,8 @@ use ordeal_history::formats::{Conversion, Converted, FaultNote, Format, FormatEr
 use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, warn};
+use super::outfile::{is_stdout, write_atomically};
 use super::output::{print, print_json};
-use super::place::{is_stdout, write_atomically};
 use super::{Done, Failure};
 use crate::artifacts::FaultSpan;
 use crate::exit::Cause;

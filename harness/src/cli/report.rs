@@ -11,8 +11,8 @@ use ordeal_history::Budget;
 use ordeal_history::check::Checked;
 
 use super::input::{HistoryArgs, is_history, stream};
+use super::outfile::{is_stdout, write_atomically};
 use super::output::print;
-use super::place::{is_stdout, write_atomically};
 use super::{Done, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
