@@ -303,7 +303,7 @@ fn slow_recovery() {
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 15), "{summary:#?}");
     let [finding] = &summary.findings[..] else { panic!("{:?}", summary.findings) };
     let says = |part: &str| assert!(finding.what.contains(part), "{part}: {}", finding.what);
-    says("recover<300ms is broken: it took ");
+    says("recover<300ms is violated: it took ");
     says(" from the end of kill n");
     let [worst] = &summary.availability.as_ref().expect("it is measured").worst[..] else {
         panic!("one kind")
@@ -371,7 +371,7 @@ fn not_stopped() {
     assert_eq!(summary.stopped, None);
     // On a busy machine some faults may not have been injected.
     assert!(
-        summary.warnings.iter().all(|warning| warning.contains("nothing was tested by it")),
+        summary.warnings.iter().all(|warning| warning.contains("this kind was not tested")),
         "{summary:#?}"
     );
     let run = Store::at(&config.store).find("latest").unwrap();
@@ -398,8 +398,8 @@ fn unconfirmed() {
     OpenOptions::new().append(true).open(run.events()).unwrap().write_all(line.as_bytes()).unwrap();
     let summary = conclude(&run, Known::default(), &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (Word::Valid, 16), "{summary:#?}");
-    assert!(summary.findings[0].what.starts_with("a bug of Ordeal itself: "), "{:?}", summary.findings);
-    assert!(text::result(&summary).contains("a bug of Ordeal itself: the run was stopped for #0 on "));
+    assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
+    assert!(text::result(&summary).contains("a bug in Ordeal: the run was stopped for #0 on "));
 }
 
 fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {

@@ -144,7 +144,7 @@ fn corrupt_entries_are_repaired_from_peers() {
     fixture.start(2);
     fixture.wait_until_converged(&["n1", "n2", "n3"]);
     let log = fixture.log_of(2);
-    assert!(log.contains("entries of the log are damaged, to be fetched from other members"), "{log}");
+    assert!(log.contains("log entries are damaged and will be fetched from other members"), "{log}");
     let alone = format!("127.0.0.1:{}", fixture.ports[1]);
     for number in [3, 17, 18, 31, 44] {
         let key = format!("key {number}");
@@ -271,7 +271,7 @@ fn a_corrupt_snapshot_is_repaired_from_peers() {
         kept().all(|file| file.path().extension().is_none_or(|end| end != "damaged"))
     });
     let log = fixture.log_of(2);
-    assert!(log.contains("a damaged snapshot, to be fetched from another member"), "{log}");
+    assert!(log.contains("a snapshot is damaged and will be fetched from another member"), "{log}");
     // The repaired node forms a majority with one other node.
     fixture.kill(1);
     fixture.put(35..40);

@@ -10,7 +10,7 @@ fn valid(result: Done) {
     assert!(result.stdout.contains("valid: "), "{}", result.stdout);
     assert!(result.stdout.lines().count() <= 12, "{}", result.stdout);
     assert!(result.stdout.lines().all(|line| line.chars().count() <= 100), "{}", result.stdout);
-    assert!(result.stderr.starts_with("network lab: "), "{}", result.stderr);
+    assert!(result.stderr.starts_with("network: "), "{}", result.stderr);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn changes_are_made(net: &str, seed: &str, workload: &str) {
     }
     let shown = done(ordeal(["show"]).current_dir(dir.path())).exits(0).stdout;
     for part in
-        ["members plus n5", "members minus n", "transfer g1 from n", "n5 says so too", "leads g1 in term"]
+        ["members plus n5", "members minus n", "transfer g1 from n", "n5 confirms it", "leads g1 in term"]
     {
         assert!(shown.contains(part), "`{part}` is not in:\n{shown}");
     }
@@ -195,7 +195,7 @@ fn availability_requirements_are_met_or_broken() {
     let broken = here(&["check", "latest", "--require", "recover<1m", "--require", "kill.gap<1ms"]).exits(15);
     let last_line = broken.stdout.lines().last().unwrap_or_default();
     for part in
-        ["availability: kill.gap<1ms is broken: shard s", " gave no success for ", " in the effect of kill n"]
+        ["availability: kill.gap<1ms is violated: shard s", " had no successful operation for ", " under kill n"]
     {
         assert!(last_line.contains(part), "`{part}` is not in: {last_line}");
     }

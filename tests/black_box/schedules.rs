@@ -34,7 +34,7 @@ fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     refused.explains("wrong: line 2: word 3: `n9x`, expected a node like n3");
     here(&["run", "--schedule", "nowhere"]).exits(3).explains("nowhere");
     std::fs::write(&invalid, "1.0 kill n9 for 1\n").expect("a file");
-    here(&["run", "--schedule", "wrong"]).exits(2).explains("cannot be about n9");
+    here(&["run", "--schedule", "wrong"]).exits(2).explains("cannot target n9");
 }
 
 /// A node that cannot open files waits, as on a full disk. If it exited instead, the exit code would be 12.

@@ -28,13 +28,13 @@ pub enum Strategy {
 pub struct Options {
     /// Test another system: a preset (etcd, postgres, redis, zookeeper), a system file (see `ordeal system`),
     /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
-    #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster")]
+    #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
     pub system: Option<String>,
     /// Set a parameter of the system file; can be repeated
-    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster")]
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
     pub set: Vec<String>,
     /// Connect nodes and clients with mutual TLS, using generated certificates
-    #[arg(long, value_name = "BOOL", help_heading = "Cluster")]
+    #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub tls: Option<bool>,
     /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults swarm,
@@ -49,7 +49,7 @@ pub struct Options {
     pub failover: Option<Duration>,
     /// Isolation levels that --workload list-append must satisfy, such as read-committed, snapshot-isolation or
     /// serializable [default: strict-serializable]
-    #[arg(long, value_name = "MODELS", value_delimiter = ',')]
+    #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
     pub consistency_models: Vec<ConsistencyModel>,
     /// Start the nodes from this older executable, and replace them one at a time during the run
     #[arg(long, value_name = "PATH")]

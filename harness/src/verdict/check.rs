@@ -120,9 +120,9 @@ fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[Fa
     for (index, span) in active.iter().enumerate().take(FAULTS_NAMED) {
         let joint = if index == 0 { "" } else { ", and " };
         let verb = match (span.applied_ns() <= from_ns, index) {
-            (true, 0) => " was in force since",
+            (true, 0) => " had been active since",
             (true, _) => " since",
-            (false, _) => " came into force at",
+            (false, _) => " began at",
         };
         sentence += &format!("{joint}{}{verb} {}", title(span), at(span.applied_ns()));
     }
@@ -140,7 +140,7 @@ fn afterwards(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSp
     let last = between.max_by_key(|span| span.applied_ns())?;
     let at = at(last.applied_ns());
     Some(format!(
-        "No fault was in force during that {what}; between it and the answer that shows it came {}, at {at}.",
+        "No fault was active during that {what}; between it and the reply that revealed the anomaly came {}, at {at}.",
         title(last)
     ))
 }
@@ -152,9 +152,9 @@ fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
     }
     let ended = spans.iter().filter_map(|span| Some((span.undone_ns()?, span)));
     match ended.filter(|(undone_ns, _)| *undone_ns <= from_ns).max_by_key(|(undone_ns, _)| *undone_ns) {
-        None => format!("No fault had been in force before that {what}."),
+        None => format!("No fault had been active before that {what}."),
         Some((undone_ns, span)) => format!(
-            "No fault was in force during that {what}; the last one, {}, had ended at {}.",
+            "No fault was active during that {what}; the last one, {}, had ended at {}.",
             title(span),
             at(undone_ns)
         ),
@@ -236,18 +236,18 @@ mod tests {
         let late = span(FaultKind::Pause, "pause n1", 20_000, 21_000);
         check(
             std::slice::from_ref(&cut),
-            "During that read the partition isolate n2 (n2 | n1 n3) was in force since 12.100 s.",
+            "During that read the partition isolate n2 (n2 | n1 n3) had been active since 12.100 s.",
         );
         check(
             &[early.clone(), cut, kill, late.clone()],
-            "During that read the partition isolate n2 (n2 | n1 n3) was in force since 12.100 s, \
-             and the kill n3 came into force at 12.550 s.",
+            "During that read the partition isolate n2 (n2 | n1 n3) had been active since 12.100 s, \
+             and the kill n3 began at 12.550 s.",
         );
         check(
             &[early, late.clone()],
-            "No fault was in force during that read; the last one, the pause n1, had ended at 4.000 s.",
+            "No fault was active during that read; the last one, the pause n1, had ended at 4.000 s.",
         );
-        check(&[late], "No fault had been in force before that read.");
+        check(&[late], "No fault had been active before that read.");
     }
 
     #[test]

@@ -345,7 +345,7 @@ fn an_oversized_batch_is_refused_and_changes_nothing() {
 }
 
 #[test]
-#[should_panic(expected = "entry 3 of group 1 stands in no place of its log, 1..1")]
+#[should_panic(expected = "entry 3 of group 1 is outside its log, 1..1")]
 fn an_entry_that_leaves_a_gap_panics() {
     let (mut wal, _) = open(&Memory::new()).unwrap();
     commit(&mut wal, |batch| batch.entry(1, 3, 1, &[b"x"]));
