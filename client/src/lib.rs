@@ -33,6 +33,8 @@ mod pipe;
 mod retry;
 mod router;
 mod shards;
+#[doc(hidden)]
+pub mod table;
 pub mod tls;
 mod watch;
 pub mod wire;

@@ -194,9 +194,11 @@ fn availability_requirements_are_met_or_broken() {
     assert!(met.stdout.contains("availability: worst of "), "{}", met.stdout);
     let broken = here(&["check", "latest", "--require", "recover<1m", "--require", "kill.gap<1ms"]).exits(15);
     let last_line = broken.stdout.lines().last().unwrap_or_default();
-    for part in
-        ["availability: kill.gap<1ms is violated: shard s", " had no successful operation for ", " under kill n"]
-    {
+    for part in [
+        "availability: kill.gap<1ms is violated: shard s",
+        " had no successful operation for ",
+        " under kill n",
+    ] {
         assert!(last_line.contains(part), "`{part}` is not in: {last_line}");
     }
     let malformed = here(&["check", "latest", "--require", "recover<fast"]).exits(2);

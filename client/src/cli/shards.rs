@@ -11,12 +11,12 @@ use super::bar::bar;
 use super::configuration::{as_json, as_text, members_as_json};
 use super::joining::{Joining, sort};
 use super::outcome::{Printer, line_without_key, outcome_of};
-use super::status::table;
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::{Client, welcome};
 use crate::config::{ClientConfig, DEADLINE_DEFAULT, Prefer};
 use crate::error::ClientError;
 use crate::shards::{creation, members_of};
+use crate::table::align;
 use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, RejectReason, ShardId};
 
 /// Default timeout for a change's migrations. A group exports about 980 MB per minute.
@@ -274,7 +274,7 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             let leaves = if info.leaving { ", leaving" } else { "" };
             rows.push([group.to_string(), format!("{}{leaves}", owned(group)), members.join(" ")]);
         }
-        self.printer.result(table(&rows).as_bytes(), Exit::Done)
+        self.printer.result(align(&rows, 0..0).as_bytes(), Exit::Done)
     }
 
     /// The client, with its deadline capped at the command's.

@@ -13,6 +13,7 @@ use crate::caller::Caller;
 use crate::client;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
+use crate::table::align;
 use crate::wire::{
     GroupStatus, MoveStage, MoveStatus, NodeId, NodeStatus, PeerMode, PeerStatus, RoleName, Usage,
 };
@@ -149,10 +150,10 @@ fn text(asked: &[Asked<'_>], args: &StatusArgs) -> String {
             peers.extend(group.peers.iter().map(|peer| peer_row(status, group, peer)));
         }
     }
-    let mut text = if args.wide { table(&groups) } else { table(&narrow(&groups)) };
+    let mut text = if args.wide { align(&groups, 0..0) } else { align(&narrow(&groups), 0..0) };
     if peers.len() > 1 {
         text.push('\n');
-        text += &table(&peers);
+        text += &align(&peers, 0..0);
     }
     for (endpoint, answer) in asked {
         match answer {
@@ -171,23 +172,6 @@ fn text(asked: &[Asked<'_>], args: &StatusArgs) -> String {
 
 fn narrow(rows: &[[String; HEADINGS.len()]]) -> Vec<[String; NARROW]> {
     rows.iter().map(|row| std::array::from_fn(|column| row[column].clone())).collect()
-}
-
-/// Formats a table, or an empty string if it has only headings.
-pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
-    let mut text = String::new();
-    if rows.len() < 2 {
-        return text;
-    }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    for row in rows {
-        let cells: Vec<String> =
-            row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        text += cells.join("  ").trim_end();
-        text.push('\n');
-    }
-    text
 }
 
 fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEADINGS.len()] {

@@ -47,19 +47,14 @@ pub(super) fn execute(args: &ListArgs) -> Done {
         let lines = lines.map_err(Failure::of(Cause::SetUp))?;
         return print(&lines.iter().map(|line| format!("{line}\n")).collect::<String>(), 0);
     }
-    let width = rows.iter().map(|row| row.run.len()).max().unwrap_or(0);
-    let wide = rows.iter().map(|row| row.workload.len()).max().unwrap_or(0).max("workload".len());
-    let lines = rows.iter().map(|row| {
+    let cells = |row: Row| {
         let completed = row.completed.map_or("-".to_owned(), |completed| completed.to_string());
         let exit = row.exit.map_or("-".to_owned(), |exit| exit.to_string());
-        let Row { run, workload, time, verdict, .. } = row;
-        format!("{run:<width$}  {workload:<wide$}  {time:>10}  {completed:>10}  {exit:>4}  {verdict}\n")
-    });
-    let head = format!(
-        "{:<width$}  {:<wide$}  {:>10}  {:>10}  exit  verdict\n",
-        "run", "workload", "time", "completed"
-    );
-    print(&if rows.is_empty() { String::new() } else { head + &lines.collect::<String>() }, 0)
+        [row.run, row.workload, row.time, completed, exit, row.verdict]
+    };
+    let mut table = vec![["run", "workload", "time", "completed", "exit", "verdict"].map(str::to_owned)];
+    table.extend(rows.into_iter().map(cells));
+    print(&ordeal_client::table::align(&table, 2..5), 0)
 }
 
 /// A damaged run is listed as damaged, so that it does not hide the others.

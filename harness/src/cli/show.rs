@@ -389,24 +389,11 @@ impl View<'_> {
 
 /// Pads each column to its widest cell.
 fn aligned(rows: &[Row]) -> String {
-    if rows.is_empty() {
-        return String::new();
-    }
     let head =
         ["", "called", "took", "client", "operation", "key", "call", "result", "node", "active faults"];
-    let lines: Vec<[String; 10]> = rows.iter().map(Row::cells).collect();
-    let mut widths = head.map(|name| name.chars().count());
-    for line in &lines {
-        for (width, cell) in widths.iter_mut().zip(line) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
-    let line = |cells: &[String; 10]| {
-        let padded = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
-        let line = padded.collect::<Vec<_>>().join("  ");
-        format!("{}\n", line.trim_end())
-    };
-    line(&head.map(str::to_owned)) + &lines.iter().map(line).collect::<String>()
+    let mut table = vec![head.map(str::to_owned)];
+    table.extend(rows.iter().map(Row::cells));
+    ordeal_client::table::align(&table, 0..0)
 }
 
 impl Row {

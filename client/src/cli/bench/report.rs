@@ -9,6 +9,7 @@ use super::{BenchArgs, Distribution};
 use crate::cli::Exit;
 use crate::cli::outcome::{JSON_VERSION, Printer};
 use crate::error::ClientError;
+use crate::table::align;
 
 const HEADINGS: [&str; 9] =
     ["", "answered", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "failed", "unknown"];
@@ -66,8 +67,6 @@ fn table(args: &BenchArgs, results: &Results, all: &Side) -> String {
     let sides = [("reads", &results.reads), ("writes", &results.writes), ("both", all)];
     let mut rows = vec![HEADINGS.map(str::to_owned)];
     rows.extend(sides.map(|(name, side)| row(name, side, results.time)));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; HEADINGS.len()] = std::array::from_fn(width);
     let mut text = format!(
         "clients {}, depth {}, connections {}, values of {} bytes, reads {}, keys {} ({}), seed {}, \
          measured {:.2} s\n",
@@ -81,11 +80,7 @@ fn table(args: &BenchArgs, results: &Results, all: &Side) -> String {
         args.seed,
         results.time.as_secs_f64()
     );
-    for row in &rows {
-        text += &format!("{:<1$}", row[0], widths[0]);
-        row.iter().zip(widths).skip(1).for_each(|(cell, width)| text += &format!("  {cell:>width$}"));
-        text.push('\n');
-    }
+    text += &align(&rows, 1..HEADINGS.len());
     if results.reads.absent > 0 {
         let hint = "`ordeal kv bench --reads 0` writes keys";
         text += &format!("{} reads found no value, which is faster: {hint}\n", results.reads.absent);
