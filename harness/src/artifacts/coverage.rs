@@ -15,7 +15,8 @@ pub struct Coverage {
     pub leader_changes: u64,
     /// Operations that completed while a fault was active.
     pub operations_during_faults: u64,
-    /// Reads sent to a leader that was still cut off after its successor was elected. Measured by episodes only.
+    /// Reads sent to a leader that was still cut off after its successor was elected. Measured by episodes
+    /// only.
     pub deposed_leader_reads: Option<u64>,
     /// Snapshots that followers installed, if the system logs them.
     pub snapshots_installed: Option<u64>,

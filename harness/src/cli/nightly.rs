@@ -63,7 +63,8 @@ pub struct NightlyArgs {
     /// Stop at the first failure, without shrinking it
     #[arg(long)]
     fail_fast: bool,
-    /// Continue an unfinished night with its settings. If there is none and --budget is given, start a new one
+    /// Continue an unfinished night with its settings. If there is none and --budget is given, start a new
+    /// one
     #[arg(long)]
     resume: bool,
     /// Check and print the configuration, and start nothing

@@ -78,11 +78,13 @@ pub struct RunArgs {
     #[command(flatten, next_help_heading = "Faults")]
     options: Options,
     /// Fault kinds: all, none, swarm (a subset chosen by the seed), or a comma-separated list of kill, pause,
-    /// partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave and
-    /// kill-mover. The last three need --groups 2 or more; `ordeal doctor` shows what this machine supports
+    /// partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
+    /// and kill-mover. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
+    /// supports
     #[arg(long, value_name = "FAULTS", default_value = "all")]
     faults: FaultSet,
-    /// Run the faults in this file; flags override its settings. --dry-run prints a schedule, and every run stores one
+    /// Run the faults in this file; flags override its settings. --dry-run prints a schedule, and every run
+    /// stores one
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     schedule: Option<PathBuf>,
     /// Run a scenario from `ordeal catalog`, or all; can be repeated
@@ -101,13 +103,13 @@ pub struct RunArgs {
     #[arg(long, value_name = "N", help_heading = "Checking")]
     require_ops: Option<usize>,
     /// Exit with code 15 unless every fault meets METRIC<LIMIT or KIND.METRIC<LIMIT, e.g. 'recover<5s' or
-    /// 'kill.lost<30%'; can be repeated. Metrics: first (from the fault's start to a success), gap (longest time
-    /// without a success on a shard), lost (share of throughput), recover (from its end to a success on every
-    /// shard), normal (from its end to normal throughput)
+    /// 'kill.lost<30%'; can be repeated. Metrics: first (from the fault's start to a success), gap (longest
+    /// time without a success on a shard), lost (share of throughput), recover (from its end to a success on
+    /// every shard), normal (from its end to normal throughput)
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', help_heading = "Checking")]
     require: Vec<Requirement>,
-    /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's `stopped`
-    /// directory and end the run. Uses the register workload
+    /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's
+    /// `stopped` directory and end the run. Uses the register workload
     #[arg(long, help_heading = "Checking")]
     stop_at_violation: bool,
     #[command(flatten, next_help_heading = "Output")]

@@ -40,8 +40,8 @@ impl Band {
         })
     }
 
-    /// Pairs the entries of a Jepsen nemesis: `:start-x` with `:stop-x`, `:kill` with `:start`, and `:pause` with
-    /// `:resume`. Any other entry is an instant.
+    /// Pairs the entries of a Jepsen nemesis: `:start-x` with `:stop-x`, `:kill` with `:start`, and `:pause`
+    /// with `:resume`. Any other entry is an instant.
     pub fn of_notes(notes: &[FaultNote]) -> Vec<Band> {
         let mut bands: Vec<Band> = Vec::new();
         for note in notes {

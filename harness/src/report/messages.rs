@@ -34,7 +34,8 @@ struct Focus<'a> {
     after: Vec<Arrow>,
 }
 
-/// Writes the messages around `around_ns`, or else around the first anomaly, or else around the first operation.
+/// Writes the messages around `around_ns`, or else around the first anomaly, or else around the first
+/// operation.
 pub(super) fn diagram(page: &mut String, summary: &Summary, history: &History, around_ns: Option<u64>) {
     let blamed =
         summary.anomalies.iter().take(1).filter(|_| around_ns.is_none()).flat_map(|it| &it.operations);

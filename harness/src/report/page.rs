@@ -198,8 +198,8 @@ fn key_value_scene<'a>(history: &'a History, report: &Report, anomalies: &[Anoma
     }
 }
 
-/// Writes the counterexample, the timeline, a diagram of `messages` and the plots. Without a counterexample the
-/// timeline comes last.
+/// Writes the counterexample, the timeline, a diagram of `messages` and the plots. Without a counterexample
+/// the timeline comes last.
 fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>, messages: &str) {
     if let Some(anomalies @ [first, others @ ..]) = isolation.map(|result| result.anomalies.as_slice()) {
         scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();

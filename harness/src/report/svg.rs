@@ -139,7 +139,8 @@ impl<'a> BandRows<'a> {
         (left, self.axis.x(band.until_ns.unwrap_or(u64::MAX)).max(left + 1.0))
     }
 
-    /// Merges overlapping bands, so that shading is even and its size does not grow with the number of faults.
+    /// Merges overlapping bands, so that shading is even and its size does not grow with the number of
+    /// faults.
     fn merged(&self, row: &[&Band]) -> Vec<(f64, f64)> {
         let mut extents: Vec<(f64, f64)> = Vec::new();
         for (left, right) in row.iter().map(|band| self.extent(band)) {

@@ -146,8 +146,8 @@ impl<'a> Scene<'a> {
         kept.into_iter()
     }
 
-    /// Returns the operations by invocation time. Of too many, it keeps the highlighted ones, those around the
-    /// first culprit, and an even sample of the rest.
+    /// Returns the operations by invocation time. Of too many, it keeps the highlighted ones, those around
+    /// the first culprit, and an even sample of the rest.
     fn sample(&self, highlighted: &HashSet<u64>) -> Vec<&'a dyn Entry> {
         let mut all = self.entries.clone();
         all.sort_by_key(|op| op.facts().invoked_ns);
@@ -181,8 +181,8 @@ struct Data<'a> {
     failing: &'a [Counterexample],
 }
 
-/// One entry per operation. `id` and `at` are deltas, `took` and `point` count from the invocation, and texts are
-/// indices into `Data::strings`.
+/// One entry per operation. `id` and `at` are deltas, `took` and `point` count from the invocation, and texts
+/// are indices into `Data::strings`.
 #[derive(Default, Serialize)]
 struct Columns {
     id: Vec<i128>,

@@ -1,4 +1,5 @@
-//! Pairs each anomaly with its proof. The sentence, the operations and the reasons all blame the same operation.
+//! Pairs each anomaly with its proof. The sentence, the operations and the reasons all blame the same
+//! operation.
 
 use ordeal_history::check::Proof;
 use ordeal_history::{Call, History, Impasse, OpId, Operation, Report};

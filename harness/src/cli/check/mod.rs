@@ -278,7 +278,8 @@ impl Checked {
     }
 
     fn of_keys(subject: &Subject, gathered: PartialCheck, warnings: Vec<String>) -> (Checked, RequestLog) {
-        let MergedCheck { report, anomalies, failing, promises, requests } = gathered.finish(&subject.spans);
+        let MergedCheck { report, anomalies, failing, promises, asks: requests } =
+            gathered.finish(&subject.spans);
         let mut analysis = Analysis::new(report.verdict, "");
         // The same headline as at the end of the run.
         analysis.sentence = anomalies

@@ -28,8 +28,8 @@ const view = {
   foundAt: -1,
 };
 
-// Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps all
-// of them in view, and their labels apart.
+// Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps
+// all of them in view, and their labels apart.
 let pinned = [];
 let lanes = clientLanes;
 const rowOf = (op) => (pinned.includes(op) ? pinned.indexOf(op) : pinned.length + columns.lane[op]);
