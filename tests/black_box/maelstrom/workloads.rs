@@ -14,7 +14,7 @@ const WORKLOADS: [(&str, &str, &str); 10] = [
     ("pn-counter", "", "Wrong final value"),
     ("lin-kv", "--node-count 2 --concurrency 2 --time-limit 4", "not linearizable"),
     ("kafka", "--concurrency 4n --latency 10 --key-count 2", "Inconsistent offset"),
-    ("txn-list-append", "--key-count 3", "violates strict-serializable"),
+    ("txn-list-append", "--key-count 3 --concurrency 3n --time-limit 4", "violates strict-serializable"),
     ("txn-rw-register", "--key-count 3 --consistency-models read-committed", "G1b"),
 ];
 
