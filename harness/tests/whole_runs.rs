@@ -276,7 +276,7 @@ fn requirement() {
     let run = Store::at(dir.path()).find("latest").unwrap();
     run.write_summary(&Summary { require_ops: None, ..summary }).unwrap();
     let error = Again::of(&run, proxy()).expect_err("the requirement is unknown").to_string();
-    assert!(error.contains("how many operations were required") && error.contains("hint: "), "{error}");
+    assert!(error.contains("did not record --require-ops") && error.contains("hint: "), "{error}");
 }
 
 /// Returns a configuration with one kill and enough time to recover.

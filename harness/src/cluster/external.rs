@@ -92,8 +92,8 @@ impl Cluster {
         Ok(address)
     }
 
-    /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The outer
-    /// error means that further attempts are pointless.
+    /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The
+    /// outer error means that further attempts are pointless.
     fn retry(
         &self,
         system: &ExternalSystem,

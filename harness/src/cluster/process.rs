@@ -1,6 +1,7 @@
 //! Supervises the processes of one node and records whether their exit was expected or a crash.
 //!
-//! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are killed.
+//! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
+//! killed.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -289,7 +290,8 @@ impl Process {
         self.life().current.failed_stop
     }
 
-    /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart it.
+    /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart
+    /// it.
     pub(super) fn has_failed_late(&self) -> bool {
         let current = &self.life().current;
         current.failed_stop && current.excuses.iter().all(|excuse| *excuse == Excuse::FailedSync)

@@ -162,7 +162,8 @@ impl Cluster {
         Ok((pid, address))
     }
 
-    /// Spawns a node's processes with a healthy disk and correct clocks. Returns the main pid and their stdout.
+    /// Spawns a node's processes with a healthy disk and correct clocks. Returns the main pid and their
+    /// stdout.
     pub(super) fn spawn_node(
         &self,
         node: NodeId,

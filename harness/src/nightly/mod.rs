@@ -9,8 +9,8 @@
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
-//! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed from
-//! the records alone, which makes merging stores a union of files.
+//! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed
+//! from the records alone, which makes merging stores a union of files.
 
 pub(crate) mod config;
 mod outcome;

@@ -1,7 +1,8 @@
 //! The result of one child run, and the signature by which failures are grouped.
 //!
 //! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, the
-//! workload and the faults. It also leaves out line numbers, so that it survives edits to the system under test.
+//! workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
+//! test.
 
 use std::fs;
 use std::path::{Path, PathBuf};

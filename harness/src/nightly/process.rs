@@ -27,7 +27,8 @@ impl Process {
     pub(super) fn spawn(mut command: Command, dir: &Path) -> anyhow::Result<Process> {
         let file = |name| File::create(dir.join(name)).map_err(at(dir));
         command.arg("--store").arg(dir).stdout(file(STDOUT)?).stderr(file(STDERR)?);
-        // In its own process group the child does not see Ctrl-C. A second signal would end it without a verdict.
+        // In its own process group the child does not see Ctrl-C. A second signal would end it without a
+        // verdict.
         let child = command.process_group(0).spawn().context("start a run")?;
         Ok(Process { child, dir: dir.to_owned() })
     }

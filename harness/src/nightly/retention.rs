@@ -1,7 +1,7 @@
 //! Keeps the best failures of each group within a size limit.
 //!
-//! Every kept run has a manifest of the files that it came with. Only those are counted, copied or deleted, so
-//! anything that a user adds survives. Symbolic links are never followed.
+//! Every kept run has a manifest of the files that it came with. Only those are counted, copied or deleted,
+//! so anything that a user adds survives. Symbolic links are never followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

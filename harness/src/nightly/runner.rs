@@ -1,4 +1,5 @@
-//! The event loop of a night. One thread starts child processes, enforces their limits and records their results.
+//! The event loop of a night. One thread starts child processes, enforces their limits and records their
+//! results.
 //!
 //! A free job takes the first of: a follow-up (the canary, a retry, a replay), a stored failure, a group to
 //! shrink, a new run. The record is saved whenever a child starts or ends.

@@ -100,7 +100,8 @@ impl Store {
         }
     }
 
-    /// Adds the records and failures of other stores to `records`. A record that several stores hold counts once.
+    /// Adds the records and failures of other stores to `records`. A record that several stores hold counts
+    /// once.
     pub(crate) fn merge(
         &self,
         records: &mut Vec<Record>,

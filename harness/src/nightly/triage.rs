@@ -97,7 +97,8 @@ impl Group {
     }
 }
 
-/// Lists the replays of earlier failures in rounds, most recent failure first. Shrunk and full schedules alternate.
+/// Lists the replays of earlier failures in rounds, most recent failure first. Shrunk and full schedules
+/// alternate.
 pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
     let mut groups = Vec::from_iter(by_signature(past));
     groups.retain(|(_, seen)| {

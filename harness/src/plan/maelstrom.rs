@@ -153,8 +153,8 @@ impl Parameters {
         Duration::from_secs_f64(self.recovery_time)
     }
 
-    /// Returns the id and the name of each node. Without names they are `n0`, `n1` and so on. Unless all names
-    /// have that form, the ids count from `n1`.
+    /// Returns the id and the name of each node. Without names they are `n0`, `n1` and so on. Unless all
+    /// names have that form, the ids count from `n1`.
     pub(crate) fn nodes(&self, count: u32) -> Result<Vec<(NodeId, String)>, SettingsError> {
         let names = match self.nodes.as_slice() {
             [] => (0..count).map(|id| NodeId(id).to_string()).collect(),

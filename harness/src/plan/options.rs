@@ -37,8 +37,8 @@ pub struct Options {
     #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub tls: Option<bool>,
-    /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults swarm,
-    /// or a schedule without episodes]
+    /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults
+    /// swarm, or a schedule without episodes]
     #[arg(long, value_enum)]
     pub strategy: Option<Strategy>,
     /// The fault kinds that the episodes of a schedule may use (`set faults`).

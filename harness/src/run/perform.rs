@@ -188,7 +188,8 @@ impl Run<'_> {
         }
     }
 
-    /// Waits until the time and the faults are over, or until a crash, an error or an interrupt ends the run early.
+    /// Waits until the time and the faults are over, or until a crash, an error or an interrupt ends the run
+    /// early.
     pub(super) fn watch(
         &self,
         cluster: &Cluster,

@@ -1,5 +1,5 @@
-//! The lifecycle that plans and scenarios share: create the run directory, start a cluster, let a driver use it,
-//! stop it, check the history, and write the verdict.
+//! The lifecycle that plans and scenarios share: create the run directory, start a cluster, let a driver use
+//! it, stop it, check the history, and write the verdict.
 //!
 //! Once a session exists, errors become findings. Whatever was recorded is always checked.
 

@@ -18,8 +18,8 @@ use super::{ClientSetup, NodeView, Place, System, SystemClient, printable};
 use crate::lab::router::{Fields, Origin, Reply, Request, Router, RouterConfig};
 use crate::node_id::NodeId;
 
-/// How long a node may take to answer a message of its start-up. While nodes start together on a busy machine,
-/// the time counts from the last answer of any.
+/// How long a node may take to answer a message of its start-up. While nodes start together on a busy
+/// machine, the time counts from the last answer of any.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -52,7 +52,8 @@ impl MaelstromSystem {
         &self.router
     }
 
-    /// Starts nodes with `spawn` and initializes them. `check` returns an error if waiting for a node is pointless.
+    /// Starts nodes with `spawn` and initializes them. `check` returns an error if waiting for a node is
+    /// pointless.
     pub(crate) fn start(
         &self,
         nodes: &[NodeId],

@@ -53,8 +53,8 @@ pub trait System: Send + Sync {
         None
     }
 
-    /// Whether clients resend a write whose reply was lost, relying on the system to apply it once. If so, some
-    /// clients connect through a relay (`ClientSetup::dial`) that loses replies.
+    /// Whether clients resend a write whose reply was lost, relying on the system to apply it once. If so,
+    /// some clients connect through a relay (`ClientSetup::dial`) that loses replies.
     fn retries_writes(&self) -> bool {
         false
     }

@@ -1,8 +1,8 @@
 //! Chooses the key of each operation.
 //!
 //! The pool has a fixed number of slots. Each holds one live key, replaced when its [`Lifetime`] ends. In a
-//! shared pool every worker uses every slot, and low slots are hot. In a partitioned pool (the uniform strategy)
-//! a slot belongs to at most four workers and every key is short-lived.
+//! shared pool every worker uses every slot, and low slots are hot. In a partitioned pool (the uniform
+//! strategy) a slot belongs to at most four workers and every key is short-lived.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,8 @@ use super::Workload;
 use super::bank::Accounts;
 use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
 
-/// Operations on a short-lived key, including its final read. A search decides such a history in milliseconds.
+/// Operations on a short-lived key, including its final read. A search decides such a history in
+/// milliseconds.
 pub const OPS_PER_KEY_MAX: u32 = 128;
 /// Unknown outcomes on a short-lived key. Each may double the states that a search visits.
 pub const UNKNOWN_PER_KEY_MAX: u32 = 8;

@@ -1,8 +1,8 @@
 //! Workloads, and the client threads that run them.
 //!
 //! A [`Workload`] generates operations, [`keys`] chooses their keys, and [`workers`] sends and records them.
-//! To add a workload, implement the trait and add it to [`WorkloadKind`]. The workloads of `maelstrom` are not
-//! made of key-value calls, and have clients of their own.
+//! To add a workload, implement the trait and add it to [`WorkloadKind`]. The workloads of `maelstrom` are
+//! not made of key-value calls, and have clients of their own.
 
 pub mod bank;
 pub mod generator;

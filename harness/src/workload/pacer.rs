@@ -1,7 +1,7 @@
 //! Open-loop pacing for a pool of workers: when one worker hangs, the next request goes to an idle one.
 //!
-//! A pool that is pinned to a node rations its workers. The more of them hang, the longer it waits before using
-//! another, so requests keep arriving throughout an outage and a worker is left for a burst.
+//! A pool that is pinned to a node rations its workers. The more of them hang, the longer it waits before
+//! using another, so requests keep arriving throughout an outage and a worker is left for a burst.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! A TCP relay between clients and one node that can lose replies and delay requests.
 //!
-//! Requests always pass. While replies are being lost, the first byte from the node closes the connection, so the
-//! client must retry a request that has already taken effect.
+//! Requests always pass. While replies are being lost, the first byte from the node closes the connection, so
+//! the client must retry a request that has already taken effect.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};

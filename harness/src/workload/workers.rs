@@ -3,8 +3,8 @@
 //! Under the aimed strategy a third of the workers follow the leader, some of them over links that can lose
 //! replies. The rest are pinned to one node each, and half of those only read.
 //!
-//! After an unknown outcome a worker continues under a new client id (the old one plus the number of workers, as
-//! in Jepsen), because the old id has an operation open for ever.
+//! After an unknown outcome a worker continues under a new client id (the old one plus the number of workers,
+//! as in Jepsen), because the old id has an operation open for ever.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

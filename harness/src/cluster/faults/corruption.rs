@@ -39,7 +39,8 @@ impl Cluster {
     }
 
     pub(super) fn start_damaged(&self, node: NodeId) -> Proven {
-        // An external node may vote or accept writes before it notices, and restoring its files would undo that.
+        // An external node may vote or accept writes before it notices, and restoring its files would undo
+        // that.
         if self.system.external().is_some() {
             return self.start_again(node);
         }

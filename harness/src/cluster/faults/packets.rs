@@ -37,7 +37,8 @@ impl Cluster {
         for link in before.keys().chain(after.keys()) {
             let [old, new] = [before, after].map(|links| links.get(link).copied().unwrap_or_default().0);
             if old != new {
-                // A busy machine cannot show within milliseconds that a short delay is gone, only that packets flow.
+                // A busy machine cannot show within milliseconds that a short delay is gone, only that
+                // packets flow.
                 let was_delay = old == Impairment { delay_us: old.delay_us, ..Impairment::default() };
                 let is_release = old.hold || (was_delay && new.is_none());
                 changes.entry((is_release, new)).or_default().insert(*link);

@@ -206,7 +206,8 @@ impl Fault {
         Err(words.wrong(&format!("a fault: one of {}", keywords.join(", "))))
     }
 
-    /// Returns the actions of a fault whose victims are resolved, or `None` if it is not a fixed list of actions.
+    /// Returns the actions of a fault whose victims are resolved, or `None` if it is not a fixed list of
+    /// actions.
     pub(crate) fn injection(
         &self,
         cluster: &[NodeId],

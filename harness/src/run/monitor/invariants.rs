@@ -1,5 +1,5 @@
-//! Checks the status that nodes report against Raft's safety properties (Figure 3), which clients may never see
-//! broken: one leader per term, leader completeness, and equal state and voters at equal log positions.
+//! Checks the status that nodes report against Raft's safety properties (Figure 3), which clients may never
+//! see broken: one leader per term, leader completeness, and equal state and voters at equal log positions.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The nemesis injects a run's faults.
 //!
-//! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them, and
-//! [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
+//! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
+//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
 
 pub mod active;
 pub mod admin;

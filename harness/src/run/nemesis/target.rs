@@ -17,7 +17,8 @@ pub trait Stage: Send + Sync {
     /// If the action failed or could not be verified.
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified>;
 
-    /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to `after`.
+    /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to
+    /// `after`.
     ///
     /// # Errors
     /// As [`Stage::act`].

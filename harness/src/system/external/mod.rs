@@ -172,7 +172,8 @@ impl ExternalSystem {
         Ok(defaults)
     }
 
-    /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a proxy.
+    /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a
+    /// proxy.
     pub(crate) fn check_network(&self, net: NetChoice) -> anyhow::Result<()> {
         let choice = lab::choose(net)?;
         ensure!(

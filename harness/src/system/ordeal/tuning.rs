@@ -1,5 +1,5 @@
-//! Node settings that vary with the seed. With production settings a 30 s run would have few elections, and no
-//! snapshot, compaction or partly replicated batch.
+//! Node settings that vary with the seed. With production settings a 30 s run would have few elections, and
+//! no snapshot, compaction or partly replicated batch.
 
 use std::path::Path;
 

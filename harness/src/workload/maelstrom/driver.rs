@@ -1,7 +1,8 @@
 //! Runs all clients on one thread. Each client is bound to one node and has at most one open request.
 //!
-//! Requests arrive at the given rate and go to a random idle client. After an unknown outcome a client continues
-//! under a new name, as in Jepsen. The names below the number of nodes belong to the start-up of the nodes.
+//! Requests arrive at the given rate and go to a random idle client. After an unknown outcome a client
+//! continues under a new name, as in Jepsen. The names below the number of nodes belong to the start-up of
+//! the nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write;

@@ -1,7 +1,8 @@
-//! The kafka workload. A client sends to any key, polls the keys assigned to it, and commits what it has polled.
+//! The kafka workload. A client sends to any key, polls the keys assigned to it, and commits what it has
+//! polled.
 //!
-//! As in Maelstrom, a new assignment lists the committed offsets but starts at offset 0. At the end every client
-//! polls every key from the start, until it has seen the last acknowledged message.
+//! As in Maelstrom, a new assignment lists the committed offsets but starts at offset 0. At the end every
+//! client polls every key from the start, until it has seen the last acknowledged message.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;

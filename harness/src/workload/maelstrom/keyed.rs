@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{Completion, Generator, Operation, Shape};
 use crate::plan::Settings;
 
-/// The limits of one register, which keep its search short: clients, operations, and writes with unknown outcomes.
+/// The limits of one register, which keep its search short: clients, operations, and writes with unknown
+/// outcomes.
 const GROUP_MAX: usize = 10;
 const OPERATIONS_MAX: u32 = 128;
 const UNKNOWN_MAX: u32 = 6;

@@ -19,14 +19,16 @@ use crate::run::nemesis::injector::{Injector, ScheduleError};
 use crate::system::GroupView;
 use crate::workload::Observers;
 
-/// Bounds of the failover time. A leaderless system fails over at once, and one with a fixed primary never does.
+/// Bounds of the failover time. A leaderless system fails over at once, and one with a fixed primary never
+/// does.
 const FAILOVER_MIN: Duration = Duration::from_millis(100);
 const FAILOVER_MAX: Duration = Duration::from_secs(8);
 /// Used until a failover has been measured.
 const FAILOVER_GUESS: Duration = Duration::from_millis(500);
 /// Failover times to wait for something that is expected to happen.
 const PATIENCE: f64 = 4.0;
-/// The delay of a slowed link, in failover times. An election still succeeds, and its steps can be told apart.
+/// The delay of a slowed link, in failover times. An election still succeeds, and its steps can be told
+/// apart.
 pub(super) const HOP: f64 = 0.08;
 const POLLS_PER_FAILOVER: u32 = 50;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -310,7 +312,8 @@ impl Context<'_> {
         Ok(events.write(&Event::FaultUndone { fault, evidence: at(now_ns) })?)
     }
 
-    /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in flight.
+    /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in
+    /// flight.
     pub(super) fn slow_links(&mut self) -> Step {
         self.delay_links(HOP)
     }
@@ -466,7 +469,8 @@ impl Context<'_> {
         let leader = self.elected(nodes)?;
         self.deposed = Some((old, self.clients.reads_sent(old)));
         let target = self.clients.writes() + 6;
-        // A new leader's first commits are where it may diverge from the old one, so the monitor must see them.
+        // A new leader's first commits are where it may diverge from the old one, so the monitor must see
+        // them.
         self.view(old);
         self.linger(PATIENCE, || {
             self.view(leader);

@@ -110,8 +110,9 @@ pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     cx.serve(5)
 }
 
-/// Gives a node that lacks committed entries every chance to win: the only voter that has them cannot campaign,
-/// because its clock is slow. The candidate's log is either shorter, or longer but from an older term.
+/// Gives a node that lacks committed entries every chance to win: the only voter that has them cannot
+/// campaign, because its clock is slow. The candidate's log is either shorter, or longer but from an older
+/// term.
 pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
     let (away, voter) = if cx.coin() {
@@ -140,8 +141,8 @@ pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-/// With the leading side isolated, waits for a new leader and blocks every link before it replicates anything.
-/// Returns the winner's side, winner first, and the remaining voter.
+/// With the leading side isolated, waits for a new leader and blocks every link before it replicates
+/// anything. Returns the winner's side, winner first, and the remaining voter.
 pub(super) fn stop_next_leader(cx: &mut Context<'_>, sides: &Sides) -> Step<(Vec<NodeId>, Vec<NodeId>)> {
     let mut voters = [&sides.rest[..], &sides.pivot].concat();
     let winner = cx.elected(&voters)?;

@@ -6,8 +6,8 @@ use super::context::{Context, HOP, Sides, Step};
 use super::elections::stop_next_leader;
 use crate::plan::{Fault, FaultKind, Victims};
 
-/// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns and
-/// is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
+/// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns
+/// and is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
 pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
     cx.slow_links()?;
@@ -29,7 +29,8 @@ pub(super) fn figure_8(cx: &mut Context<'_>) -> Step {
     cx.replaced(third, &cx.others(&cut_off)).map(drop)
 }
 
-/// Commits on a bare quorum, then swaps its leader for the nodes that lag. Only the pivot has the latest writes.
+/// Commits on a bare quorum, then swaps its leader for the nodes that lag. Only the pivot has the latest
+/// writes.
 pub(super) fn swap_quorum(cx: &mut Context<'_>) -> Step {
     let mut sides = cx.sides();
     if cx.rng.random_bool(0.7) {
@@ -54,8 +55,8 @@ pub(super) fn swap_quorum(cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-/// Stalls the followers' disks until the leader retransmits. Their acknowledgements then reach a leader that can
-/// no longer send, so it cannot repair anything that it commits.
+/// Stalls the followers' disks until the leader retransmits. Their acknowledgements then reach a leader that
+/// can no longer send, so it cannot repair anything that it commits.
 pub(super) fn late_acks(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     cx.slow_links()?;
@@ -111,7 +112,8 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     cx.replaced(leader, &cx.others(&leading)).map(drop)
 }
 
-/// Stalls a snapshot or log transfer until the leader retransmits, and then relies on its recipient for a quorum.
+/// Stalls a snapshot or log transfer until the leader retransmits, and then relies on its recipient for a
+/// quorum.
 pub(super) fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     let crash = cx.crash(&pivot)?;

@@ -1,7 +1,7 @@
 //! Episodes that attack durability and recovery.
 //!
-//! Replication hides one node's lost data. So these episodes write on a bare quorum, damage one of its members,
-//! and then form the next quorum from that member and the nodes that never had the data.
+//! Replication hides one node's lost data. So these episodes write on a bare quorum, damage one of its
+//! members, and then form the next quorum from that member and the nodes that never had the data.
 
 use super::context::{Context, Step};
 use crate::lab::disk::DiskFault;
