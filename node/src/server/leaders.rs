@@ -19,7 +19,7 @@ impl Leaders {
             let logged = self.0.entry(group).or_default();
             match leader {
                 Some(leader) if *logged != (term, Some(leader)) => {
-                    info!(%group, term, %leader, "has a leader")
+                    info!(%group, term, %leader, "has a leader");
                 }
                 None if logged.1.is_some() => info!(%group, term, "has lost contact with its leader"),
                 Some(_) | None => continue,
