@@ -38,8 +38,8 @@ impl Load {
     ) -> Vec<Instant> {
         let mut pipeline = Pipeline::new(config, 1).expect("a client");
         let (mut answers, since, mut begun) = (Vec::new(), Instant::now(), 0);
-        while !stop.load(Ordering::Relaxed) || pipeline.pending() > 0 {
-            while !stop.load(Ordering::Relaxed) && self.wants(begun, since, pipeline.pending()) {
+        while !stop.load(Ordering::Relaxed) || pipeline.under_way() > 0 {
+            while !stop.load(Ordering::Relaxed) && self.wants(begun, since, pipeline.under_way()) {
                 let operation = Operation::Write { key: key(begun), op: WriteOp::Put(vec![7; BYTES]) };
                 pipeline.submit(begun, operation).expect("room");
                 begun += 1;

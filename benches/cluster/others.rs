@@ -24,7 +24,7 @@ const AFTERWARDS: Duration = Duration::from_secs(8);
 const LOADS: [Load; 2] = [Load::Offered(5_000), Load::Full(64)];
 
 pub fn others() {
-    LOADS.into_iter().for_each(beside);
+    LOADS.into_iter().for_each(measure);
 }
 
 /// Measures the other shards' throughput, alternately with and without a migration.
