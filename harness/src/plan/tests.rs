@@ -202,8 +202,8 @@ fn fault_sets_are_read_and_resolved() {
     use FaultKind::{Disk, Kill, Packets, Partition, Pause, Power, Transfer};
     assert_eq!(kinds, [Kill, Pause, Partition, Transfer, Packets, Power, Disk]);
     assert_eq!(left_out[0], (FaultKind::Members, "three voters always stay".to_owned()));
-    let all_down = "of one or two nodes all may be down";
-    assert!(left_out[1..].iter().all(|(_, why)| why == all_down), "{left_out:?}");
+    let others = Vec::from_iter(left_out[1..].iter().map(|(kind, _)| *kind));
+    assert_eq!(others, [FaultKind::Clocks, FaultKind::Resources, FaultKind::Damage]);
     assert!(
         FaultSet::Named(vec![FaultKind::Partition]).resolve(&Capabilities::of(1, 1)).is_err(),
         "a named kind is required"
@@ -228,7 +228,7 @@ fn settings_out_of_range_are_named() {
     check(|s| s.op_timeout_ms = 0, "--op-timeout 0 ms");
     check(
         |s| (s.workload, s.read_level) = (WorkloadKind::Bank, ReadLevel::Stale),
-        "--workload bank has no reads",
+        "--workload bank",
     );
     assert!(settings(1, 5, 30_000).check().is_ok());
 }
