@@ -208,7 +208,13 @@ fn a_fault_without_effect_ends_the_schedule_and_is_logged() {
     for fails_at in 1..20 {
         let stage = FakeStage::new(5, Some(1), Some(fails_at));
         let executed = run(&plan, &stage, &Latch::new());
-        assert!(matches!(executed.result, Err(ScheduleError::NotVerified { .. })), "action {fails_at}");
+        // A node that does not start is the system's failure; anything else is the harness's.
+        let last = stage.acted.lock().unwrap().last().unwrap().clone();
+        match executed.result {
+            Err(ScheduleError::NotStarted { .. }) => assert!(last.starts_with("start "), "{last}"),
+            Err(ScheduleError::NotVerified { .. }) => assert!(!last.starts_with("start "), "{last}"),
+            other => panic!("{last}: {:?}", other.err()),
+        }
         assert!(matches!(executed.events.last(), Some(Event::NotVerified { fault: Some(_), .. })));
         assert_eq!(stage.acted.lock().unwrap().len(), fails_at, "nothing is done after it");
     }
