@@ -61,7 +61,7 @@ pub enum StoreError {
     },
     /// The disk has too little free space.
     #[error(
-        "{path}: {free_bytes} bytes are free, a run needs {FREE_BYTES_MIN}\nhint: free some, or use --store DIR on another disk"
+        "{path}: {free_bytes} bytes are free, a run needs {FREE_BYTES_MIN}\nhint: free some space, or use --store DIR on another disk"
     )]
     Full {
         /// The store.
@@ -70,7 +70,9 @@ pub enum StoreError {
         free_bytes: u64,
     },
     /// No such run.
-    #[error("no run `{name}` in {store}\nhint: `ordeal list` shows what there is, `ordeal run` makes one")]
+    #[error(
+        "no run `{name}` in {store}\nhint: `ordeal list` shows the stored runs, and `ordeal run` creates one"
+    )]
     NoRun {
         /// The requested name.
         name: String,
@@ -78,7 +80,7 @@ pub enum StoreError {
         store: PathBuf,
     },
     /// A file of a run cannot be parsed.
-    #[error("{path}: {reason}\nhint: the run was damaged or is of another version of ordeal")]
+    #[error("{path}: {reason}\nhint: the run is damaged, or was written by another version of Ordeal")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -90,12 +92,12 @@ pub enum StoreError {
 impl StoreError {
     pub(crate) fn io(path: &Path, source: io::Error) -> Self {
         let hint = match source.kind() {
-            io::ErrorKind::PermissionDenied => "use --store DIR with a directory that you may write",
+            io::ErrorKind::PermissionDenied => "use --store DIR with a writable directory",
             io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-                "use --store DIR with a directory, or with a name that is free"
+                "use --store DIR with a directory, or with a path that does not exist yet"
             }
-            io::ErrorKind::StorageFull => "free some room, or use --store DIR on another disk",
-            io::ErrorKind::NotFound => "check the path; `ordeal list` shows what there is",
+            io::ErrorKind::StorageFull => "free some space, or use --store DIR on another disk",
+            io::ErrorKind::NotFound => "check the path; `ordeal list` shows the stored runs",
             _ => "check that the disk is healthy, or use --store DIR on another one",
         };
         StoreError::Io { path: path.to_owned(), source, hint: hint.to_owned() }

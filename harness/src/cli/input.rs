@@ -214,7 +214,7 @@ fn near(missing: &str, known: &BTreeSet<&str>) -> String {
     match names.len() {
         0 => "the history has no keys: leave out --key".to_owned(),
         all if all <= NEAR_MAX => format!("it has {}", shown.join(", ")),
-        all => format!("nearest to it are {}, of {all} keys", shown.join(", ")),
+        all => format!("the closest keys are {}, of {all} in all", shown.join(", ")),
     }
 }
 
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!((distance("k1", "k1"), distance("k1", "k12"), distance("", "abc")), (0, 1, 3));
         assert_eq!(distance("kitten", "sitting"), 3);
         let known = BTreeSet::from(["k1", "k2", "k3", "k4", "k5", "k12", "other"]);
-        assert!(near("k11", &known).starts_with("nearest to it are k1, k12, "), "{}", near("k11", &known));
+        assert!(near("k11", &known).starts_with("the closest keys are k1, k12, "), "{}", near("k11", &known));
         assert_eq!(near("x", &BTreeSet::from(["a", "b"])), "it has a, b");
         assert_eq!(near("7", &BTreeSet::from(["\"7\"", "it's"])), r#"it has '"7"', 'it'\''s'"#);
     }

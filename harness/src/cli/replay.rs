@@ -108,7 +108,7 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
     let exit = code_of(&causes);
     if !args.json {
         let code = again.code;
-        return print(&format!("{} ended with exit code {code} again in {rate}\n", run.name()), exit);
+        return print(&format!("{}: exit code {code} reproduced in {rate}\n", run.name()), exit);
     }
     let (low, high) = rate.interval();
     let outcome = Outcome {

@@ -59,7 +59,7 @@ pub(super) fn execute(args: &ReportArgs) -> Done {
     let run = Store::at(&args.history.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
     if let Some(output) = &args.output {
         let error = anyhow::anyhow!(
-            "-o {}: {} is no history file, and a run has its report in its own directory\nhint: leave -o out",
+            "-o {}: {} is not a history file, and the report of a run stays in its directory\nhint: leave -o out",
             output.display(),
             args.run
         );
@@ -80,14 +80,14 @@ fn execute_file(args: &ReportArgs) -> Done {
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
     if output.exists() && !args.again && args.output.is_none() {
         let error = anyhow::anyhow!(
-            "{} is there already\nhint: --again replaces it, -o writes another",
+            "{} already exists\nhint: replace it with --again, or name another file with -o",
             output.display()
         );
         return Err(Failure { cause: Cause::Usage, error });
     }
     if is_other_file(&output) {
         let error = anyhow::anyhow!(
-            "{} is there already, and is no report\nhint: -o names another file",
+            "{} already exists and is not a report\nhint: name another file with -o",
             output.display()
         );
         return Err(Failure { cause: Cause::Usage, error });
@@ -110,7 +110,7 @@ fn execute_file(args: &ReportArgs) -> Done {
         std::fs::write(part, page).map_err(|error| Failure {
             cause: Cause::SetUp,
             error: anyhow::anyhow!(
-                "{}: {error}\nhint: use -o FILE in a directory that is there, and where you may write",
+                "{}: {error}\nhint: use -o FILE in an existing, writable directory",
                 output.display()
             ),
         })
@@ -135,20 +135,20 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
     let mut concluded: Concluded = match run.state()? {
         RunState::Judged(summary) => reload(run, *summary)?,
         RunState::Interrupted => {
-            let what = "the harness ended before it could judge; this is the verdict on what it had recorded";
+            let what = "the harness exited before the final check; this verdict covers what it had recorded";
             let causes = vec![(Cause::Interrupted, what.to_owned())];
             let known = RunFacts { causes, system: "not recorded".to_owned(), ..RunFacts::default() };
             conclude(run, known, &Budget::default(), &|_| {})?
         }
         RunState::Running => {
-            bail!("run {} is not over\nhint: wait for it, or look at `ordeal show`", run.name())
+            bail!("run {} is still in progress\nhint: wait for it, or use `ordeal show`", run.name())
         }
     };
     if let Some(around_ns) = around_ns.filter(|_| !concluded.plan.settings.workload.is_maelstrom()) {
         let packets = packets_around(run, around_ns);
         concluded.packets = Some(packets.with_context(|| {
             format!(
-                "no packets were recorded around {:.3} s\nhint: `ordeal run --pcap` records all",
+                "no packets were recorded around {:.3} s\nhint: `ordeal run --pcap` records all packets",
                 around_ns as f64 / 1e9
             )
         })?);

@@ -214,11 +214,11 @@ impl RunArgs {
         );
         ensure!(
             !self.pcap || self.net != NetChoice::Proxy,
-            "--pcap: the proxy lab sees no packets\nhint: leave out --pcap, or --net proxy"
+            "--pcap: the proxy backend cannot capture packets\nhint: leave out either --pcap or --net proxy"
         );
         ensure!(
             !self.stop_at_violation || workload == WorkloadKind::Register,
-            "--stop-at-violation: workload {workload} cannot be checked online\nhint: --workload register can"
+            "--stop-at-violation: workload {workload} cannot be checked online\nhint: use --workload register"
         );
         Ok(())
     }
@@ -276,7 +276,7 @@ impl RunArgs {
         }
         if faults.len() < all {
             say(&format!(
-                "{} of {all} faults of the schedule come after --time, and are left out",
+                "{} of {all} faults of the schedule start after --time and are skipped",
                 all - faults.len()
             ));
         }
@@ -305,9 +305,7 @@ fn warn_if_longer(faults: &[PlannedFault], asked: &Asked) {
     let last_ms = faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0);
     if let Some(time) = asked.time.filter(|time| Duration::from_millis(last_ms) > *time) {
         let last = Duration::from_millis(last_ms);
-        say(&format!(
-            "the faults of the schedule last for {last:.1?}, longer than the {time:.1?} that are set"
-        ));
+        say(&format!("the faults of the schedule last for {last:.1?}, longer than the run's {time:.1?}"));
     }
 }
 
@@ -335,13 +333,13 @@ fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
         cause: Cause::BadInput,
         error: anyhow::anyhow!("schedule {}: {what}", path.display()),
     };
-    let hint = "hint: `ordeal run --dry-run` prints a schedule to begin with";
+    let hint = "hint: `ordeal run --dry-run` prints a schedule to start from";
     let unread = |error: std::io::Error| wrong(format!("{error}\n{hint}"));
     // With the kernel backend this program re-executes itself and reads the file again, which a pipe does not
     // allow.
     if !std::fs::metadata(path).map_err(unread)?.is_file() {
-        let hint = "hint: write it to a file first, and name that: `--schedule faults.txt`";
-        return Err(wrong(format!("it is no regular file, and is read more than once\n{hint}")));
+        let hint = "hint: write it to a file first, and use `--schedule faults.txt`";
+        return Err(wrong(format!("not a regular file, but it must be read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(unread)?;
     let (script, options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;

@@ -76,8 +76,8 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
     }
     if again.code == Cause::Requirement.code() {
         let error = anyhow::anyhow!(
-            "run {} completed too few operations, and a shorter one completes fewer still\n\
-             hint: `ordeal replay {0}` tells how often it does",
+            "run {} completed too few operations, and a shorter run would complete even fewer\n\
+             hint: `ordeal replay {0}` shows how often that happens",
             run.name()
         );
         return Err(Failure { cause: Cause::BadInput, error });
@@ -100,7 +100,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
     let Some(short) = short else {
         let plays = replayer.plays;
         let exit = if replayer.interrupted { Cause::Interrupted } else { Cause::Undecided }.code();
-        return print(&format!("none of {plays} replays ended with exit code {code} again\n"), exit);
+        return print(&format!("none of {plays} replays reproduced exit code {code}\n"), exit);
     };
     replayer.run.write_shrunk(&short.script, &short.to_string()).map_err(Failure::of(Cause::SetUp))?;
     let required = replayer.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
@@ -143,9 +143,9 @@ impl Replayer {
         self.plays += 1;
         let failed = self.again.is_same(&summary);
         let at_ms = if failed { shown_ms(&self.replays, &summary)? } else { None };
-        let (faults, end) = (script.faults.len(), if failed { "it fails" } else { "it does not fail" });
+        let (faults, end) = (script.faults.len(), if failed { "failed" } else { "did not fail" });
         let left = self.until.saturating_duration_since(Instant::now()).as_secs();
-        say(&format!("replay {}: faults {faults}, {end}; {left} s are left", self.plays));
+        say(&format!("replay {}: faults {faults}, {end}; {left} s left", self.plays));
         let needless = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
         if let Some(needless) = needless {
             // A failure to remove it only wastes space.

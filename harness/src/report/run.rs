@@ -64,7 +64,7 @@ pub(super) fn metrics(page: &mut String, summary: &Summary) {
     markup::numbers(page, numbers);
     if let Some(results) = summary.run_dir().read_results() {
         let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
-        markup::table(page, ["Maelstrom's figure", "value"], rows);
+        markup::table(page, ["Maelstrom's metric", "value"], rows);
     }
     let limits =
         summary.measures.iter().map(|limit| format!("{} {limit}", if limit.holds() { "✓" } else { "✗" }));

@@ -158,7 +158,7 @@ fn numbers(summary: &Summary) -> String {
         row("", format!("node state: {}/stopped", summary.dir));
     }
     let recovery = match summary.recovery_ms {
-        Some(ms) => format!("served again {} after the last healing", seconds(ms)),
+        Some(ms) => format!("served again {} after all faults were healed", seconds(ms)),
         None => "not measured".to_owned(),
     };
     if summary.scenario.is_none() {
@@ -232,7 +232,7 @@ pub fn incidents(events: &[Event]) -> String {
                 writeln!(text, "  {:>10}  not verified: {action}: {reason}", at(at_ns))
             }
             Event::FaultMissed { at_ns, name, reason, .. } => {
-                writeln!(text, "  {:>10}  not made in time: {name}: {reason}", at(at_ns))
+                writeln!(text, "  {:>10}  abandoned: {name}: {reason}", at(at_ns))
             }
             Event::Stopped { stop } => {
                 writeln!(text, "  {:>10}  stopped at a violation: {stop}", at(&stop.frozen_ns))

@@ -359,7 +359,7 @@ fn causes(
     if let Some(required) = known.require_ops
         && completed < required
     {
-        let what = format!("{completed} operations were completed, {required} are required");
+        let what = format!("{completed} operations completed, but {required} are required");
         causes.push((Cause::Requirement, what));
     }
     causes.extend(required.broken.iter().map(|what| (Cause::Availability, what.clone())));

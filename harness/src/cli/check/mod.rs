@@ -314,7 +314,6 @@ impl Checked {
         let verdict = match (&self.isolation, self.verdict) {
             (Some(report), _) => report.verdict.to_string(),
             (None, _) if self.has_violations => "invalid".to_owned(),
-            (None, Word::NotJudged) => Word::Unknown.to_string(),
             (None, verdict) => verdict.to_string(),
         };
         printable(&format!("{verdict}: {}", full_stop(rest)))
