@@ -165,7 +165,7 @@ fn concurrent_writes_share_a_session_and_complete_in_any_order() {
     for token in [1, 2] {
         assert_eq!(world.outcome(token).expect("answered").1, written(10 + token));
     }
-    assert_eq!((world.core.with_pending_puts(), world.done.len()), (3, 0));
+    assert_eq!((world.core.under_way(), world.done.len()), (3, 0));
 }
 
 /// Requests that open sessions do not count towards the limit.
@@ -313,7 +313,7 @@ fn writes_fail_definitely_if_their_session_cannot_be_opened() {
         let error = world.outcome(token).expect_err("no session");
         assert!(!error.may_have_happened() && error.to_string().contains("disk full"), "{error}");
     }
-    assert_eq!(world.core.with_pending_puts(), 0);
+    assert_eq!(world.core.under_way(), 0);
 }
 
 #[test]
@@ -454,7 +454,7 @@ fn outcomes_are_accurate_under_random_faults() {
             }
             world.pass(chance.random_range(0..60));
         }
-        while world.core.with_pending_puts() > 0 {
+        while world.core.under_way() > 0 {
             world.pass(20);
         }
         kept.iter().for_each(|body| drop(cluster.apply(body)));
