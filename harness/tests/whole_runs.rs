@@ -23,7 +23,7 @@ use ordeal_harness::run::interrupt::Interrupt;
 use ordeal_harness::run::screen::Screen;
 use ordeal_harness::run::{Order, execute_in};
 use ordeal_harness::scenario::{Commission, find, perform};
-use ordeal_harness::store::{Event, RunState, Stop, Store, Summary, Wait, Word, spans};
+use ordeal_harness::store::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
 use ordeal_harness::verdict::{Known, conclude};
 use ordeal_history::Budget;
 
@@ -174,7 +174,7 @@ fn healthy(workload: WorkloadKind) {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path(), workload);
     let summary = run_fake(&config, Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 0), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert!(summary.operations.completed > 100, "{summary:#?}");
     assert!(summary.recovery_ms.is_some() && summary.keys_unread == 0);
     for count in &summary.faults {
@@ -196,7 +196,7 @@ fn bank(bug: Bug, names: &[&str]) {
     let mut config = config(dir.path(), WorkloadKind::Bank);
     config.settings.faults = vec![];
     let summary = run_fake(&config, bug);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let kinds: Vec<&str> = summary.anomalies.iter().map(|anomaly| anomaly.kind.as_str()).collect();
     assert!(kinds.iter().any(|kind| names.contains(kind)), "{kinds:?}");
     assert!(check_stored(&config, &summary).contains("{b"));
@@ -207,7 +207,7 @@ fn stale_reads() {
     let mut config = config(dir.path(), WorkloadKind::Register);
     config.settings.faults = vec![FaultKind::Partition];
     let summary = run_fake(&config, Bug::StaleReads);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let html = check_stored(&config, &summary);
     assert!(
         html.contains("✗ Not linearizable") && html.contains("guilty") && html.contains("the partition ")
@@ -219,7 +219,7 @@ fn invariant_violation(bug: Bug, what: &str) {
     let dir = tempfile::tempdir().unwrap();
     let config = without_faults(dir.path(), 1_000);
     let summary = run_fake(&config, bug);
-    assert_eq!((summary.verdict, summary.exit), (Word::Unsafe, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.sentence.contains(what), "{}", summary.sentence);
     check_stored(&config, &summary);
 }
@@ -228,7 +228,7 @@ fn last_reads() {
     let dir = tempfile::tempdir().unwrap();
     let config = without_faults(dir.path(), 1_000);
     let summary = run_fake(&config, Bug::RefusesLastReads);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 0), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert!(summary.operations.failed >= 10, "the reads did fail: {summary:#?}");
 }
 
@@ -236,7 +236,7 @@ fn crash() {
     let dir = tempfile::tempdir().unwrap();
     let config = without_faults(dir.path(), 20_000);
     let summary = run_fake(&config, Bug::CrashesSoon);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 12), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 12), "{summary:#?}");
     assert!(summary.findings[0].what.contains("n2 exited unexpectedly"), "{:?}", summary.findings);
     assert!(summary.clients_ms < 15_000, "a crash ends the run early");
     check_stored(&config, &summary);
@@ -246,7 +246,7 @@ fn crash_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let config = without_faults(dir.path(), 1_000);
     let summary = run_fake(&config, Bug::CrashesAtTheEnd);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 12), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 12), "{summary:#?}");
     assert!(
         summary.findings[0].what.contains("n2 exited unexpectedly: exit code 101"),
         "{:?}",
@@ -259,7 +259,7 @@ fn never_starts() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path(), WorkloadKind::Register);
     let summary = run_fake(&config, Bug::NeverStarts);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotJudged, 13), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotJudged, 13), "{summary:#?}");
     assert!(summary.sentence.contains("I will not start"), "{}", summary.sentence);
     assert_eq!(summary.warnings, Vec::<String>::new(), "faults had no time to come");
     check_stored(&config, &summary);
@@ -270,7 +270,7 @@ fn requirement() {
     let mut config = without_faults(dir.path(), 1_000);
     config.require_ops = Some(1_000_000);
     let summary = run_fake(&config, Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 14), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 14), "{summary:#?}");
     check_stored(&config, &summary);
     // A summary from an older version does not record the required number of operations.
     let run = Store::at(dir.path()).find("latest").unwrap();
@@ -300,7 +300,7 @@ fn slow_recovery() {
     // The fake store's outage starts before the restart, but the metric counts from the end of the restart.
     let config = with_kills(dir.path(), &["recover<300ms", "kill.first<1m"]);
     let summary = run_fake(&config, Bug::SlowRecovery);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 15), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 15), "{summary:#?}");
     let [finding] = &summary.findings[..] else { panic!("{:?}", summary.findings) };
     let says = |part: &str| assert!(finding.what.contains(part), "{part}: {}", finding.what);
     says("recover<300ms is violated: it took ");
@@ -319,7 +319,7 @@ fn fast_recovery() {
     let dir = tempfile::tempdir().unwrap();
     let config = with_kills(dir.path(), &["recover<1m", "kill.gap<1m", "first<1m"]);
     let summary = run_fake(&config, Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 0), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert_eq!(summary.warnings, Vec::<String>::new(), "all of it was measured");
     assert_eq!(summary.availability.as_ref().map(|all| all.faults_count), Some(1), "{summary:#?}");
     check_stored(&config, &summary);
@@ -345,7 +345,7 @@ fn stopped() {
 fn stopped_once() -> f64 {
     let dir = tempfile::tempdir().unwrap();
     let (config, summary) = until_violation(dir.path(), Bug::StaleReads);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let stop = summary.stopped.clone().expect("it was stopped");
     assert!(summary.anomalies.iter().any(|anomaly| anomaly.key == stop.key), "{stop:?}");
     assert!(summary.clients_ms < config.settings.time_ms / 2, "stale reads come early: {summary:#?}");
@@ -367,7 +367,7 @@ fn not_stopped() {
     let mut config = config(dir.path(), WorkloadKind::Register);
     config.stop_at_violation = true;
     let summary = run_fake(&config, Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 0), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert_eq!(summary.stopped, None);
     // On a busy machine some faults may not have been injected.
     assert!(
@@ -397,7 +397,7 @@ fn unconfirmed() {
     let line = serde_json::to_string(&Event::Stopped { stop }).unwrap() + "\n";
     OpenOptions::new().append(true).open(run.events()).unwrap().write_all(line.as_bytes()).unwrap();
     let summary = conclude(&run, Known::default(), &Budget::default(), &|_| {}).unwrap().summary;
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 16), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 16), "{summary:#?}");
     assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
     assert!(text::result(&summary).contains("a bug in Ordeal: the run was stopped for #0 on "));
 }
@@ -428,7 +428,7 @@ fn run_scenario(name: &str, bug: Bug) -> Summary {
 
 fn scenario_healthy() {
     let summary = run_scenario("basic-agree", Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 0), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert!(summary.operations.completed >= 5, "{summary:#?}");
     let elected = summary.measures.iter().find(|measure| measure.name == "leader elected");
     assert!(elected.is_some_and(|measure| measure.at_most == Some(5_000.0)), "{:?}", summary.measures);
@@ -436,19 +436,19 @@ fn scenario_healthy() {
 
 fn scenario_two_leaders() {
     let summary = run_scenario("basic-agree", Bug::TwoLeaders);
-    assert_eq!((summary.verdict, summary.exit), (Word::Unsafe, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.sentence.contains("both lead g1 in term 1"), "{}", summary.sentence);
 }
 
 fn scenario_diverges() {
     let summary = run_scenario("basic-agree", Bug::Diverges);
-    assert_eq!((summary.verdict, summary.exit), (Word::Unsafe, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.sentence.contains("differ"), "{}", summary.sentence);
 }
 
 fn scenario_loses() {
     let summary = run_scenario("single-put", Bug::LosesWrites);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
 }
 
 fn scenario_silent() {
@@ -459,6 +459,6 @@ fn scenario_silent() {
 
 fn scenario_without_effect() {
     let summary = run_scenario("single-unreliable-puts", Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 13), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 13), "{summary:#?}");
     assert!(summary.findings[0].what.contains("lost no frame"), "{:?}", summary.findings);
 }

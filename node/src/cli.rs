@@ -215,7 +215,7 @@ fn start(args: StartArgs) -> ExitCode {
         }
         Err(error) => return fail(&error.to_string(), &error.hint(), EXIT_SET_UP),
     };
-    take_memory_in_small_pages();
+    disable_huge_pages();
     match server.set_access(tls, http).and_then(|()| server.address()) {
         Ok(address) => announce(id, address),
         Err(error) => return fail(&error.to_string(), &error.hint(), EXIT_SET_UP),
@@ -321,7 +321,7 @@ fn abort_on_panic() {
 
 /// Disables transparent huge pages after recovery, which benefits from them. Zeroing a 2 MiB page would stall
 /// the event loop for 1 to 4 ms.
-fn take_memory_in_small_pages() {
+fn disable_huge_pages() {
     if let Err(errno) = nix::sys::prctl::set_thp_disable(true) {
         warn!(%errno, "cannot disable transparent huge pages; expect latency spikes");
     }
@@ -357,14 +357,14 @@ mod tests {
     }
 
     #[test]
-    fn who_forgot_is_replaced_by_commands_that_can_be_pasted() {
+    fn the_replacement_commands_can_be_pasted() {
         let members = (1..=3).map(|id| {
             (NodeId(id), SocketAddr::from(([127, 0, 0, 1], 7100 + u16::try_from(id).unwrap_or(0))))
         });
         let config = NodeConfig::new(NodeId(2), ClusterId(0xc0_ffee), "data/2".into(), members.collect());
         let config = NodeConfig { listen: config.members[&NodeId(2)], groups: 3, ..config };
         let words = |newest| replacement(&config, NodeId(newest)).replace("\\\n", "");
-        assert!(words(7).contains("kv member add n9="), "of n7 no flag says anything");
+        assert!(words(7).contains("kv member add n9="), "n7 is known only from its handshake");
         let hint = words(2);
         let lines: Vec<&str> = hint.lines().skip(1).map(str::trim).collect();
         let [remove, start, add] = lines[..] else { panic!("three commands: {hint}") };

@@ -10,28 +10,28 @@ use crate::plan::{FaultKind, seconds};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability {
     /// The worst metrics of each fault kind.
-    pub worst: Vec<KindAbsence>,
+    pub worst: Vec<KindUnavailability>,
     /// The faults in the order in which they began; at most [`Availability::FAULTS_MAX`].
-    pub faults: Vec<FaultAbsence>,
+    pub faults: Vec<FaultUnavailability>,
     /// The total number of faults.
     pub faults_count: usize,
 }
 
 /// The worst metrics of one fault kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KindAbsence {
+pub struct KindUnavailability {
     /// The kind.
     pub kind: FaultKind,
     /// The number of faults of this kind.
     pub faults: usize,
     /// The worst value of each metric.
     #[serde(flatten)]
-    pub absence: Absence,
+    pub absence: Unavailability,
 }
 
 /// The metrics of one fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultAbsence {
+pub struct FaultUnavailability {
     /// The fault's index in the plan.
     pub fault: usize,
     /// The kind.
@@ -44,16 +44,16 @@ pub struct FaultAbsence {
     pub ended_ns: Option<u64>,
     /// The metrics.
     #[serde(flatten)]
-    pub absence: Absence,
+    pub absence: Unavailability,
     /// The indices of other faults that were active during its effect and may have contributed; at most
-    /// [`FaultAbsence::BESIDE_MAX`].
+    /// [`FaultUnavailability::BESIDE_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub beside: Vec<usize>,
 }
 
 /// The five availability metrics. `None` means that a metric could not be measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Absence {
+pub struct Unavailability {
     /// The time from the fault's start to the first success of an operation invoked after it.
     pub first: Option<Wait>,
     /// The longest interval during the fault's effect in which a shard had requests but no success.
@@ -81,16 +81,16 @@ pub struct Wait {
 
 /// The name of an availability metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Figure {
-    /// See [`Absence::first`].
+pub enum Metric {
+    /// See [`Unavailability::first`].
     First,
-    /// See [`Absence::gap`].
+    /// See [`Unavailability::gap`].
     Gap,
-    /// See [`Absence::lost_permille`].
+    /// See [`Unavailability::lost_permille`].
     Lost,
-    /// See [`Absence::recover`].
+    /// See [`Unavailability::recover`].
     Recover,
-    /// See [`Absence::normal`].
+    /// See [`Unavailability::normal`].
     Normal,
 }
 
@@ -100,11 +100,11 @@ impl Availability {
 
     /// Summarizes all faults of a run.
     #[must_use]
-    pub fn of(mut faults: Vec<FaultAbsence>) -> Availability {
+    pub fn of(mut faults: Vec<FaultUnavailability>) -> Availability {
         let kinds = FaultKind::ALL.into_iter().filter_map(|kind| {
             let of_kind = || faults.iter().filter(move |fault| fault.kind == kind);
-            let worst = of_kind().map(|fault| fault.absence).reduce(Absence::or_worse)?;
-            Some(KindAbsence { kind, faults: of_kind().count(), absence: worst })
+            let worst = of_kind().map(|fault| fault.absence).reduce(Unavailability::or_worse)?;
+            Some(KindUnavailability { kind, faults: of_kind().count(), absence: worst })
         });
         let (worst, faults_count) = (kinds.collect(), faults.len());
         faults.truncate(Availability::FAULTS_MAX);
@@ -112,18 +112,18 @@ impl Availability {
     }
 }
 
-impl FaultAbsence {
+impl FaultUnavailability {
     /// The number of concurrent faults that are listed. With more, the effect cannot be attributed anyway.
     pub const BESIDE_MAX: usize = 8;
 }
 
-impl Absence {
+impl Unavailability {
     /// Returns a metric as a number: nanoseconds, or thousandths of the throughput.
     #[must_use]
-    pub fn number(&self, figure: Figure) -> Option<u64> {
+    pub fn number(&self, figure: Metric) -> Option<u64> {
         match figure {
-            Figure::Lost => self.lost_permille,
-            Figure::First | Figure::Gap | Figure::Recover | Figure::Normal => {
+            Metric::Lost => self.lost_permille,
+            Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => {
                 self.wait(figure).map(|wait| wait.ns)
             }
         }
@@ -131,33 +131,33 @@ impl Absence {
 
     /// Returns a metric that is a duration.
     #[must_use]
-    pub fn wait(&self, figure: Figure) -> Option<Wait> {
+    pub fn wait(&self, figure: Metric) -> Option<Wait> {
         match figure {
-            Figure::First => self.first,
-            Figure::Gap => self.gap,
-            Figure::Recover => self.recover,
-            Figure::Normal => self.normal,
-            Figure::Lost => None,
+            Metric::First => self.first,
+            Metric::Gap => self.gap,
+            Metric::Recover => self.recover,
+            Metric::Normal => self.normal,
+            Metric::Lost => None,
         }
     }
 
     /// Formats a metric, as `-` if it was not measured.
     #[must_use]
-    pub fn words(&self, figure: Figure) -> String {
+    pub fn words(&self, figure: Metric) -> String {
         let text = match figure {
-            Figure::Lost => self.lost_permille.map(percent),
-            Figure::First | Figure::Gap | Figure::Recover | Figure::Normal => {
+            Metric::Lost => self.lost_permille.map(percent),
+            Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => {
                 self.wait(figure).map(|wait| wait.to_string())
             }
         };
         text.unwrap_or_else(|| "-".to_owned())
     }
 
-    fn or_worse(self, other: Absence) -> Absence {
+    fn or_worse(self, other: Unavailability) -> Unavailability {
         let longer = |a: Option<Wait>, b: Option<Wait>| {
             [a, b].into_iter().flatten().max_by_key(|wait| (wait.ns, wait.at_least))
         };
-        Absence {
+        Unavailability {
             first: longer(self.first, other.first),
             gap: longer(self.gap, other.gap),
             lost_permille: self.lost_permille.max(other.lost_permille),
@@ -167,9 +167,9 @@ impl Absence {
     }
 }
 
-impl Figure {
+impl Metric {
     /// All metrics, in display order.
-    pub const ALL: [Figure; 5] = [Figure::First, Figure::Gap, Figure::Lost, Figure::Recover, Figure::Normal];
+    pub const ALL: [Metric; 5] = [Metric::First, Metric::Gap, Metric::Lost, Metric::Recover, Metric::Normal];
 }
 
 /// Formats thousandths as a percentage: `21.3 %`.
@@ -178,14 +178,14 @@ pub fn percent(permille: u64) -> String {
     format!("{}.{} %", permille / 10, permille % 10)
 }
 
-impl fmt::Display for Figure {
+impl fmt::Display for Metric {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Figure::First => "first",
-            Figure::Gap => "gap",
-            Figure::Lost => "lost",
-            Figure::Recover => "recover",
-            Figure::Normal => "normal",
+            Metric::First => "first",
+            Metric::Gap => "gap",
+            Metric::Lost => "lost",
+            Metric::Recover => "recover",
+            Metric::Normal => "normal",
         })
     }
 }

@@ -17,7 +17,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use availability::{Absence, Availability, FaultAbsence, Figure, KindAbsence, Wait, percent};
+pub use availability::{
+    Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
+};
 pub use coverage::{Coverage, EpisodeSpan};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
@@ -25,11 +27,16 @@ pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub(crate) use results::{Net, OkFraction, Results, SetResults};
 pub use rundir::{RunDir, RunState, tail};
 pub use stop::Stop;
-pub use summary::{AnomalyRecord, FaultCount, Finding, Latency, Operations, SUMMARY_VERSION, Summary, Word};
+pub use summary::{
+    AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,
+};
 
 // Names of the first release.
 #[doc(hidden)]
-pub use self::REQUIREMENT_SYNTAX as REQUIREMENTS_TELL;
+pub use self::{
+    FaultUnavailability as FaultAbsence, KindUnavailability as KindAbsence, Metric as Figure,
+    REQUIREMENT_SYNTAX as REQUIREMENTS_TELL, RunVerdict as Word, Unavailability as Absence,
+};
 
 /// The free space that a run needs: a history of 30 s, a report, and the logs of a few nodes.
 pub const FREE_BYTES_MIN: u64 = 64 << 20;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::availability::{Figure, percent};
+use super::availability::{Metric, percent};
 use crate::plan::FaultKind;
 
 /// The syntax of a requirement, for errors and help.
@@ -19,7 +19,7 @@ pub struct Requirement {
     /// The fault kind that the limit applies to, or `None` for all.
     pub kind: Option<FaultKind>,
     /// The metric.
-    pub figure: Figure,
+    pub figure: Metric,
     /// The exclusive upper limit: nanoseconds, or thousandths of the throughput.
     pub limit: u64,
 }
@@ -65,13 +65,13 @@ impl FromStr for Requirement {
                 Some(named(name).ok_or_else(|| wrong(format!("`{text}`: no fault is named `{name}`")))?)
             }
         };
-        let Some(figure) = Figure::ALL.into_iter().find(|known| known.to_string() == figure) else {
+        let Some(figure) = Metric::ALL.into_iter().find(|known| known.to_string() == figure) else {
             return Err(wrong(format!("`{text}`: no metric is named `{figure}`")));
         };
         let limit = limit.trim();
         let read = match figure {
-            Figure::Lost => read_permille(limit),
-            Figure::First | Figure::Gap | Figure::Recover | Figure::Normal => read_ns(limit),
+            Metric::Lost => read_permille(limit),
+            Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => read_ns(limit),
         };
         let limit =
             read.ok_or_else(|| wrong(format!("`{text}`: `{limit}` is not a valid limit for {figure}")))?;
@@ -108,9 +108,9 @@ impl fmt::Display for Requirement {
             write!(f, "{kind}.")?;
         }
         match self.figure {
-            Figure::Lost if self.limit.is_multiple_of(10) => write!(f, "lost<{}%", self.limit / 10),
-            Figure::Lost => write!(f, "lost<{}", percent(self.limit).replace(' ', "")),
-            figure @ (Figure::First | Figure::Gap | Figure::Recover | Figure::Normal) => {
+            Metric::Lost if self.limit.is_multiple_of(10) => write!(f, "lost<{}%", self.limit / 10),
+            Metric::Lost => write!(f, "lost<{}", percent(self.limit).replace(' ', "")),
+            figure @ (Metric::First | Metric::Gap | Metric::Recover | Metric::Normal) => {
                 let ms = self.limit / 1_000_000;
                 let (number, unit) = if ms.is_multiple_of(1_000) { (ms / 1_000, "s") } else { (ms, "ms") };
                 write!(f, "{figure}<{number}{unit}")
@@ -135,7 +135,7 @@ impl<'de> Deserialize<'de> for Requirement {
 mod tests {
     use super::*;
 
-    fn check(text: &str, kind: Option<FaultKind>, figure: Figure, limit: u64) {
+    fn check(text: &str, kind: Option<FaultKind>, figure: Metric, limit: u64) {
         let read: Requirement = text.parse().unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(read, Requirement { kind, figure, limit }, "{text}");
         assert_eq!(read.to_string().parse(), Ok(read), "round trip: {read}");
@@ -145,14 +145,14 @@ mod tests {
 
     #[test]
     fn each_metric_has_a_limit_in_its_unit() {
-        check("recover<5s", None, Figure::Recover, 5_000_000_000);
-        check("gap < 800ms", None, Figure::Gap, 800_000_000);
-        check("first<1.5s", None, Figure::First, 1_500_000_000);
-        check("normal<2m", None, Figure::Normal, 120_000_000_000);
-        check("lost<20%", None, Figure::Lost, 200);
-        check("lost<12.5 %", None, Figure::Lost, 125);
-        check("kill.recover<2s", Some(FaultKind::Kill), Figure::Recover, 2_000_000_000);
-        check("move-shards.gap<1s", Some(FaultKind::MoveShards), Figure::Gap, 1_000_000_000);
+        check("recover<5s", None, Metric::Recover, 5_000_000_000);
+        check("gap < 800ms", None, Metric::Gap, 800_000_000);
+        check("first<1.5s", None, Metric::First, 1_500_000_000);
+        check("normal<2m", None, Metric::Normal, 120_000_000_000);
+        check("lost<20%", None, Metric::Lost, 200);
+        check("lost<12.5 %", None, Metric::Lost, 125);
+        check("kill.recover<2s", Some(FaultKind::Kill), Metric::Recover, 2_000_000_000);
+        check("move-shards.gap<1s", Some(FaultKind::MoveShards), Metric::Gap, 1_000_000_000);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct Summary {
     /// Its directory.
     pub dir: String,
     /// The verdict.
-    pub verdict: Word,
+    pub verdict: RunVerdict,
     /// The verdict in a sentence.
     pub sentence: String,
     /// The exit code.
@@ -86,7 +86,7 @@ pub struct Summary {
 /// The verdict of a run or a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Word {
+pub enum RunVerdict {
     /// Linearizable.
     Valid,
     /// Not linearizable.
@@ -168,19 +168,19 @@ impl Summary {
     /// Returns the verdict for display. Not every workload is checked for linearizability.
     pub(crate) fn verdict_name(&self) -> String {
         match self.verdict {
-            Word::NotLinearizable if !self.settings.workload.is_linearizable() => "invalid".to_owned(),
+            RunVerdict::NotLinearizable if !self.settings.workload.is_linearizable() => "invalid".to_owned(),
             verdict => verdict.to_string(),
         }
     }
 }
 
-impl fmt::Display for Word {
+impl fmt::Display for RunVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Word::Valid => "valid",
-            Word::NotLinearizable => "not linearizable",
-            Word::Unsafe => "unsafe",
-            Word::Unknown | Word::NotJudged => "unknown",
+            RunVerdict::Valid => "valid",
+            RunVerdict::NotLinearizable => "not linearizable",
+            RunVerdict::Unsafe => "unsafe",
+            RunVerdict::Unknown | RunVerdict::NotJudged => "unknown",
         })
     }
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::output::print;
 use super::{Done, Failure, StoreArgs};
-use crate::artifacts::{RunDir, RunState, Store, Word};
+use crate::artifacts::{RunDir, RunState, RunVerdict, Store};
 use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::run::progress::say;
@@ -68,7 +68,9 @@ fn row(run: &RunDir) -> Row {
         Ok(RunState::Interrupted) => ("interrupted, no verdict".to_owned(), None, None),
         Ok(RunState::Judged(summary)) => {
             let because = match summary.findings.first() {
-                Some(first) if !matches!(summary.verdict, Word::NotLinearizable | Word::Unsafe) => {
+                Some(first)
+                    if !matches!(summary.verdict, RunVerdict::NotLinearizable | RunVerdict::Unsafe) =>
+                {
                     format!(", but {}", first.what)
                 }
                 _ => String::new(),

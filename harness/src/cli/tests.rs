@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
 
 use super::*;
-use crate::artifacts::{EventLog, RunDir, Store, Summary, Word};
+use crate::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
 use crate::lab::{Choice, LabKind};
 use crate::plan::{Asked, FaultKind, Plan, Script, draw};
 use crate::run::replay::Again;
@@ -366,7 +366,7 @@ fn a_run_without_a_known_outcome_is_unknown() {
     let (write, _) = WRITE_A.split_once('\n').unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{write}\n"));
     let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
-    assert_eq!((summary.verdict, summary.exit), (Word::NotJudged, 11), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotJudged, 11), "{summary:#?}");
     assert_eq!(summary.sentence, "No operation has a known outcome.");
 }
 
@@ -379,7 +379,7 @@ fn an_unsafe_run_stays_unsafe_when_checked_again() {
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
     let known = RunFacts { causes, ..RunFacts::default() };
     let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
-    assert_eq!((summary.verdict, summary.exit), (Word::Unsafe, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.warnings.iter().any(|line| line.starts_with("kill: none of ")), "{:?}", summary.warnings);
     run.write_summary(&summary).unwrap();
     exits(&["check", "latest", "--store", store], 10);
@@ -395,7 +395,7 @@ fn two_violations_are_each_reported_once() {
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
     let known = RunFacts { causes, ..RunFacts::default() };
     let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let text = crate::report::text::result(&summary);
     for what in ["Stale read", "both lead"] {
         assert_eq!(text.matches(what).count(), 1, "{text}");

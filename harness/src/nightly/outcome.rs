@@ -10,7 +10,7 @@ use std::process::ExitStatus;
 
 use super::process::{STDERR, STDOUT};
 use super::record::{Counts, ProfileStats, is_bug, is_inconclusive};
-use crate::artifacts::{Event, Store, Summary, Word, tail};
+use crate::artifacts::{Event, RunVerdict, Store, Summary, tail};
 use crate::exit::Cause;
 use crate::report::escape::head;
 
@@ -136,7 +136,7 @@ fn signature(code: u8, symptom: &str) -> String {
 
 fn symptom(summary: &Summary, message: &str) -> String {
     match (summary.anomalies.first(), &summary.scenario) {
-        (Some(anomaly), _) if summary.verdict == Word::NotLinearizable => anomaly.kind.clone(),
+        (Some(anomaly), _) if summary.verdict == RunVerdict::NotLinearizable => anomaly.kind.clone(),
         (_, Some(scenario)) if !is_bug(summary.exit) && !is_inconclusive(summary.exit) => {
             format!("{scenario}: {}", normalize(message))
         }

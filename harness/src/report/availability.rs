@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::escape::{Escaped, head};
 use super::markup;
-use crate::artifacts::{Absence, Availability, FaultAbsence, FaultSpan, Figure};
+use crate::artifacts::{Availability, FaultSpan, FaultUnavailability, Metric, Unavailability};
 use crate::plan::{FaultKind, seconds};
 
 const FAULTS_MAX: usize = 300;
@@ -41,23 +41,23 @@ pub(super) fn table(page: &mut String, availability: Option<&Availability>, span
 }
 
 fn header(page: &mut String, second: &str, last: &str) {
-    let metrics = Figure::ALL.map(|figure| format!("<th>{figure}</th>")).concat();
+    let metrics = Metric::ALL.map(|figure| format!("<th>{figure}</th>")).concat();
     let _ = writeln!(
         page,
         "<table><thead><tr><th>fault</th><th>{second}</th>{metrics}<th>{last}</th></tr></thead><tbody>"
     );
 }
 
-fn row(page: &mut String, name: &str, began: &str, absence: &Absence, beside: &str) {
+fn row(page: &mut String, name: &str, began: &str, absence: &Unavailability, beside: &str) {
     let _ = write!(page, "<tr><td>{name}</td><td>{began}</td>");
-    for figure in Figure::ALL {
+    for figure in Metric::ALL {
         let _ = write!(page, "<td>{}</td>", absence.words(figure));
     }
     let _ = writeln!(page, "<td>{}</td></tr>", Escaped(beside));
 }
 
 /// Names the concurrent faults, which may have affected the measurement.
-fn beside(fault: &FaultAbsence, spans: &[FaultSpan]) -> String {
+fn beside(fault: &FaultUnavailability, spans: &[FaultSpan]) -> String {
     let named = |number: &usize| spans.iter().find(|span| span.fault == *number);
     let names: Vec<String> =
         fault.beside.iter().filter_map(named).map(|span| shown(&span.name, span.kind)).collect();

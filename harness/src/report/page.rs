@@ -14,7 +14,7 @@ use super::entry::Entry;
 use super::markup::{self, cell};
 use super::timeline::{self, Scene};
 use super::{availability, cycle, messages, packets, plots, run, stopped};
-use crate::artifacts::{AnomalyRecord, Word, spans};
+use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
 use crate::plan::{Settings, seconds};
 use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, word};
 
@@ -94,7 +94,7 @@ pub(crate) fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
     availability::table(&mut page, summary.availability.as_ref(), &spans);
     run::faults(&mut page, &spans, events);
-    packets::section(&mut page, of.packets.as_ref(), summary.verdict != Word::Valid);
+    packets::section(&mut page, of.packets.as_ref(), summary.verdict != RunVerdict::Valid);
     page + END
 }
 
@@ -105,8 +105,8 @@ pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
     let verdict = word(report.verdict, report.counts.known());
     let anomalies = verdict::anomalies(report, history, &[]);
     let sentence = match (verdict, anomalies.first()) {
-        (Word::NotLinearizable, Some(first)) => first.sentence.clone(),
-        (Word::NotJudged, _) => "The history has no completed operations.".to_owned(),
+        (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
+        (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
         _ => full_stop(&report.sentence()),
     };
     let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
@@ -152,14 +152,14 @@ struct Heading {
 }
 
 impl Heading {
-    fn new(verdict: Word, is_success: bool, is_isolation: bool) -> Self {
+    fn new(verdict: RunVerdict, is_success: bool, is_isolation: bool) -> Self {
         let (class, sign) = match verdict {
-            Word::Valid if is_success => ("valid", '✓'),
-            Word::NotLinearizable | Word::Unsafe => ("bad", '✗'),
-            Word::Valid | Word::Unknown | Word::NotJudged => ("open-verdict", '?'),
+            RunVerdict::Valid if is_success => ("valid", '✓'),
+            RunVerdict::NotLinearizable | RunVerdict::Unsafe => ("bad", '✗'),
+            RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged => ("open-verdict", '?'),
         };
         let verdict = match verdict {
-            Word::NotLinearizable if is_isolation => "isolation violated".to_owned(),
+            RunVerdict::NotLinearizable if is_isolation => "isolation violated".to_owned(),
             verdict => verdict.to_string(),
         };
         Heading { class, sign, verdict }

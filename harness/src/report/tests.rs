@@ -8,8 +8,8 @@ use ordeal_history::{
 
 use super::*;
 use crate::artifacts::{
-    Absence, AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, Finding, SUMMARY_VERSION, Stop,
-    Summary, Wait, Word,
+    AnomalyRecord, Availability, Event, FaultCount, FaultUnavailability, Finding, RunVerdict,
+    SUMMARY_VERSION, Stop, Summary, Unavailability, Wait,
 };
 use crate::cluster::Evidence;
 use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadKind, draw};
@@ -36,8 +36,8 @@ fn plan() -> Plan {
     })
 }
 
-fn summary(verdict: Word, sentence: &str, anomalies: Vec<AnomalyRecord>) -> Summary {
-    let bad = verdict != Word::Valid;
+fn summary(verdict: RunVerdict, sentence: &str, anomalies: Vec<AnomalyRecord>) -> Summary {
+    let bad = verdict != RunVerdict::Valid;
     Summary {
         scenario: None,
         require_ops: None,
@@ -136,7 +136,7 @@ fn stale_read() -> Concluded {
         at_ns: 5_500_000,
     };
     let events = began(0, FaultKind::Partition, "isolate n2 (n2 | n1 n3)", 0).to_vec();
-    concluded(summary(Word::NotLinearizable, &sentence, vec![anomaly]), operations, events)
+    concluded(summary(RunVerdict::NotLinearizable, &sentence, vec![anomaly]), operations, events)
 }
 
 /// Asserts that tags are balanced and that no external text became markup.
@@ -196,7 +196,7 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
     let operations = (0..3_000).map(|id| operation(id, "k1", Call::Read, ok(Answer::Value(None)))).collect();
     let events =
         [began(0, FaultKind::Kill, "kill n3", 500), began(1, FaultKind::Pause, "pause n1", 900)].concat();
-    let html = html(&concluded(summary(Word::Valid, sentence, vec![]), operations, events));
+    let html = html(&concluded(summary(RunVerdict::Valid, sentence, vec![]), operations, events));
     check_markup(&html);
     assert!(html.contains("<h1>✓ Valid</h1>") && html.contains(sentence));
     assert!(html.contains("<td>kill n3</td><td>0.500 s</td>") && html.contains("<td>1.400 s</td>"));
@@ -228,14 +228,15 @@ fn the_report_of_a_large_run_stays_small() {
             at_ns: number,
         })
         .collect();
-    let html = html(&concluded(summary(Word::NotLinearizable, &evil, anomalies), operations, events));
+    let html = html(&concluded(summary(RunVerdict::NotLinearizable, &evil, anomalies), operations, events));
     assert!(html.len() < 2_500_000, "{} bytes", html.len());
     check_markup(&html);
 }
 
 #[test]
 fn an_empty_run_has_a_report_too() {
-    let html = html(&concluded(summary(Word::NotJudged, "Set-up failed: no lab.", vec![]), vec![], vec![]));
+    let html =
+        html(&concluded(summary(RunVerdict::NotJudged, "Set-up failed: no lab.", vec![]), vec![], vec![]));
     check_markup(&html);
     assert!(html.contains("<h1>? Unknown</h1>") && html.contains("Set-up failed: no lab."));
 }
@@ -243,7 +244,7 @@ fn an_empty_run_has_a_report_too() {
 #[test]
 fn the_terminal_summary_ends_with_the_verdict() {
     let valid =
-        text::result(&summary(Word::Valid, "Valid: 12 operations on 3 keys are linearizable.", vec![]));
+        text::result(&summary(RunVerdict::Valid, "Valid: 12 operations on 3 keys are linearizable.", vec![]));
     assert!(
         valid.contains("10500 completed, 3 failed, 2 unknown") && valid.contains("6 kills verified"),
         "{valid}"
@@ -251,7 +252,7 @@ fn the_terminal_summary_ends_with_the_verdict() {
     assert_eq!(valid.lines().last(), Some("valid: 12 operations on 3 keys are linearizable."));
     let bad = text::result(&stale_read().summary);
     assert!(bad.lines().last().unwrap().starts_with("not linearizable: The read by c5"), "{bad}");
-    let mut crashed = summary(Word::Valid, "Valid: 1 operation.", vec![]);
+    let mut crashed = summary(RunVerdict::Valid, "Valid: 1 operation.", vec![]);
     crashed.exit = 12;
     crashed.findings = vec![Finding { code: 12, what: "n3 exited unexpectedly".to_owned() }];
     assert!(text::result(&crashed).contains("n3 exited unexpectedly (exit code 12)"));
@@ -259,7 +260,7 @@ fn the_terminal_summary_ends_with_the_verdict() {
 
 #[test]
 fn a_failed_set_up_prints_the_reason_and_no_metrics() {
-    let mut failed = summary(Word::NotJudged, "Set-up failed: no lab.", vec![]);
+    let mut failed = summary(RunVerdict::NotJudged, "Set-up failed: no lab.", vec![]);
     failed.exit = 13;
     failed.findings = vec![Finding { code: 13, what: "set-up failed: no lab".to_owned() }];
     failed.operations = crate::artifacts::Operations::default();
@@ -269,22 +270,22 @@ fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     assert_eq!(lines[1..], ["unknown: Set-up failed: no lab."]);
 }
 
-fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultAbsence {
+fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultUnavailability {
     let recover = Some(Wait { ns: recover_ms * 1_000_000, at_least: fault == 1, shard: Some(3) });
-    FaultAbsence {
+    FaultUnavailability {
         fault,
         kind,
         name: name.to_owned(),
         began_ns: 500_000_000,
         ended_ns: Some(1_400_000_000),
-        absence: Absence { recover, lost_permille: Some(213), ..Absence::default() },
+        absence: Unavailability { recover, lost_permille: Some(213), ..Unavailability::default() },
         beside: vec![1 - fault],
     }
 }
 
 #[test]
 fn availability_follows_the_verdict_and_links_to_the_timeline() {
-    let mut late = summary(Word::Valid, "Valid: 1 operation on 1 key is linearizable.", vec![]);
+    let mut late = summary(RunVerdict::Valid, "Valid: 1 operation on 1 key is linearizable.", vec![]);
     late.exit = 15;
     let what = "recover<1s is violated: it took 1.234 s from the end of kill n3".to_owned();
     late.findings = vec![Finding { code: 15, what }];
@@ -317,7 +318,7 @@ fn availability_follows_the_verdict_and_links_to_the_timeline() {
 
 #[test]
 fn a_stopped_run_shows_its_timing_and_saved_files() {
-    let mut stopped = summary(Word::NotLinearizable, "Phantom: c1 read x.", vec![]);
+    let mut stopped = summary(RunVerdict::NotLinearizable, "Phantom: c1 read x.", vec![]);
     let stop = Stop {
         op: 17,
         other: Some(3),

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::artifacts::{
-    Availability, Coverage, Event, FaultSpan, Figure, Finding, KindAbsence, Operations, Summary,
+    Availability, Coverage, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations, Summary,
 };
 use crate::exit::Cause;
 use crate::plan::seconds;
@@ -171,8 +171,8 @@ fn numbers(summary: &Summary) -> String {
 /// Formats the worst metrics of each fault kind, one kind per line.
 #[must_use]
 pub fn availability(availability: &Availability) -> Vec<String> {
-    let line = |worst: &KindAbsence| {
-        let figures = Figure::ALL.map(|figure| format!("{figure} {}", worst.absence.words(figure)));
+    let line = |worst: &KindUnavailability| {
+        let figures = Metric::ALL.map(|figure| format!("{figure} {}", worst.absence.words(figure)));
         format!("worst of {}: {}", worst.kind.counted(worst.faults), figures.join(", "))
     };
     availability.worst.iter().map(line).collect()

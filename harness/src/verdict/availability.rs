@@ -9,7 +9,7 @@ use ordeal_client::wire::{ShardId, shard_of};
 use ordeal_history::{History, Outcome};
 
 use super::metrics::window_of;
-use crate::artifacts::{Absence, Event, FaultAbsence, FaultSpan, Wait, spans};
+use crate::artifacts::{Event, FaultSpan, FaultUnavailability, Unavailability, Wait, spans};
 
 /// A longer pause between two operations on a shard means that clients were busy elsewhere.
 const PAUSE_NS_MAX: u64 = 1_000_000_000;
@@ -92,7 +92,7 @@ impl RequestLog {
 
     /// Returns the metrics of every fault that began while clients were running.
     #[must_use]
-    pub fn of_run(self, events: &[Event]) -> Vec<FaultAbsence> {
+    pub fn of_run(self, events: &[Event]) -> Vec<FaultUnavailability> {
         let requests = || self.shards.values().flat_map(|shard| &shard.requests);
         let ends = |request: &Request| {
             if request.ended_ns == u64::MAX { request.called_ns } else { request.ended_ns }
@@ -103,7 +103,7 @@ impl RequestLog {
     }
 
     /// Returns the metrics of the faults that began within a window, given in nanoseconds of the run.
-    fn around(mut self, spans: &[FaultSpan], (from_ns, until_ns): (u64, u64)) -> Vec<FaultAbsence> {
+    fn around(mut self, spans: &[FaultSpan], (from_ns, until_ns): (u64, u64)) -> Vec<FaultUnavailability> {
         self.shards.values_mut().for_each(Shard::sort);
         let mut all: Vec<Request> = self.shards.values().flat_map(|shard| &shard.requests).copied().collect();
         all.sort_unstable_by_key(|request| request.called_ns);
@@ -150,7 +150,7 @@ struct Measurements<'a> {
 }
 
 impl Measurements<'_> {
-    fn fault(&self, span: &FaultSpan, all: &[FaultSpan]) -> FaultAbsence {
+    fn fault(&self, span: &FaultSpan, all: &[FaultSpan]) -> FaultUnavailability {
         let began_ns = span.applied_ns();
         let ended_ns = span.undone_ns().filter(|&ns| ns < self.until_ns).map(|ns| ns.max(began_ns));
         let before = self.before(began_ns);
@@ -166,20 +166,20 @@ impl Measurements<'_> {
         };
         let others =
             all.iter().filter(|other| other.fault != span.fault && other.in_force(began_ns, effect_ns));
-        FaultAbsence {
+        FaultUnavailability {
             fault: span.fault,
             kind: span.kind,
             name: span.name.clone(),
             began_ns,
             ended_ns,
-            absence: Absence {
+            absence: Unavailability {
                 first: Some(self.first(began_ns)),
                 gap: self.gap(began_ns, effect_ns),
                 lost_permille: before.map(|before| self.lost(began_ns, ended_ns, before)),
                 recover: recovery.map(|recovery| recovery.longest),
                 normal,
             },
-            beside: others.map(|other| other.fault).take(FaultAbsence::BESIDE_MAX).collect(),
+            beside: others.map(|other| other.fault).take(FaultUnavailability::BESIDE_MAX).collect(),
         }
     }
 

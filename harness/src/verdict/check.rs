@@ -2,7 +2,7 @@
 
 use ordeal_history::{Anomaly, AnomalyKind, Call, History, OpId, Operation, Report, Verdict};
 
-use crate::artifacts::{AnomalyRecord, FaultSpan, Summary, Word};
+use crate::artifacts::{AnomalyRecord, FaultSpan, RunVerdict, Summary};
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, seconds};
 
@@ -11,12 +11,12 @@ const FAULTS_NAMED: usize = 2;
 
 /// Returns the verdict of a history with `known` completed operations. Without any, it cannot be valid.
 #[must_use]
-pub fn word(verdict: Verdict, known: usize) -> Word {
+pub fn word(verdict: Verdict, known: usize) -> RunVerdict {
     match verdict {
-        Verdict::Invalid => Word::NotLinearizable,
-        _ if known == 0 => Word::NotJudged,
-        Verdict::Valid => Word::Valid,
-        Verdict::Unknown => Word::Unknown,
+        Verdict::Invalid => RunVerdict::NotLinearizable,
+        _ if known == 0 => RunVerdict::NotJudged,
+        Verdict::Valid => RunVerdict::Valid,
+        Verdict::Unknown => RunVerdict::Unknown,
     }
 }
 

@@ -13,8 +13,8 @@ use super::stop::{self, SavedFile};
 use super::untested::{Observations, no_effect_warning};
 use super::{isolation, maelstrom};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Event, FaultAbsence, FaultCount, FaultSpan, Finding, Measure, Results,
-    RunDir, SUMMARY_VERSION, Summary, WireCounts, Word, spans,
+    AnomalyRecord, Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure,
+    Results, RunDir, RunVerdict, SUMMARY_VERSION, Summary, WireCounts, spans,
 };
 use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
@@ -208,7 +208,7 @@ pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
 
 /// Returns the availability around each fault, or `None` for a scenario, whose clients do not run
 /// continuously.
-fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultAbsence>> {
+fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultUnavailability>> {
     let mut requests = RequestLog::default();
     requests.add(history, plan.settings.shards);
     plan.scenario.is_none().then(|| requests.of_run(events))
@@ -262,13 +262,15 @@ fn summarize(
     let safety_broken = known.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
     let word = match words::word(checked.report.verdict, checked.report.counts.known()) {
         // An invariant that the nodes violated is as conclusive as an anomaly in the history.
-        Word::Valid | Word::Unknown | Word::NotJudged if safety_broken => Word::Unsafe,
-        Word::Valid
+        RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged if safety_broken => {
+            RunVerdict::Unsafe
+        }
+        RunVerdict::Valid
             if known.broke_off || known.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
         {
-            Word::NotJudged
+            RunVerdict::NotJudged
         }
-        Word::Unknown if known.broke_off && check.results.is_some() => Word::NotJudged,
+        RunVerdict::Unknown if known.broke_off && check.results.is_some() => RunVerdict::NotJudged,
         word => word,
     };
     let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
@@ -279,10 +281,10 @@ fn summarize(
         causes.sort_by_key(|(cause, _)| *cause);
     }
     let sentence = match (word, anomalies.first(), causes.first()) {
-        (Word::NotLinearizable, Some(_), _) => headline,
-        (Word::Unsafe, _, Some((_, what))) => words::full_stop(what),
-        (Word::NotJudged, _, Some((_, what))) => words::full_stop(what),
-        (Word::NotJudged, _, None) => words::full_stop(NOTHING_KNOWN),
+        (RunVerdict::NotLinearizable, Some(_), _) => headline,
+        (RunVerdict::Unsafe, _, Some((_, what))) => words::full_stop(what),
+        (RunVerdict::NotJudged, _, Some((_, what))) => words::full_stop(what),
+        (RunVerdict::NotJudged, _, None) => words::full_stop(NOTHING_KNOWN),
         _ => words::full_stop(&headline),
     };
     let kinds: Vec<Cause> = causes.iter().map(|(cause, _)| *cause).collect();

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::artifacts::{FaultAbsence, Figure, Requirement, percent};
+use crate::artifacts::{FaultUnavailability, Metric, Requirement, percent};
 use crate::plan::seconds;
 
 /// The result of checking availability requirements.
@@ -16,11 +16,11 @@ pub struct Required {
 
 /// Checks the requirements against the metrics of all faults.
 #[must_use]
-pub fn required(requirements: &[Requirement], faults: &[FaultAbsence]) -> Required {
+pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) -> Required {
     let mut required = Required::default();
     for requirement in requirements {
         let about = faults.iter().filter(|fault| requirement.is_about(fault.kind));
-        let mut measured: Vec<(u64, &FaultAbsence)> =
+        let mut measured: Vec<(u64, &FaultUnavailability)> =
             about.filter_map(|fault| Some((fault.absence.number(requirement.figure)?, fault))).collect();
         if measured.is_empty() {
             let line = format!("--require {requirement} was not tested: no fault has this metric");
@@ -38,7 +38,12 @@ pub fn required(requirements: &[Requirement], faults: &[FaultAbsence]) -> Requir
 }
 
 /// Describes a violated requirement by its worst fault.
-fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all: &[FaultAbsence]) -> String {
+fn sentence(
+    requirement: &Requirement,
+    worst: &FaultUnavailability,
+    others: usize,
+    all: &[FaultUnavailability],
+) -> String {
     let name = &worst.name;
     let wait = worst.absence.wait(requirement.figure);
     let time = wait.map_or(String::new(), |wait| {
@@ -50,20 +55,20 @@ fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all:
     let at = |ns: u64| seconds(ns / 1_000_000);
     let (began, ended) = (at(worst.began_ns), worst.ended_ns.map_or("the end of the run".to_owned(), at));
     let what = match requirement.figure {
-        Figure::First => {
+        Metric::First => {
             format!("it took {time} from the start of {name} at {began} to the first success")
         }
-        Figure::Gap => {
+        Metric::Gap => {
             format!("{shard} had no successful operation for {time} under {name}, which began at {began}")
         }
-        Figure::Lost => {
+        Metric::Lost => {
             let lost = worst.absence.lost_permille.map_or(String::new(), percent);
             format!("{lost} of the throughput was lost during {name} from {began} to {ended}")
         }
-        Figure::Recover => {
+        Metric::Recover => {
             format!("it took {time} from the end of {name} at {ended} to a success on {shard}")
         }
-        Figure::Normal => format!("it took {time} from the end of {name} at {ended} to normal throughput"),
+        Metric::Normal => format!("it took {time} from the end of {name} at {ended} to normal throughput"),
     };
     let named = |number: &usize| all.iter().find(|fault| fault.fault == *number).map(|fault| &*fault.name);
     let beside: Vec<&str> = worst.beside.iter().filter_map(named).collect();
@@ -82,18 +87,23 @@ fn sentence(requirement: &Requirement, worst: &FaultAbsence, others: usize, all:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::artifacts::{Absence, Wait};
+    use crate::artifacts::{Unavailability, Wait};
     use crate::plan::FaultKind;
 
-    fn fault(number: usize, kind: FaultKind, recover_ms: u64, lost_permille: Option<u64>) -> FaultAbsence {
+    fn fault(
+        number: usize,
+        kind: FaultKind,
+        recover_ms: u64,
+        lost_permille: Option<u64>,
+    ) -> FaultUnavailability {
         let recover = Some(Wait { ns: recover_ms * 1_000_000, at_least: number == 2, shard: Some(5) });
-        FaultAbsence {
+        FaultUnavailability {
             fault: number,
             kind,
             name: format!("{kind} n{number}"),
             began_ns: 12_000_000_000,
             ended_ns: Some(14_002_000_000),
-            absence: Absence { recover, lost_permille, ..Absence::default() },
+            absence: Unavailability { recover, lost_permille, ..Unavailability::default() },
             beside: if number == 1 { vec![2] } else { vec![] },
         }
     }

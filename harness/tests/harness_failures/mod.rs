@@ -14,7 +14,7 @@ use ordeal_harness::byhand::{self, ClusterArgs};
 use ordeal_harness::latch::Latch;
 use ordeal_harness::plan::{FaultKind, WorkloadKind};
 use ordeal_harness::run::interrupt::Interrupt;
-use ordeal_harness::store::{Event, EventLog, RunDir, Store, Summary, Word, read_events};
+use ordeal_harness::store::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
 
 use super::fake_store::Bug;
 use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
@@ -61,7 +61,7 @@ fn interrupted_with(bug: Bug) -> Summary {
 
 pub fn interrupted() {
     let summary = interrupted_with(Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 130), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 130), "{summary:#?}");
     assert!(summary.clients_ms < 30_000 && summary.recovery_ms.is_some(), "{summary:#?}");
     assert!(summary.faults.iter().all(|count| count.verified == count.undone), "{:?}", summary.faults);
 }
@@ -99,7 +99,7 @@ pub fn interrupted_with_its_nodes() {
         },
     );
     let summary = run_fake(&config, Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::Valid, 130), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 130), "{summary:#?}");
     assert!(summary.findings.iter().all(|finding| finding.code != 12), "{:?}", summary.findings);
 }
 
@@ -178,12 +178,12 @@ fn with_a_full_disk(bug: Bug) -> Summary {
 
 pub fn truncated_history() {
     let summary = with_a_full_disk(Bug::None);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotJudged, 13), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotJudged, 13), "{summary:#?}");
 }
 
 pub fn violation_before_truncation() {
     let summary = with_a_full_disk(Bug::StaleReads);
-    assert_eq!((summary.verdict, summary.exit), (Word::NotLinearizable, 10), "{summary:#?}");
+    assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
 }
 
 /// Makes every write fail once the clients have started.

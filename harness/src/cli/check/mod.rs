@@ -17,7 +17,9 @@ use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
 use super::run::check_measurable;
 use super::{Done, Failure};
-use crate::artifacts::{AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, StoreError, Word};
+use crate::artifacts::{
+    AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, RunVerdict, StoreError,
+};
 use crate::exit::{Cause, code_of};
 use crate::plan::{FaultKind, Settings};
 use crate::report::text::availability;
@@ -84,7 +86,7 @@ pub struct CheckArgs {
 struct Checked {
     version: u32,
     file: String,
-    verdict: Word,
+    verdict: RunVerdict,
     exit: u8,
     sentence: String,
     counts: Counts,
@@ -192,11 +194,11 @@ fn check_all(args: &CheckArgs, files: &[String]) -> Done {
     if args.json { print_json(&total, total.exit) } else { print(&total.text(), total.exit) }
 }
 
-fn cause_of(verdict: Word) -> Option<Cause> {
+fn cause_of(verdict: RunVerdict) -> Option<Cause> {
     match verdict {
-        Word::Valid => None,
-        Word::NotLinearizable | Word::Unsafe => Some(Cause::NotLinearizable),
-        Word::Unknown | Word::NotJudged => Some(Cause::Undecided),
+        RunVerdict::Valid => None,
+        RunVerdict::NotLinearizable | RunVerdict::Unsafe => Some(Cause::NotLinearizable),
+        RunVerdict::Unknown | RunVerdict::NotJudged => Some(Cause::Undecided),
     }
 }
 
@@ -234,8 +236,8 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     }
     // A violated invariant of the nodes does not show in the history.
     if let Some(Ok(RunState::Judged(summary))) = run.map(RunDir::state)
-        && summary.verdict == Word::Unsafe
-        && checked.verdict != Word::NotLinearizable
+        && summary.verdict == RunVerdict::Unsafe
+        && checked.verdict != RunVerdict::NotLinearizable
     {
         (checked.verdict, checked.sentence) =
             (summary.verdict, format!("{}: {}", summary.verdict, summary.sentence));
@@ -254,7 +256,7 @@ impl Checked {
             file: subject.name.clone(),
             verdict,
             exit: 0,
-            sentence: if verdict == Word::NotJudged {
+            sentence: if verdict == RunVerdict::NotJudged {
                 "unknown: the history has no completed operations".to_owned()
             } else {
                 analysis.sentence
@@ -263,7 +265,7 @@ impl Checked {
             keys: analysis.keys,
             anomalies: Vec::new(),
             anomalies_count: found
-                .unwrap_or(analysis.violations.len().max((verdict == Word::NotLinearizable).into())),
+                .unwrap_or(analysis.violations.len().max((verdict == RunVerdict::NotLinearizable).into())),
             failing: Vec::new(),
             promises: None,
             core: analysis.explanation,
@@ -336,7 +338,7 @@ impl Checked {
         details.extend(
             self.promises
                 .iter()
-                .filter(|_| self.verdict == Word::NotLinearizable)
+                .filter(|_| self.verdict == RunVerdict::NotLinearizable)
                 .flat_map(describe_guarantees),
         );
         details.extend(

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::artifacts::Word;
+use crate::artifacts::RunVerdict;
 use crate::exit::Cause;
 
 /// The number of files by result.
@@ -28,14 +28,14 @@ impl Total {
     }
 
     /// Counts a verdict.
-    pub(super) fn add_verdict(&mut self, verdict: Word) {
+    pub(super) fn add_verdict(&mut self, verdict: RunVerdict) {
         self.files += 1;
         *match verdict {
-            Word::Valid => &mut self.valid,
-            Word::NotLinearizable => &mut self.not_linearizable,
-            Word::Unsafe => &mut self.seen_unsafe,
-            Word::Unknown => &mut self.unknown,
-            Word::NotJudged => &mut self.not_judged,
+            RunVerdict::Valid => &mut self.valid,
+            RunVerdict::NotLinearizable => &mut self.not_linearizable,
+            RunVerdict::Unsafe => &mut self.seen_unsafe,
+            RunVerdict::Unknown => &mut self.unknown,
+            RunVerdict::NotJudged => &mut self.not_judged,
         } += 1;
     }
 
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn a_missing_key_does_not_count_as_damage() {
         let mut total = Total::new();
-        total.add_verdict(Word::Valid);
+        total.add_verdict(RunVerdict::Valid);
         total.add_error(Cause::BadInput);
         total.add_error(Cause::Usage);
         assert_eq!(total.text(), "3 files: 1 valid, 1 missing or damaged, 1 not checked: see the errors\n");

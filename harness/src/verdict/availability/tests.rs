@@ -56,7 +56,7 @@ impl Builder {
     }
 
     /// Returns the metrics of faults, given as start and end, in a run of 20 s.
-    fn measure_all(self, faults: &[(u64, Option<u64>)]) -> Vec<FaultAbsence> {
+    fn measure_all(self, faults: &[(u64, Option<u64>)]) -> Vec<FaultUnavailability> {
         let evidence = |ms: u64| {
             let ns = ms * MS;
             vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: "seen".to_owned() }]
@@ -75,7 +75,7 @@ impl Builder {
         logs.around(&spans, (0, 20_000 * MS))
     }
 
-    fn measure(self, from_ms: u64, until_ms: u64) -> Absence {
+    fn measure(self, from_ms: u64, until_ms: u64) -> Unavailability {
         self.measure_all(&[(from_ms, Some(until_ms))])[0].absence
     }
 }
