@@ -62,7 +62,7 @@ impl FromStr for Requirement {
         let kind = match kind {
             None => None,
             Some(name) => {
-                Some(named(name).ok_or_else(|| wrong(format!("`{text}`: no fault is named `{name}`")))?)
+                Some(named(name).ok_or_else(|| wrong(format!("`{text}`: unknown fault `{name}`")))?)
             }
         };
         let Some(figure) = Metric::ALL.into_iter().find(|known| known.to_string() == figure) else {

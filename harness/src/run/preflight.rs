@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_history::models::{Told, Txn, TxnOp, TxnRet};
+use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
 use super::setup;
@@ -129,7 +129,8 @@ fn script(workload: &str) -> Vec<(Call, Answer)> {
     let mismatch = |old, found: &str| (cas(old, "wrong"), Answer::CasFailed(Some(found.into())));
     let update_and_read = |update, value: &str| {
         let then = vec![update, TxnOp::Get("x".into()), TxnOp::Get("y".into())];
-        let told = vec![Told::Made(None), Told::Value(Some((value.into(), None))), Told::Value(None)];
+        let told =
+            vec![OpResult::Made(None), OpResult::Value(Some((value.into(), None))), OpResult::Value(None)];
         let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
         (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, told })))
     };

@@ -93,7 +93,7 @@ mod tests {
             op: 1,
             other: None,
             key: key.to_owned(),
-            what: "a value was seen that nobody wrote".to_owned(),
+            what: "a read returned a value that no client wrote".to_owned(),
             returned_ns: 15_000_000,
             found_ns: 17_000_000,
             frozen_ns: 24_500_000,

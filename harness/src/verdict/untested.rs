@@ -1,7 +1,7 @@
 //! Warnings about what a valid verdict did not test: faults without effect, and histories without
 //! observations.
 
-use ordeal_history::models::Told as OpResult;
+use ordeal_history::models::OpResult;
 use ordeal_history::{Answer, Call, Claim, History, Operation};
 
 use crate::artifacts::FaultCount;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::check::program_order::ProgramOrder;
-use crate::models::{Compare, Test, Told, TxnOp};
+use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, Operation, Value, Version};
 
 /// Verifies that an order, given as positions in `operations`, contains every completed operation once and no
@@ -133,18 +133,18 @@ impl<'a> TagState<'a> {
         ops.iter().enumerate().all(|(at, op)| self.apply(op, ret.map(|ret| &ret.told[at])))
     }
 
-    fn apply(&mut self, op: &'a TxnOp<Value, Value>, result: Option<&Told<Value>>) -> bool {
+    fn apply(&mut self, op: &'a TxnOp<Value, Value>, result: Option<&OpResult<Value>>) -> bool {
         let made = match result {
-            Some(Told::Made(version)) => *version,
-            Some(Told::Value(_)) | None => None,
+            Some(OpResult::Made(version)) => *version,
+            Some(OpResult::Value(_)) | None => None,
         };
         let is_read = matches!(op, TxnOp::Get(_));
-        if result.is_some_and(|result| matches!(result, Told::Value(_)) != is_read) {
+        if result.is_some_and(|result| matches!(result, OpResult::Value(_)) != is_read) {
             return false;
         }
         match op {
             TxnOp::Get(key) => match (result, self.0.get_mut(&**key)) {
-                (Some(Told::Value(Some((seen, version)))), Some((value, known))) => {
+                (Some(OpResult::Value(Some((seen, version)))), Some((value, known))) => {
                     let is_consistent = version.is_none_or(|version| match *known {
                         Known::Nothing => true,
                         Known::Newer(before) => version > before,
@@ -155,8 +155,8 @@ impl<'a> TagState<'a> {
                     }
                     **seen == **value && is_consistent
                 }
-                (Some(Told::Value(seen)), current) => seen.is_none() && current.is_none(),
-                (Some(Told::Made(_)) | None, _) => result.is_none(),
+                (Some(OpResult::Value(seen)), current) => seen.is_none() && current.is_none(),
+                (Some(OpResult::Made(_)) | None, _) => result.is_none(),
             },
             TxnOp::Put(key, new) => {
                 let before = self.0.get(&**key).map_or(Known::Nothing, |(_, known)| *known);

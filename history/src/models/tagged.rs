@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::linear::{Model, Trace};
-use crate::models::{Compare, Store, Test, Told, Txn, TxnOp};
+use crate::models::{Compare, OpResult, Store, Test, Txn, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Value, Version};
 
 /// The keys under one tag, all initially absent.
@@ -115,11 +115,11 @@ pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     let mut seen = BTreeMap::new();
     for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
         match result {
-            Told::Value(value) if !written.contains(&op.key()) => {
+            OpResult::Value(value) if !written.contains(&op.key()) => {
                 seen.entry(op.key().clone()).or_insert_with(|| value.clone());
             }
-            Told::Value(_) => {}
-            Told::Made(_) => written.push(op.key()),
+            OpResult::Value(_) => {}
+            OpResult::Made(_) => written.push(op.key()),
         }
     }
     seen
@@ -132,13 +132,13 @@ pub fn after(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
         let key = op.key().clone();
         match (op, result) {
-            (TxnOp::Get(_), Told::Value(value)) => {
+            (TxnOp::Get(_), OpResult::Value(value)) => {
                 state.insert(key, value.clone());
             }
-            (TxnOp::Put(_, value), Told::Made(version)) => {
+            (TxnOp::Put(_, value), OpResult::Made(version)) => {
                 state.insert(key, Some((value.clone(), *version)));
             }
-            (TxnOp::Delete(_), Told::Made(_)) => {
+            (TxnOp::Delete(_), OpResult::Made(_)) => {
                 state.insert(key, None);
             }
             // The value after an append is unknown.
@@ -157,11 +157,11 @@ pub(crate) fn as_blind_write(state: &BTreeMap<Value, Seen>) -> (Call, Answer) {
         match seen {
             Some((value, version)) => {
                 then.push(TxnOp::Put(key.clone(), value.clone()));
-                told.push(Told::Made(*version));
+                told.push(OpResult::Made(*version));
             }
             None => {
                 then.push(TxnOp::Delete(key.clone()));
-                told.push(Told::Made(None));
+                told.push(OpResult::Made(None));
             }
         }
     }

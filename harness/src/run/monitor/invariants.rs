@@ -8,8 +8,6 @@ use std::time::Duration;
 use crate::node_id::NodeId;
 use crate::system::{GroupView, NodeView};
 
-pub(crate) use self::InvariantMonitor as Ledger;
-
 /// How many of a group's newest states are kept: enough for 7 nodes polled 20 times a second for ten minutes.
 const STATES_MAX: usize = 100_000;
 /// The most violations that are kept, since diverged replicas differ at every later index.

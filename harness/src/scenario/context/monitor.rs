@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::ProxyLab;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::run::monitor::invariants::Ledger;
+use crate::run::monitor::invariants::InvariantMonitor;
 use crate::system::NodeView;
 
 /// The polling interval. It doubles above seven nodes, because each poll costs every node some CPU time.
@@ -20,7 +20,7 @@ const VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Monitor<'a> {
     cluster: &'a Cluster,
     lab: Arc<ProxyLab>,
-    invariants: Mutex<Ledger>,
+    invariants: Mutex<InvariantMonitor>,
 }
 
 impl<'a> Monitor<'a> {
@@ -57,7 +57,7 @@ impl<'a> Monitor<'a> {
         views
     }
 
-    pub(crate) fn invariants(&self) -> MutexGuard<'_, Ledger> {
+    pub(crate) fn invariants(&self) -> MutexGuard<'_, InvariantMonitor> {
         self.invariants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

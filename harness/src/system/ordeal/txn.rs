@@ -2,7 +2,7 @@
 
 use ordeal_client::TxnAnswer;
 use ordeal_client::wire::txn::{Compare, Operand, Relation, Txn, TxnOp, TxnResult};
-use ordeal_history::models::{Compare as Compared, Test, Told, TxnOp as HistoryOp, TxnRet};
+use ordeal_history::models::{Compare as Compared, OpResult, Test, TxnOp as HistoryOp, TxnRet};
 use ordeal_history::{Answer, KeyTxn, Value, Version};
 
 use super::{text, version};
@@ -51,13 +51,13 @@ pub(crate) fn answered(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
     let results = answer.results.iter().map(Some).chain(std::iter::repeat(None));
     let told = txn.branch(answer.succeeded).iter().zip(results).map(|(op, result)| match (op, result) {
         (HistoryOp::Get(_), Some(TxnResult::Value(Some((value, seen))))) => {
-            Told::Value(Some((text(value), Some(version(*seen)))))
+            OpResult::Value(Some((text(value), Some(version(*seen)))))
         }
         (HistoryOp::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => {
-            Told::Value(None)
+            OpResult::Value(None)
         }
-        (HistoryOp::Put(..) | HistoryOp::Append(..), _) => Told::Made(made),
-        (HistoryOp::Delete(_), _) => Told::Made(None),
+        (HistoryOp::Put(..) | HistoryOp::Append(..), _) => OpResult::Made(made),
+        (HistoryOp::Delete(_), _) => OpResult::Made(None),
     });
     Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, told: told.collect() }))
 }

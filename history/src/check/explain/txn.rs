@@ -13,7 +13,7 @@ use crate::display::txn::sight;
 use crate::display::{from_node, moment, span};
 use crate::formats::jepsen::txn;
 use crate::models::tagged::{Seen, after, before};
-use crate::models::{Compare, Test, Told, Txn, TxnOp};
+use crate::models::{Compare, OpResult, Test, Txn, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value, Version};
 
 /// Returns the reason why a key cannot be checked, if there is one.
@@ -301,7 +301,7 @@ fn txn_writes(txn: &KeyTxn) -> bool {
 fn made<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
     let each = txn.branch(ret.succeeded).iter().zip(&ret.told);
     each.filter_map(|(op, result)| match (op, result) {
-        (TxnOp::Put(key, _) | TxnOp::Append(key, _), Told::Made(Some(version))) => Some((key, *version)),
+        (TxnOp::Put(key, _) | TxnOp::Append(key, _), OpResult::Made(Some(version))) => Some((key, *version)),
         (_, _) => None,
     })
     .collect()

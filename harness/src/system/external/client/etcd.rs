@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ordeal_history::models::{Compare, Test, Told, TxnOp, TxnRet};
+use ordeal_history::models::{Compare, OpResult, Test, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, KeyTxn, Value};
 use serde_json::{Value as Json, json};
 
@@ -74,9 +74,9 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
     let results = txn.branch(succeeded).iter().enumerate().map(|(index, op)| match op {
         TxnOp::Get(_) => {
             let value = value_of(&reply["responses"][index]["response_range"])?;
-            Ok(Told::Value(value.map(|value| (value, None))))
+            Ok(OpResult::Value(value.map(|value| (value, None))))
         }
-        _ => Ok(Told::Made(None)),
+        _ => Ok(OpResult::Made(None)),
     });
     Ok(Answer::Txn(Box::new(TxnRet { succeeded, told: results.collect::<anyhow::Result<_>>()? })))
 }

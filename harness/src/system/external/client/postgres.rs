@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use anyhow::{bail, ensure};
-use ordeal_history::models::{Told, TxnOp, TxnRet};
+use ordeal_history::models::{OpResult, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, KeyTxn, Value};
 
 use super::{Connection, NodeClient, Rejected, Socket, reject, take, take_i32, text, unsupported};
@@ -45,8 +45,8 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
     let results = txn.then.iter().map(|op| {
         let key = &format!("{tag}{}", op.key());
         match op {
-            TxnOp::Get(_) => Ok(Told::Value(select(socket, key)?.map(|value| (value, None)))),
-            TxnOp::Append(_, value) => append(socket, key, value).map(|()| Told::Made(None)),
+            TxnOp::Get(_) => Ok(OpResult::Value(select(socket, key)?.map(|value| (value, None)))),
+            TxnOp::Append(_, value) => append(socket, key, value).map(|()| OpResult::Made(None)),
             TxnOp::Put(..) | TxnOp::Delete(_) => unsupported(),
         }
     });

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ordeal_history::models::{Told, TxnOp, TxnRet};
+use ordeal_history::models::{OpResult, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Value};
 use serde_json::{Value as Json, json};
 
@@ -172,13 +172,13 @@ fn decode(line: &str, request: &Json, call: &Call) -> anyhow::Result<Reply> {
     }))
 }
 
-fn decode_micro_op(asked: &Json, op: &Json) -> anyhow::Result<Told<Value>> {
+fn decode_micro_op(asked: &Json, op: &Json) -> anyhow::Result<OpResult<Value>> {
     ensure!(op[0] == asked[0] && op[1] == asked[1] && op.get(2).is_some(), "{op} does not answer {asked}");
     if op[0] != "r" {
-        return Ok(Told::Made(None));
+        return Ok(OpResult::Made(None));
     }
     let list: Option<Vec<i64>> =
         serde_json::from_value(op[2].clone()).context("a read must give a list of integers, or null")?;
     let list: String = list.into_iter().flatten().map(|element| format!("{element} ")).collect();
-    Ok(Told::Value((!list.is_empty()).then(|| (list.into(), None))))
+    Ok(OpResult::Value((!list.is_empty()).then(|| (list.into(), None))))
 }

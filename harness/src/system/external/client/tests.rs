@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Arc;
 
-use ordeal_history::models::{Told, Txn, TxnOp, TxnRet};
+use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 
 use super::process::{ProcessClient, Shared};
 use super::*;
@@ -85,7 +85,7 @@ fn transactions_use_lists_of_integers() {
         shell(r#"read line; echo '{"id":1,"type":"ok","value":[["append","{t}x",3],["r","{t}x",[1,3]]]}'"#);
     let then = vec![TxnOp::Append("x".into(), "3 ".into()), TxnOp::Get("x".into())];
     let call = Call::Txn(Box::new(Txn { compares: Vec::new(), then, or_else: Vec::new() }));
-    let told = vec![Told::Made(None), Told::Value(Some(("1 3 ".into(), None)))];
+    let told = vec![OpResult::Made(None), OpResult::Value(Some(("1 3 ".into(), None)))];
     let answer = Answer::Txn(Box::new(TxnRet { succeeded: true, told }));
     assert_eq!(client.call("{t}", &call).0, Outcome::Ok(answer, Claim::default()));
 }

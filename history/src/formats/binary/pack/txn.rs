@@ -9,7 +9,7 @@
 //! ```
 
 use super::{Packer, Unpacked, Unpacker, byte, number, unknown};
-use crate::models::{Compare, Test, Told, Txn, TxnOp};
+use crate::models::{Compare, OpResult, Test, Txn, TxnOp};
 use crate::operation::{KeyTxn, KeyTxnRet, Value, Version};
 
 impl Packer {
@@ -57,14 +57,14 @@ impl Packer {
         self.number(ret.told.len() as u64);
         for result in &ret.told {
             match result {
-                Told::Value(seen) => {
+                OpResult::Value(seen) => {
                     self.bytes.push(0);
                     self.optional(seen.as_ref().map(|(value, _)| value));
                     if let Some((_, version)) = seen {
                         self.optional_version(*version);
                     }
                 }
-                Told::Made(version) => {
+                OpResult::Made(version) => {
                     self.bytes.push(1);
                     self.optional_version(*version);
                 }
@@ -117,11 +117,11 @@ impl Unpacker {
     pub(super) fn txn_ret(&mut self, bytes: &mut &[u8]) -> Unpacked<KeyTxnRet> {
         let succeeded = flag(bytes)?;
         let told = many(bytes, |bytes| match byte(bytes)? {
-            0 => Ok(Told::Value(match self.optional(bytes)? {
+            0 => Ok(OpResult::Value(match self.optional(bytes)? {
                 Some(value) => Some((value, optional_version(bytes)?)),
                 None => None,
             })),
-            1 => Ok(Told::Made(optional_version(bytes)?)),
+            1 => Ok(OpResult::Made(optional_version(bytes)?)),
             other => Err(unknown("operation result", other)),
         })?;
         Ok(KeyTxnRet { succeeded, told })
