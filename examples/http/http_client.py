@@ -1,4 +1,4 @@
-"""A harness client for Ordeal's HTTP API. Usage: client.py HOST:PORT TIMEOUT_MS READ_LEVEL"""
+"""A harness client for Ordeal's HTTP API. Usage: http_client.py HOST:PORT TIMEOUT_MS READ_LEVEL"""
 
 import json
 import sys
