@@ -210,7 +210,7 @@ fn stale_reads() {
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let html = check_stored(&config, &summary);
     assert!(
-        html.contains("✗ Not linearizable") && html.contains("guilty") && html.contains("the partition ")
+        html.contains("✗ Not linearizable") && html.contains("<td>▶ #") && html.contains("the partition ")
     );
 }
 
@@ -454,7 +454,7 @@ fn scenario_loses() {
 fn scenario_silent() {
     let summary = run_scenario("lock-one-client", Bug::StopsReplying);
     assert_eq!(summary.exit, 14, "{summary:#?}");
-    assert!(summary.findings[0].what.contains("lock was not seen to be free"), "{:?}", summary.findings);
+    assert!(summary.findings[0].what.contains("release was not confirmed"), "{:?}", summary.findings);
 }
 
 fn scenario_without_effect() {

@@ -99,6 +99,6 @@ mod tests {
         check("n1 | n4", Err("n4 is not in"));
         check("n1 | n1 n2", Err("two sides"));
         check("n1>n1", Err("no link to itself"));
-        check("1 | 2", Err("`1` is no id"));
+        check("1 | 2", Err("`1` is not an id"));
     }
 }

@@ -155,9 +155,9 @@ fn handwritten_transactions_are_parsed_and_validated() {
     };
     refused("{b3}", "b3", "is a transaction on \"b3\", which is not a tag in braces");
     refused("{b3}", "{b3}a", "which is not a tag in braces");
-    refused(",{\"value\":[\"50\",\"1.42\"]}", "", "the answer to #0 is not of the kind");
+    refused(",{\"value\":[\"50\",\"1.42\"]}", "", "the result of #0 does not match its call");
     let write = r#"{"invoke":{"op":1,"client":2,"key":"{b3}a","time_ns":2,"call":"read"}}"#;
-    refused("\"1.42\"]}]}}}}", &format!("\"1.42\"]}}]}}}}}}}}\n{write}"), "by transactions alone");
+    refused("\"1.42\"]}]}}}}", &format!("\"1.42\"]}}]}}}}}}}}\n{write}"), "cannot have both");
 }
 
 #[test]
