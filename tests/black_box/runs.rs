@@ -230,7 +230,7 @@ fn shards_move_and_no_client_notices() {
         assert_eq!((&count["planned"], &count["verified"]), (&2.into(), &2.into()), "{count}");
     }
     let shown = done(ordeal(["show"]).current_dir(dir.path())).exits(0).stdout;
-    for part in ["owns no shard", "as it was of g"] {
+    for part in ["owns no shard", "previously by g"] {
         assert!(shown.contains(part), "`{part}` is not in:\n{shown}");
     }
 }

@@ -216,7 +216,7 @@ fn first_line(choice: &Choice, order: &RunConfig) -> String {
         true => String::new(),
         false => format!("; left out: {}", left_out.join(", ")),
     };
-    format!("network:{kind} ({}); faults: {faults}{left_out}", choice.why)
+    format!("network: {kind} ({}); faults: {faults}{left_out}", choice.why)
 }
 
 impl Run<'_> {
