@@ -41,7 +41,7 @@ struct Clock {
     next_turn: u64,
 }
 
-/// What the schedules exercised.
+/// Coverage of the schedules.
 #[derive(Debug, Default)]
 struct Coverage {
     leader_reads: usize,

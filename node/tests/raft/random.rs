@@ -26,7 +26,7 @@ struct Simulation {
     damages: bool,
 }
 
-/// What the schedules exercised, over all seeds. The tests assert minimum counts so that they cannot pass
+/// Coverage of the schedules, over all seeds. The tests assert minimum counts so that they cannot pass
 /// vacuously.
 #[derive(Debug, Default)]
 struct Coverage {

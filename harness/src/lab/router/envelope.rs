@@ -29,7 +29,7 @@ pub(super) struct Envelope<'a> {
     pub(super) body: &'a str,
 }
 
-/// What is wrong with a line, and how to fix it.
+/// The defect of a line, and its fix.
 pub(super) type Problem = (String, &'static str);
 
 /// A string that is borrowed unless it has escapes.

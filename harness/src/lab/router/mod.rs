@@ -42,7 +42,7 @@ pub(crate) struct RouterConfig {
     pub(crate) nodes: Vec<(NodeId, String)>,
     pub(crate) latency: Latency,
     pub(crate) seed: u64,
-    /// What to copy to the harness's stderr.
+    /// The output to copy to the harness's stderr.
     pub(crate) log_sent: bool,
     pub(crate) log_received: bool,
     pub(crate) log_stderr: bool,
@@ -69,7 +69,7 @@ pub(crate) struct Request {
     pub(crate) replies: mpsc::Sender<(u64, Reply)>,
 }
 
-/// What a client receives.
+/// A delivery to a client.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// The body of the reply to its request.

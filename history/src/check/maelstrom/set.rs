@@ -14,7 +14,7 @@ use crate::formats::Form;
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 
-/// What became of the elements of a set.
+/// The outcomes of the elements of a set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SetStatistics {

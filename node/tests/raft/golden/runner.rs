@@ -70,7 +70,7 @@ enum Detail {
     Outcome,
 }
 
-/// What to do with the messages that a command selects.
+/// The action for the messages that a command selects.
 #[derive(Debug, Clone, Copy)]
 enum Disposition {
     Delivered,
