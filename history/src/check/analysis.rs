@@ -1,5 +1,7 @@
 //! The model-independent result of a check.
 
+use std::collections::BTreeMap;
+
 use super::isolation::IsolationReport;
 use super::maelstrom::{SetStatistics, Violation};
 use super::report::{Counts, Verdict};
@@ -28,6 +30,8 @@ pub struct Analysis {
     pub isolation: Option<IsolationReport>,
     /// The named anomalies of a model that is checked without a search.
     pub violations: Vec<Violation>,
+    /// The anomalies that the promise allows, such as `stale read`, with their counts.
+    pub permitted: BTreeMap<&'static str, usize>,
     /// The statistics of an eventually consistent set.
     pub set: Option<SetStatistics>,
     /// The duration of the check.
@@ -49,6 +53,7 @@ impl Analysis {
             warnings: Vec::new(),
             isolation: None,
             violations: Vec::new(),
+            permitted: BTreeMap::new(),
             set: None,
             elapsed_ms: 0,
         }

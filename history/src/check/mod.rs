@@ -5,6 +5,7 @@
 //! others. A key that exceeds the budget, or whose check panics, is unknown and never valid.
 
 mod analysis;
+mod consistency;
 pub(crate) mod decide;
 mod etcd;
 pub(crate) mod explain;
@@ -35,6 +36,7 @@ use std::time::{Duration, Instant};
 use rayon::prelude::*;
 
 pub use analysis::Analysis;
+pub use consistency::Consistency;
 pub use explain::proof::Proof;
 pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};

@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::isolation::ConsistencyModel;
 use super::objects::Objects;
 use super::report::{Report, Verdict};
-use super::{Analysis, Budget, Progress, Strictness, maelstrom, transactions};
+use super::{Analysis, Budget, Consistency, Progress, Strictness, maelstrom, transactions};
 use crate::display::{self, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
@@ -30,8 +30,10 @@ pub struct Pipeline {
     pub model: ModelKind,
     /// The keys to check; all if empty.
     pub keys: Vec<String>,
-    /// The isolation levels that transactions must satisfy; strict serializability if empty.
+    /// What the system promises. If empty, the model's default applies.
     pub consistency_models: Vec<ConsistencyModel>,
+    /// When the final reads began, for a history that does not mark them.
+    pub final_from_ns: Option<u64>,
     /// The limits of the search.
     pub budget: Budget,
     /// The treatment of anomalies that Maelstrom does not look for.
@@ -92,6 +94,7 @@ impl Pipeline {
             model,
             keys: Vec::new(),
             consistency_models: Vec::new(),
+            final_from_ns: None,
             budget: Budget::default(),
             strictness: Strictness::default(),
         })
@@ -140,6 +143,12 @@ impl Pipeline {
             maelstrom::observe_errors(&mut imported.loaded.history);
         }
         Ok((imported, caveats))
+    }
+
+    /// Returns the strongest promise about single objects among the consistency models.
+    #[must_use]
+    pub fn consistency(&self) -> Option<Consistency> {
+        self.consistency_models.iter().filter_map(|model| model.consistency()).max()
     }
 
     /// Whether `key` is to be checked.

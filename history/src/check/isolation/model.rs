@@ -5,23 +5,33 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// An isolation level, such as `snapshot-isolation`. The default is `strict-serializable`.
+use crate::check::Consistency;
+
+/// An isolation level, such as `snapshot-isolation`, or a [`Consistency`]. The default is
+/// `strict-serializable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ConsistencyModel {
     pub(super) level: Level,
     pub(super) order: Order,
+    object: Option<Consistency>,
 }
 
 /// A name that is not a consistency model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown consistency model {:?}; expected one of: {}", .0, list(ConsistencyModel::all()))]
+#[error("unknown consistency model {:?}; expected one of: {}, {}", .0, list(Consistency::ALL), list(ConsistencyModel::all()))]
 pub struct UnknownModel(String);
 
 impl ConsistencyModel {
-    /// Returns every model, roughly from weakest to strongest.
+    /// Returns every isolation level, roughly from weakest to strongest.
     pub fn all() -> impl Iterator<Item = Self> {
-        NAMES.iter().map(|&(_, level, order)| ConsistencyModel { level, order })
+        NAMES.iter().map(|&(_, level, order)| ConsistencyModel { level, order, object: None })
+    }
+
+    /// Returns the promise about single objects, or `None` if this is an isolation level.
+    #[must_use]
+    pub fn consistency(self) -> Option<Consistency> {
+        self.object
     }
 
     pub(super) fn prohibits(self, kind: Kind) -> bool {
@@ -79,7 +89,19 @@ impl ConsistencyModel {
 
 impl Default for ConsistencyModel {
     fn default() -> Self {
-        ConsistencyModel { level: Level::Serializable, order: Order::Realtime }
+        ConsistencyModel { level: Level::Serializable, order: Order::Realtime, object: None }
+    }
+}
+
+/// Transactions treat the whole database as one object.
+impl From<Consistency> for ConsistencyModel {
+    fn from(consistency: Consistency) -> Self {
+        let (level, order) = match consistency {
+            Consistency::Durable => (Level::ReadCommitted, Order::Data),
+            Consistency::Sequential => (Level::Serializable, Order::Process),
+            Consistency::Linearizable => (Level::Serializable, Order::Realtime),
+        };
+        ConsistencyModel { level, order, object: Some(consistency) }
     }
 }
 
@@ -98,12 +120,16 @@ impl FromStr for ConsistencyModel {
             "PL-3" => "serializable",
             name => name,
         };
-        Self::all().find(|model| model.to_string() == name).ok_or_else(|| UnknownModel(text.to_owned()))
+        let mut models = Self::all().chain(Consistency::ALL.map(Self::from));
+        models.find(|model| model.to_string() == name).ok_or_else(|| UnknownModel(text.to_owned()))
     }
 }
 
 impl fmt::Display for ConsistencyModel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(consistency) = self.object {
+            return consistency.fmt(f);
+        }
         let entry = NAMES.iter().find(|&&(_, level, order)| (level, order) == (self.level, self.order));
         f.pad(entry.expect("every model has a name").0)
     }
