@@ -11,9 +11,11 @@ struct Source {
 }
 
 /// Which of our crates each crate may depend on.
-const CRATE_EDGES: [(&str, &[&str]); 6] = [
+const CRATE_EDGES: [(&str, &[&str]); 8] = [
     (".", &["client", "harness", "mapreduce", "node"]),
-    ("harness", &["client", "history"]),
+    ("harness", &["client", "history", "harness-core", "harness-store"]),
+    ("harness/store", &["client", "history", "harness-core"]),
+    ("harness/core", &["client", "history"]),
     ("node", &["client", "wal"]),
     ("client", &[]),
     ("wal", &[]),
@@ -143,6 +145,7 @@ fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
     let offences = [
         module_offences(&sources, "node/src/", NODE_MODULES),
         module_offences(&sources, "harness/src/", HARNESS_MODULES),
+        module_offences(&sources, "harness/core/src/", HARNESS_MODULES),
         wire_offences(&sources),
     ];
     assert!(offences.iter().all(Vec::is_empty), "{offences:#?}");

@@ -13,28 +13,23 @@
 //!   cli ─▶ manual, doctor     manual clusters; checks of this machine
 //! ```
 //!
+//! Most modules are re-exported from `ordeal-harness-core`, which serves every system. The adapter and the
+//! scenarios of the built-in store are in `ordeal-harness-store`, which the core cannot name.
+//!
 //! The harness is a black-box tester: it never links `node` or `wal`, and sees only processes, sockets and
 //! files.
 
-pub mod artifacts;
 pub mod cli;
-pub mod cluster;
 pub mod doctor;
-pub mod exit;
-pub mod lab;
-pub mod latch;
 pub mod manual;
 mod nightly;
-mod node_id;
-pub mod plan;
-pub mod report;
-pub mod rng;
 pub mod run;
-pub mod scenario;
 pub mod shrink;
 pub mod system;
-pub mod verdict;
-pub mod workload;
+
+use ordeal_harness_core::node_id;
+pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, plan, report, rng, verdict, workload};
+pub use ordeal_harness_store::scenario;
 
 // Paths of the first release.
 #[doc(hidden)]

@@ -1,103 +1,20 @@
 //! A run, from its settings to its verdict.
 //!
-//! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan, and
-//! `maelstrom` does so for Maelstrom nodes. Alongside the workload, [`nemesis`] injects faults and `monitor`
-//! checks what the nodes report. `setup` resolves the system under test, `record` stores the schedule, and
-//! [`replay`] runs a stored schedule again.
+//! `setup` resolves the system under test, and [`replay`] runs a stored schedule again.
 
-mod capabilities;
-pub mod interrupt;
-mod maelstrom;
-mod memory;
-pub(crate) mod monitor;
-pub mod nemesis;
-pub mod perform;
 pub(crate) mod preflight;
-pub mod progress;
-mod record;
 pub mod replay;
-pub(crate) mod session;
 pub(crate) mod setup;
 
-// Paths of the first release.
-#[doc(hidden)]
-pub use nemesis::active as trouble;
-#[doc(hidden)]
-pub use nemesis::admin as changes;
-#[doc(hidden)]
-pub use nemesis::schedule;
-#[doc(hidden)]
-pub use nemesis::target as stage;
-#[doc(hidden)]
-pub use progress as screen;
+pub use ordeal_harness_core::run::*;
+// A path of the first release.
 #[doc(hidden)]
 pub use replay as again;
 
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use anyhow::Context;
-use ordeal_history::Budget;
-
-use crate::artifacts::{Coverage, Requirement, Summary};
-use crate::lab::{Choice, LabKind, NetChoice};
-use crate::latch::Latch;
-use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
-use crate::system::System;
-use crate::verdict::Known;
-
-pub use capabilities::means;
-
-use interrupt::Interrupt;
-use monitor::Monitor;
+use crate::artifacts::Summary;
+use crate::plan::Options;
 use progress::Screen;
 use replay::Entry;
-use session::Session;
-
-// Names of the first release.
-#[doc(hidden)]
-pub use self::RunConfig as Order;
-
-/// The configuration of a run.
-#[derive(Debug, Clone)]
-pub struct RunConfig {
-    /// The run's settings.
-    pub settings: Settings,
-    /// The faults of a schedule, or `None` to generate them from the seed.
-    pub written: Option<Vec<PlannedFault>>,
-    /// The unavailable kinds of `all`, with the reason.
-    pub left_out: Vec<LeftOut>,
-    /// The directory in which runs are stored.
-    pub store: PathBuf,
-    /// The network backend.
-    pub net: NetChoice,
-    /// The executable of the nodes.
-    pub node_bin: PathBuf,
-    /// Arguments for every node.
-    pub node_args: Vec<String>,
-    /// The checker's resource limits.
-    pub budget: Budget,
-    /// The minimum number of completed operations.
-    pub require_ops: Option<usize>,
-    /// The availability requirements.
-    pub require: Vec<Requirement>,
-    /// Whether to check online and stop at the first violation.
-    pub stop_at_violation: bool,
-    /// Whether all packets are recorded.
-    pub pcap: bool,
-}
-
-impl RunConfig {
-    /// Returns the run's plan.
-    #[must_use]
-    pub fn plan(&self) -> Plan {
-        let settings = self.settings.clone();
-        match self.written.clone() {
-            Some(faults) => Plan { version: PLAN_VERSION, scenario: None, settings, faults },
-            None => draw(&settings),
-        }
-    }
-}
 
 /// How a run ended.
 #[derive(Debug)]
@@ -106,16 +23,6 @@ pub enum Ended {
     Elsewhere(u8),
     /// It ran in this process.
     Here(Box<Summary>),
-}
-
-/// The driver of a session that follows a plan.
-struct Run<'a> {
-    session: Session<'a>,
-    order: &'a RunConfig,
-    options: &'a Options,
-    choice: Choice,
-    monitor: Monitor,
-    coverage: Mutex<Coverage>,
 }
 
 /// Executes a run.
@@ -137,90 +44,5 @@ pub fn execute_with(order: &RunConfig, options: &Options) -> anyhow::Result<Ende
             let system = setup::system(order, options)?;
             Ok(Ended::Here(Box::new(carry_out(order, options, choice, system, &Screen::new())?)))
         }
-    }
-}
-
-/// Executes a run of any system in this process, on the given network backend.
-///
-/// # Errors
-/// As [`execute`].
-pub fn execute_in(order: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    carry_out(order, &Options::default(), choice, system, &Screen::new())
-}
-
-fn carry_out(
-    order: &RunConfig,
-    options: &Options,
-    choice: Choice,
-    system: Arc<dyn System>,
-    screen: &Screen,
-) -> anyhow::Result<Summary> {
-    check_changes(order, system.as_ref())?;
-    nemesis::episodes::validate(order.written.as_deref().unwrap_or_default(), &order.settings)?;
-    screen.say(&first_line(&choice, order));
-    let shortage = memory::free_bytes().and_then(|free| memory::shortage(&order.settings, free));
-    shortage.iter().for_each(|shortage| screen.say(shortage));
-    let stop = Arc::new(Latch::new());
-    let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
-    let session = Session::create(&order.store, order.plan(), system, screen, &interrupt, &stop)?;
-    session.dir.write_requirements(&order.require)?;
-    let (seed, path) = (order.settings.seed, session.dir.path().display());
-    screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
-    let run =
-        Run { session, order, options, choice, monitor: Monitor::default(), coverage: Mutex::default() };
-    run.write_planned()?;
-    let mut known = Known {
-        lab: Some(run.choice.kind),
-        lab_reason: run.choice.why.clone(),
-        require_ops: order.require_ops,
-        ..Known::default()
-    };
-    run.session.report_error(match run.session.system.maelstrom() {
-        Some(system) => run.perform_routed(system.router()),
-        None => run.perform(&mut known.course),
-    });
-    run.session.report_error(run.write_executed().map_err(Into::into));
-    let summary = run.session.conclude(known, Some(run.coverage().clone()), &order.budget)?;
-    screen.clear();
-    Ok(summary)
-}
-
-/// Refuses admin faults if the system under test has no admin API.
-fn check_changes(order: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
-    let change = order.settings.faults.iter().find(|kind| kind.is_change());
-    match (change, system.steward()) {
-        (Some(kind), None) => anyhow::bail!(
-            "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
-             hint: leave `{kind}` out of --faults",
-            system.name()
-        ),
-        (Some(_), Some(_)) | (None, _) => Ok(()),
-    }
-}
-
-/// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
-fn first_line(choice: &Choice, order: &RunConfig) -> String {
-    let kind = match choice.kind {
-        LabKind::Kernel => "kernel",
-        LabKind::Proxy => "proxy",
-    };
-    let names: Vec<String> = order.settings.faults.iter().map(FaultKind::to_string).collect();
-    let faults = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    if order.settings.workload.is_maelstrom() {
-        let Settings { workload, nodes, clients, .. } = order.settings;
-        return format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}");
-    }
-    let left_out: Vec<String> =
-        order.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")).collect();
-    let left_out = match left_out.is_empty() {
-        true => String::new(),
-        false => format!("; left out: {}", left_out.join(", ")),
-    };
-    format!("network: {kind} ({}); faults: {faults}{left_out}", choice.why)
-}
-
-impl Run<'_> {
-    fn coverage(&self) -> MutexGuard<'_, Coverage> {
-        self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,9 +4,10 @@ use std::fmt::{self, Write};
 
 use super::{Finding, Report, Status, duration, plural};
 use crate::nightly::outcome::scenario_situation;
+use crate::report::STYLE as COMMON_STYLE;
 use crate::report::escape::Escaped;
 
-const STYLE: &str = concat!(include_str!("../../report/style.css"), include_str!("style.css"));
+const STYLE: &str = include_str!("style.css");
 /// Nights in the strip of a group.
 const STRIP_NIGHTS: usize = 14;
 /// Groups that one row of the trend links to.
@@ -30,7 +31,7 @@ impl Report {
             out,
             "<!doctype html>\n<html lang=en><meta charset=utf-8>\
              <meta name=viewport content='width=device-width,initial-scale=1'>\
-             <title>Ordeal nightly. {headline}</title><style>{STYLE}</style>\n\
+             <title>Ordeal nightly. {headline}</title><style>{COMMON_STYLE}{STYLE}</style>\n\
              <header class={class}><h1>{headline}</h1><p class=dim>Ordeal nightly, started {}, exit code {}</p>",
             night.started, night.exit
         )?;

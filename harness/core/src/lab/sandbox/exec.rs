@@ -1,0 +1,478 @@
+//! The hidden `lab-exec` subcommand, for work that needs a separate, single-threaded process. It replaces
+//! code between `fork` and `exec`, which would be `unsafe`.
+//!
+//! ```text
+//!   lab-exec enter [--no-pids] --parent PID -- ARGS…   creates the namespaces, then runs `init`
+//!   lab-exec init --parent PID -- ARGS…                pid 1 of the sandbox
+//!   lab-exec trial                                     probes the kernel backend
+//!   lab-exec disk …, lab-exec damage …                 accesses a simulated disk
+//!   lab-exec [OPTIONS] -- CMD ARGS…                    executes CMD; see `Launch`
+//! ```
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitCode, Output, Stdio};
+
+use anyhow::{Context, bail, ensure};
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, open};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::prctl;
+use nix::sys::ptrace;
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::stat::Mode as Permissions;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Gid, Pid, Uid, getegid, geteuid, getppid};
+use signal_hook::consts::SIGCHLD;
+use signal_hook::iterator::Signals;
+
+use super::enter::VARIABLES;
+use super::probe::Trial;
+use crate::lab::corruption;
+use crate::lab::disk::self_test;
+
+/// The path of this executable, even if its file has been moved or replaced.
+pub const SELF: &str = "/proc/self/exe";
+
+/// Exit code of a failed set-up.
+const SETUP_FAILED: u8 = 13;
+/// The user and group id of `nobody`.
+const NOBODY: u32 = 65_534;
+
+/// The raw arguments of `lab-exec`.
+#[derive(Debug, clap::Args)]
+#[command(disable_help_flag = true, disable_version_flag = true)]
+pub struct LabExecArgs {
+    /// For internal use by the harness.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<OsString>,
+}
+
+/// Runs `lab-exec`. Call it before any thread starts.
+#[must_use]
+pub fn run(args: LabExecArgs) -> ExitCode {
+    ExitCode::from(execute(args.words))
+}
+
+/// Runs `lab-exec` with these arguments and returns the exit code. Call it before any thread starts.
+#[must_use]
+pub fn execute(words: impl IntoIterator<Item = OsString>) -> u8 {
+    match Options::parse(words).and_then(Options::run) {
+        Ok(code) => code,
+        Err(error) => {
+            eprintln!("ordeal lab-exec: {error:#}");
+            SETUP_FAILED
+        }
+    }
+}
+
+/// The environment that `lab-exec` prepares before it executes a program.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Launch<'a> {
+    /// The network namespace to enter.
+    pub(crate) namespace: Option<&'a Path>,
+    /// Whether the program must see a user id other than 0.
+    pub(crate) non_root: bool,
+    /// The program's clock page. The program stops before its first instruction so that the page can be
+    /// mapped.
+    pub(crate) clocks: Option<PathBuf>,
+}
+
+impl Launch<'_> {
+    /// Wraps `command` in `lab-exec`. The process will die with the thread that spawns it.
+    #[doc(hidden)]
+    pub fn wrap(&self, command: &Command) -> Command {
+        let mut outer = this_program();
+        outer.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
+        // The child changes directory itself, because the harness must never wait for its own FUSE mounts.
+        let paths = [
+            ("--netns", self.namespace),
+            ("--dir", command.get_current_dir()),
+            ("--clocks", self.clocks.as_deref()),
+        ];
+        for (flag, path) in paths {
+            if let Some(path) = path {
+                outer.arg(flag).arg(path);
+            }
+        }
+        outer.args(self.non_root.then_some("--non-root"));
+        outer.arg("--").arg(command.get_program()).args(command.get_args());
+        for (name, value) in command.get_envs() {
+            match value {
+                Some(value) => outer.env(name, value),
+                None => outer.env_remove(name),
+            };
+        }
+        for name in VARIABLES {
+            outer.env_remove(name);
+        }
+        outer
+    }
+}
+
+/// A command that runs this program again.
+#[doc(hidden)]
+pub fn this_program() -> Command {
+    let mut command = Command::new(SELF);
+    // `ps` shows the name under which we were called, not /proc/self/exe.
+    if let Some(name) = std::env::args_os().next() {
+        command.arg0(name);
+    }
+    command
+}
+
+/// Runs `lab-exec` in a child process and returns its stdout.
+pub(in crate::lab) fn output(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
+    stdout_of(this_program().arg("lab-exec").args(words))
+}
+
+/// Runs a `lab-exec` command and returns its stdout, or its error message.
+pub(in crate::lab) fn stdout_of(command: &mut Command) -> anyhow::Result<Vec<u8>> {
+    stdout_or_error(command.stdin(Stdio::null()).output().context("start lab-exec")?)
+}
+
+/// Returns the stdout of a finished `lab-exec` command, or its error message.
+pub(in crate::lab) fn stdout_or_error(output: Output) -> anyhow::Result<Vec<u8>> {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let message = stderr.trim().trim_start_matches("ordeal lab-exec: ");
+    ensure!(output.status.success() || !message.is_empty(), "a child process failed with {}", output.status);
+    ensure!(output.status.success(), "{message}");
+    Ok(output.stdout)
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Options {
+    mode: Mode,
+    no_pids: bool,
+    traced: bool,
+    non_root: bool,
+    dir: Option<OsString>,
+    clocks: Option<OsString>,
+    parent: Option<i32>,
+    netns: Option<OsString>,
+    rest: Vec<OsString>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Mode {
+    Enter,
+    Init,
+    Trial,
+    Disk,
+    Damage,
+    #[default]
+    Exec,
+}
+
+impl Options {
+    fn parse(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<Options> {
+        let mut arguments: VecDeque<OsString> = arguments.into_iter().collect();
+        let mode = match arguments.front().and_then(|word| word.to_str()) {
+            Some("enter") => Mode::Enter,
+            Some("init") => Mode::Init,
+            Some("trial") => Mode::Trial,
+            Some("disk") => Mode::Disk,
+            Some("damage") => Mode::Damage,
+            _ => Mode::Exec,
+        };
+        let mut options = Options { mode, ..Options::default() };
+        if options.mode != Mode::Exec {
+            arguments.pop_front();
+        }
+        while let Some(flag) = arguments.pop_front() {
+            let mut value =
+                || arguments.pop_front().with_context(|| format!("{} needs a value", flag.display()));
+            match flag.to_str() {
+                Some("--") => options.rest = arguments.drain(..).collect(),
+                Some("--no-pids") => options.no_pids = true,
+                Some("--traced") => options.traced = true,
+                Some("--non-root") => options.non_root = true,
+                Some("--dir") => options.dir = Some(value()?),
+                Some("--clocks") => options.clocks = Some(value()?),
+                Some("--netns") => options.netns = Some(value()?),
+                Some("--parent" | "--die-with-parent") => {
+                    let text = value()?;
+                    let pid = text.to_str().and_then(|text| text.parse().ok());
+                    options.parent = Some(pid.with_context(|| format!("`{}` is not a pid", text.display()))?);
+                }
+                Some(word) if word.starts_with('-') => bail!("unknown argument `{word}`"),
+                // clap removes a leading `--`.
+                _ => options.rest = std::iter::once(flag).chain(arguments.drain(..)).collect(),
+            }
+        }
+        if options.mode != Mode::Trial && options.rest.is_empty() {
+            bail!("nothing to run: expected `-- COMMAND …`");
+        }
+        Ok(options)
+    }
+
+    fn run(self) -> anyhow::Result<u8> {
+        match self.mode {
+            Mode::Enter => self.enter(),
+            Mode::Init => self.init(),
+            Mode::Trial => Trial::print(),
+            Mode::Disk => self.disk(),
+            Mode::Damage => corruption::main(&self.rest).map(|()| 0),
+            Mode::Exec => self.exec(),
+        }
+    }
+
+    /// Unshares while single-threaded; the pid namespace begins with the next child.
+    fn enter(self) -> anyhow::Result<u8> {
+        let parent = self.parent.context("--parent is missing")?;
+        die_with(parent, own_parent)?;
+        new_namespaces(!self.no_pids)?;
+        // Gaining capabilities cleared the parent-death signal.
+        die_with(parent, own_parent)?;
+        let mut command = this_program();
+        command.arg("lab-exec");
+        if self.no_pids {
+            command.arg("--die-with-parent").arg(std::process::id().to_string());
+            command.args(["--", SELF]);
+        } else {
+            command.args(["init", "--parent"]).arg(std::process::id().to_string()).arg("--");
+        }
+        command.args(self.rest);
+        let forwarder = SignalForwarder::new()?;
+        // Pid 1 drops signals that have no handler yet, unless they are blocked.
+        let blocked = if self.no_pids { SigSet::empty() } else { FORWARDED.into_iter().collect() };
+        blocked.thread_block().context("block signals")?;
+        let child = command.spawn().with_context(|| format!("start {SELF} lab-exec init"))?;
+        blocked.thread_unblock().context("unblock signals")?;
+        forwarder.wait(&child, Reap::Child)
+    }
+
+    fn init(self) -> anyhow::Result<u8> {
+        let parent = self.parent.context("--parent is missing")?;
+        let forwarder = SignalForwarder::new()?;
+        SigSet::from_iter(FORWARDED).thread_unblock().context("unblock signals")?;
+        // Only the outer /proc, which is still mounted, shows the parent of pid 1.
+        die_with(parent, outer_parent)?;
+        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+        mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>)
+            .context("mount a fresh /proc for the pid namespace")?;
+        let mut command = this_program();
+        command.args(self.rest);
+        forwarder.wait(&command.spawn().with_context(|| format!("start {SELF}"))?, Reap::All)
+    }
+
+    fn disk(self) -> anyhow::Result<u8> {
+        let [what, dir] = self.rest.as_slice() else { bail!("expected a step and a directory") };
+        self_test::main(what.to_str().unwrap_or_default(), dir.as_ref())?;
+        Ok(0)
+    }
+
+    fn exec(self) -> anyhow::Result<u8> {
+        if let Some(path) = &self.netns {
+            let namespace =
+                File::open(path).with_context(|| format!("open network namespace {}", path.display()))?;
+            setns(&namespace, CloneFlags::CLONE_NEWNET)
+                .with_context(|| format!("enter network namespace {}", path.display()))?;
+        }
+        if let Some(dir) = &self.dir {
+            std::env::set_current_dir(dir).with_context(|| format!("enter {}", dir.display()))?;
+        }
+        // The program inherits this descriptor. From another user namespace it could not open the page.
+        let clocks = self.clocks.as_deref().map(|path| open(path, OFlag::O_RDWR, Permissions::empty()));
+        let clocks = clocks.transpose().context("open the clock page")?;
+        if self.non_root && geteuid().is_root() {
+            let (user, group) = (geteuid(), getegid());
+            unshare(CloneFlags::CLONE_NEWUSER).context("create a user namespace for `non_root`")?;
+            map_ids(NOBODY, user, group)?;
+        }
+        if let Some(parent) = self.parent {
+            die_with(parent, own_parent)?;
+        }
+        let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
+        if self.traced || clocks.is_some() {
+            ptrace::traceme().context("enable tracing with ptrace")?;
+        }
+        let error = Command::new(program).args(arguments).exec();
+        Err(error).with_context(|| format!("start {}", program.display()))
+    }
+}
+
+/// Makes the kernel kill this process when its parent exits, and checks that this has not already happened.
+fn die_with(parent: i32, seen: impl FnOnce() -> anyhow::Result<i32>) -> anyhow::Result<()> {
+    prctl::set_pdeathsig(Signal::SIGKILL).context("set the parent death signal")?;
+    let seen = seen()?;
+    anyhow::ensure!(seen == parent, "the harness (pid {parent}) has exited; the parent is now {seen}");
+    Ok(())
+}
+
+fn own_parent() -> anyhow::Result<i32> {
+    Ok(getppid().as_raw())
+}
+
+/// The parent of this process as the mounted /proc sees it.
+fn outer_parent() -> anyhow::Result<i32> {
+    let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
+    let parent =
+        status.lines().find_map(|line| line.strip_prefix("PPid:")).and_then(|pid| pid.trim().parse().ok());
+    parent.context("/proc/self/status names no parent")
+}
+
+fn new_namespaces(pids: bool) -> anyhow::Result<()> {
+    let (user, group) = (geteuid(), getegid());
+    let mut flags = CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS;
+    if pids {
+        flags |= CloneFlags::CLONE_NEWPID;
+    }
+    // Root needs no user namespace, but in a container even root may be refused without one.
+    if !user.is_root() || unshare(flags).is_err() {
+        unshare(flags | CloneFlags::CLONE_NEWUSER).map_err(|error| refused(error, pids))?;
+        map_ids(0, user, group)?;
+    }
+    // Keeps killed servers from leaking System V shared memory. Everything else works without it.
+    let _ = unshare(CloneFlags::CLONE_NEWIPC);
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
+        .context("make mounts private")
+}
+
+/// Maps `user` and `group` to the id `inside` in the user namespace that this process has just created.
+fn map_ids(inside: u32, user: Uid, group: Gid) -> anyhow::Result<()> {
+    std::fs::write("/proc/self/setgroups", "deny").context("write /proc/self/setgroups")?;
+    std::fs::write("/proc/self/uid_map", format!("{inside} {user} 1")).context("write /proc/self/uid_map")?;
+    std::fs::write("/proc/self/gid_map", format!("{inside} {group} 1")).context("write /proc/self/gid_map")
+}
+
+fn refused(error: Errno, pids: bool) -> anyhow::Error {
+    let which = if pids { "user, network, mount and pid" } else { "user, network and mount" };
+    anyhow::anyhow!("the kernel refuses new {which} namespaces: {error}")
+}
+
+/// The signals that are forwarded to the child.
+const FORWARDED: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
+
+/// Waits for a child and forwards signals to it. It uses one thread, because a process that has unshared its
+/// pid namespace cannot create more.
+pub(crate) struct SignalForwarder(Signals);
+
+impl SignalForwarder {
+    /// Installs the handlers. Call it before spawning the child, so that no signal is lost.
+    pub(crate) fn new() -> anyhow::Result<SignalForwarder> {
+        let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
+        // A SIGHUP handler would undo `nohup`.
+        let is_handled = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
+        // SIGCHLD ends the wait if the child exits just after it was polled.
+        let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
+        Ok(SignalForwarder(Signals::new(caught).context("install signal handlers")?))
+    }
+
+    /// The exit code is the child's, or 128 + the signal that ended it.
+    pub(crate) fn wait(mut self, child: &Child, reap: Reap) -> anyhow::Result<u8> {
+        let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
+        loop {
+            if let Some(code) = reap_exited(pid, reap)? {
+                return Ok(code);
+            }
+            for number in self.0.wait().filter(|&number| number != SIGCHLD) {
+                if let Ok(signal) = Signal::try_from(number) {
+                    // The child is not reaped yet, so its pid cannot have been reused.
+                    let _ = kill(pid, signal);
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether the `/proc` status of a process shows `signal` as ignored.
+#[doc(hidden)]
+pub fn is_ignored(signal: Signal, status: &str) -> bool {
+    let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
+    set.is_some_and(|set| set & 1 << (signal as i32 - 1) != 0)
+}
+
+/// Reaps exited processes. Returns the exit code of `child` if it is among them.
+fn reap_exited(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
+    let target = match reap {
+        Reap::Child => child,
+        Reap::All => Pid::from_raw(-1),
+    };
+    loop {
+        match waitpid(target, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) => return Ok(None),
+            Ok(status) if status.pid() == Some(child) => return Ok(Some(code_of(status))),
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(error) => return Err(error).context("wait for the child"),
+        }
+    }
+}
+
+/// The processes to reap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reap {
+    /// Only the child.
+    Child,
+    /// Orphans too, as pid 1 must.
+    All,
+}
+
+fn code_of(status: WaitStatus) -> u8 {
+    match status {
+        WaitStatus::Exited(_, code) => u8::try_from(code).unwrap_or(SETUP_FAILED),
+        WaitStatus::Signaled(_, signal, _) => 128u8.saturating_add(u8::try_from(signal as i32).unwrap_or(0)),
+        _ => SETUP_FAILED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Program {
+        #[command(flatten)]
+        args: LabExecArgs,
+    }
+
+    fn parsed(text: &str) -> anyhow::Result<Options> {
+        // Goes through clap, as the binary does. Clap must pass on every argument, including `--` and the
+        // command's own flags.
+        let words =
+            Program::try_parse_from(std::iter::once("lab-exec").chain(text.split_whitespace()))?.args.words;
+        Options::parse(words)
+    }
+
+    #[test]
+    fn arguments_pass_through_clap_unchanged() {
+        let options =
+            parsed("--netns /proc/7/fd/3 --die-with-parent 7 -- node start --help -- --netns x").unwrap();
+        assert_eq!(options.mode, Mode::Exec);
+        assert_eq!(options.netns.as_deref(), Some("/proc/7/fd/3".as_ref()));
+        assert_eq!(options.parent, Some(7));
+        assert_eq!(options.rest, ["node", "start", "--help", "--", "--netns", "x"].map(OsString::from));
+        let options = parsed("enter --no-pids --parent 12 -- run --seed 7").unwrap();
+        assert_eq!((options.mode, options.no_pids, options.parent), (Mode::Enter, true, Some(12)));
+        assert_eq!(parsed("-- true").unwrap().rest, ["true"].map(OsString::from));
+    }
+
+    #[test]
+    fn a_signal_ignored_by_nohup_is_detected() {
+        let status = "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
+        assert!(is_ignored(Signal::SIGHUP, status));
+        assert!(!is_ignored(Signal::SIGINT, status));
+        assert!(!is_ignored(Signal::SIGHUP, "SigIgn:\t0000000000001000\n"));
+    }
+
+    #[test]
+    fn invalid_arguments_are_named() {
+        let check = |text: &str, expected: &str| {
+            let error = parsed(text).expect_err("invalid arguments").to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        };
+        check("", "nothing to run");
+        check("--netns", "--netns needs a value");
+        check("--parent seven -- true", "`seven` is not a pid");
+        check("--wings -- true", "unknown argument `--wings`");
+        check("enter --parent 1", "nothing to run");
+    }
+}

@@ -1,0 +1,28 @@
+//! The part of the harness that serves every system under test. Use it through `ordeal-harness`.
+//!
+//! ```text
+//!   run ─▶ plan        settings and faults, drawn from the seed
+//!    │  ─▶ workload    operations, and the client threads that send them
+//!    │  ─▶ cluster ─▶ lab       node processes; fault injection
+//!    │        └─────▶ system    how to start and query the system under test
+//!    │  ─▶ verdict     metrics, the check and the exit code
+//!    └───▶ artifacts, report    the run directory; the summary and report.html
+//! ```
+//!
+//! The adapter of the built-in store depends on this crate, so nothing here can name it. Hidden public items are
+//! for the harness's other crates, and may change.
+
+pub mod artifacts;
+pub mod cluster;
+pub mod exit;
+pub mod lab;
+pub mod latch;
+#[doc(hidden)]
+pub mod node_id;
+pub mod plan;
+pub mod report;
+pub mod rng;
+pub mod run;
+pub mod system;
+pub mod verdict;
+pub mod workload;

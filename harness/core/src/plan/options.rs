@@ -1,0 +1,137 @@
+//! Run options beyond [`Overrides`]. Each is both a flag of `ordeal run` and a `set` line of a schedule,
+//! which is how it reaches `replay` and `shrink`.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, ValueEnum};
+use ordeal_history::check::isolation::ConsistencyModel;
+
+use super::lexer::quoted;
+use super::overrides::parse_flag;
+use super::{FaultSet, Overrides};
+
+/// How faults and clients are chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum Strategy {
+    /// Short episodes that attack transitions, observed by clients pinned to each node
+    Aimed,
+    /// Every fault kind once per 5 s at random times, with closed-loop clients
+    Uniform,
+}
+
+/// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+#[non_exhaustive]
+pub struct Options {
+    /// Test another system: a preset (etcd, postgres, redis, zookeeper), a system file (see `ordeal system`),
+    /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
+    #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
+    pub system: Option<String>,
+    /// Set a parameter of the system file; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
+    pub set: Vec<String>,
+    /// Connect nodes and clients with mutual TLS, using generated certificates
+    #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub tls: Option<bool>,
+    /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults
+    /// swarm, or a schedule without episodes]
+    #[arg(long, value_enum)]
+    pub strategy: Option<Strategy>,
+    /// The fault kinds that the episodes of a schedule may use (`set faults`).
+    #[arg(skip)]
+    pub episode_faults: Option<FaultSet>,
+    /// Failover time that paces episodes until they have measured it
+    #[arg(long, value_name = "TIME", value_parser = super::span)]
+    pub failover: Option<Duration>,
+    /// Isolation levels that --workload list-append must satisfy, such as read-committed, snapshot-isolation or
+    /// serializable [default: strict-serializable]
+    #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
+    pub consistency_models: Vec<ConsistencyModel>,
+    /// Start the nodes from this older executable, and replace them one at a time during the run
+    #[arg(long, value_name = "PATH")]
+    pub upgrade_from: Option<PathBuf>,
+}
+
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+struct Line {
+    #[command(flatten)]
+    options: Options,
+}
+
+impl Options {
+    /// Fills absent values from `other`.
+    #[must_use]
+    pub fn or(self, other: Options) -> Options {
+        Options {
+            system: self.system.or(other.system),
+            set: [other.set, self.set].concat(),
+            tls: self.tls.or(other.tls),
+            strategy: self.strategy.or(other.strategy),
+            episode_faults: self.episode_faults.or(other.episode_faults),
+            failover: self.failover.or(other.failover),
+            consistency_models: match self.consistency_models.is_empty() {
+                true => other.consistency_models,
+                false => self.consistency_models,
+            },
+            upgrade_from: self.upgrade_from.or(other.upgrade_from),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn is_aimed(&self) -> bool {
+        self.strategy == Some(Strategy::Aimed)
+    }
+
+    /// Parses the flag `--NAME=VALUE` into whichever of the two types has it.
+    #[doc(hidden)]
+    pub fn read_either(name: &str, value: &str) -> Result<(Overrides, Options), String> {
+        match Options::read(name, value) {
+            Some(options) => Ok((Overrides::default(), options?)),
+            None => Ok((Overrides::read(name, value)?, Options::default())),
+        }
+    }
+
+    /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
+    pub(super) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
+        if name == "faults" {
+            let faults = value.parse::<FaultSet>().map_err(|error| error.to_string());
+            return Some(faults.map(|faults| Options { episode_faults: Some(faults), ..Options::default() }));
+        }
+        let is_known =
+            <Line as clap::CommandFactory>::command().get_arguments().any(|arg| arg.get_long() == Some(name));
+        is_known.then(|| parse_flag::<Line>(name, value).map(|line| line.options))
+    }
+}
+
+/// The `set` lines.
+impl fmt::Display for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.system.iter().try_for_each(|system| writeln!(f, "set system {}", quoted(system)))?;
+        self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
+        if let Some(path) = &self.upgrade_from {
+            writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
+        }
+        if self.tls == Some(true) {
+            writeln!(f, "set tls true")?;
+        }
+        if self.is_aimed() {
+            writeln!(f, "set strategy aimed")?;
+        }
+        if let Some(FaultSet::Named(kinds)) = &self.episode_faults
+            && !kinds.is_empty()
+        {
+            let names: Vec<String> = kinds.iter().map(ToString::to_string).collect();
+            writeln!(f, "set faults {}", names.join(","))?;
+        }
+        if !self.consistency_models.is_empty() {
+            let names: Vec<String> = self.consistency_models.iter().map(ToString::to_string).collect();
+            writeln!(f, "set consistency-models {}", names.join(","))?;
+        }
+        self.failover.map_or(Ok(()), |time| writeln!(f, "set failover {}ms", time.as_millis()))
+    }
+}

@@ -1,0 +1,159 @@
+//! Parses, prints and validates schedule files. docs/faults.md has the syntax.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::lexer::unquoted;
+use super::settings::wrong;
+use super::{
+    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Settings, SettingsError, Trigger,
+    Words,
+};
+use crate::node_id::NodeId;
+
+/// A schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Script {
+    /// The values of the `set` lines.
+    pub asked: Overrides,
+    /// The faults, by ascending time.
+    pub faults: Vec<PlannedFault>,
+}
+
+/// An invalid line of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {what}\nhint: {hint}")]
+pub struct ScriptError {
+    /// The line number, from 1.
+    line: usize,
+    what: String,
+    hint: &'static str,
+}
+
+/// Returns the kinds of these faults, sorted and without duplicates.
+#[must_use]
+pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
+    let mut kinds: Vec<FaultKind> = faults.iter().map(|planned| planned.fault.kind()).collect();
+    kinds.sort_unstable();
+    kinds.dedup();
+    kinds
+}
+
+/// Checks that the nodes and groups that faults and triggers name exist with these settings.
+///
+/// # Errors
+/// The first node or group that does not exist.
+pub fn check_written(faults: &[PlannedFault], settings: &Settings) -> Result<(), SettingsError> {
+    check_written_for(faults, settings, &settings.node_ids())
+}
+
+/// Like [`check_written`], for a cluster whose nodes need not count from `n1`.
+pub fn check_written_for(
+    faults: &[PlannedFault],
+    settings: &Settings,
+    cluster: &[NodeId],
+) -> Result<(), SettingsError> {
+    for planned in faults {
+        let (named, known) = match &planned.fault {
+            Fault::Members { change: MembersChange::Joins(node) } => {
+                (vec![*node], Vec::from_iter(settings.spare()))
+            }
+            Fault::Transfer { order } => (order.clone(), cluster.to_vec()),
+            fault => {
+                let named = fault.victims().map(|victims| victims.named().to_vec());
+                (named.unwrap_or_default(), cluster.to_vec())
+            }
+        };
+        check_anchor(planned, settings, cluster)?;
+        if let Some(stranger) = named.iter().find(|node| !known.contains(node)) {
+            let known: Vec<String> = known.iter().map(NodeId::to_string).collect();
+            let hint = format!("with {} nodes, the choices are {}", settings.nodes, known.join(", "));
+            return wrong(format!("`{planned}` cannot target {stranger}"), hint);
+        }
+    }
+    Ok(())
+}
+
+/// A trigger that names a missing node or group would never fire.
+fn check_anchor(
+    planned: &PlannedFault,
+    settings: &Settings,
+    cluster: &[NodeId],
+) -> Result<(), SettingsError> {
+    let nodes = match &planned.anchor {
+        None | Some(Trigger::Answered(_)) => return Ok(()),
+        Some(Trigger::Leads { node, group }) => {
+            if *group > settings.groups {
+                let hint = format!("its groups are g0 to g{}", settings.groups);
+                return wrong(format!("`{planned}` cannot wait for g{group}"), hint);
+            }
+            vec![*node]
+        }
+        Some(Trigger::Passed { link, .. }) => vec![link.from, link.to],
+        Some(Trigger::BeforeSync { node, .. }) => vec![*node],
+    };
+    let known: Vec<NodeId> = cluster.iter().copied().chain(settings.spare()).collect();
+    match nodes.iter().find(|node| !known.contains(node)) {
+        None => Ok(()),
+        Some(stranger) => wrong(
+            format!("`{planned}` cannot wait for {stranger}"),
+            format!("its nodes are {} to {}", cluster[0], cluster[cluster.len() - 1]),
+        ),
+    }
+}
+
+impl FromStr for Script {
+    type Err = ScriptError;
+
+    fn from_str(text: &str) -> Result<Script, ScriptError> {
+        Script::with_options(text).map(|(script, _)| script)
+    }
+}
+
+impl Script {
+    /// Parses a schedule, including the `set` lines that are [`Options`].
+    ///
+    /// # Errors
+    /// The first invalid line.
+    pub fn with_options(text: &str) -> Result<(Script, Options), ScriptError> {
+        let (mut script, mut options) = (Script::default(), Options::default());
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        for (at, line) in text.lines().enumerate() {
+            let mut words = Words::of(line);
+            let wrong = |what: String, hint| {
+                // The message quotes the file, which must not control the terminal.
+                let what = what.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
+                ScriptError { line: at + 1, what, hint }
+            };
+            if words.peek().is_none() {
+                continue;
+            }
+            if words.take("set") {
+                let hint =
+                    "`set nodes 5` stands for the flag `--nodes 5` of `ordeal run`, whose --help lists them";
+                let invalid = |what: String| wrong(what, hint);
+                let name = words.next("the name of a flag").map_err(|error| invalid(error.to_string()))?;
+                let rest = line.trim_start().strip_prefix("set");
+                let value = rest.and_then(|rest| unquoted(rest.trim_start().strip_prefix(name)?));
+                let value = value.ok_or_else(|| invalid(words.wrong("its value").to_string()))?;
+                match Options::read(name, &value) {
+                    Some(option) => options = option.map_err(invalid)?.or(options),
+                    None => script.asked = Overrides::read(name, &value).map_err(invalid)?.or(script.asked),
+                }
+                continue;
+            }
+            let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
+            let fault = PlannedFault::read(&mut words).map_err(|error| wrong(error.to_string(), hint))?;
+            script.faults.push(fault);
+        }
+        script.faults.sort_by_key(|planned| planned.at_ms);
+        Ok((script, options))
+    }
+}
+
+impl fmt::Display for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.asked)?;
+        self.faults.iter().try_for_each(|planned| writeln!(f, "{planned}"))
+    }
+}

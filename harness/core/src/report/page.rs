@@ -1,0 +1,260 @@
+//! Assembles `report.html`: the verdict, the counterexample, the whole history, and then the details.
+
+use std::fmt::Write;
+
+use ordeal_history::check::Analysis;
+use ordeal_history::check::isolation::IsolationReport;
+use ordeal_history::display::Timeline;
+use ordeal_history::formats::FaultNote;
+use ordeal_history::{Budget, Counts, History, Kept, Report, Verdict, promises};
+
+use super::bands::{Band, Leadership};
+use super::counterexample::Counterexample;
+use super::entry::Entry;
+use super::markup::{self, cell};
+use super::timeline::{self, Scene};
+use super::{availability, cycle, messages, packets, plots, run, stopped};
+use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
+use crate::plan::{Settings, seconds};
+use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, word};
+
+/// The tag that identifies a file as one of our reports.
+pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
+
+/// A checked key-value history from a file.
+pub struct CheckedHistory<'a> {
+    /// The name of the file.
+    pub name: &'a str,
+    /// The history.
+    pub history: &'a History,
+    /// The result of the check.
+    pub report: &'a Report,
+    /// Warnings about the file.
+    pub warnings: &'a [String],
+    /// The faults that the file records.
+    pub notes: &'a [FaultNote],
+}
+
+/// Returns the report of a run. Coverage and consistency models are read from the run's directory.
+#[must_use]
+pub fn html(of: &Concluded) -> String {
+    html_around(of, None)
+}
+
+/// Like [`html`]. The report of a Maelstrom test shows the messages around `around_ns`, if that is given.
+pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
+    let Concluded { summary, history, report, events, .. } = of;
+    let (dir, spans) = (summary.run_dir(), spans(events));
+    let coverage = dir.read_coverage();
+    let Settings { workload, nodes, clients, .. } = summary.settings;
+    let isolation = match workload.is_maelstrom() {
+        true => summary.anomalies.first().and_then(|_| verdict::maelstrom::isolation(&dir)),
+        false => verdict::isolation::check(&dir, history, &Budget::default()).ok().flatten(),
+    };
+    let mut heading = Heading::new(summary.verdict, summary.exit == 0, isolation.is_some());
+    if isolation.is_none() {
+        heading.verdict = summary.verdict_name();
+    }
+    let mut page = heading.begin(&summary.run, &summary.sentence);
+    run::settings(&mut page, summary);
+    let episodes = coverage.iter().flat_map(Band::of_episodes);
+    if workload.is_maelstrom() {
+        messages::logs(&mut page, &dir, nodes);
+    }
+    // For these workloads, `history` has only times and outcomes.
+    let has_rows = workload.is_maelstrom() && !workload.is_linearizable();
+    let rows = has_rows.then(|| verdict::maelstrom::rows(&dir).unwrap_or_default());
+    let operations = match &rows {
+        Some(rows) => Scene {
+            entries: rows.iter().map(|row| row as &dyn Entry).collect(),
+            counterexamples: summary.anomalies.iter().map(Counterexample::of_record).collect(),
+            ..Scene::default()
+        },
+        None => key_value_scene(history, report, &summary.anomalies),
+    };
+    let scene = Scene {
+        bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
+        leaders: Leadership::of_events(events),
+        workers: Some(if workload.is_maelstrom() { clients.max(nodes) } else { clients }),
+        ..operations
+    };
+    let mut diagram = String::new();
+    if workload.is_maelstrom() {
+        messages::diagram(&mut diagram, summary, history, around_ns);
+    }
+    drawings(&mut page, scene, isolation.as_ref(), &diagram);
+    run::warnings(&mut page, summary);
+    run::metrics(&mut page, summary);
+    if let Some(coverage) = &coverage {
+        run::coverage(&mut page, coverage);
+    }
+    if isolation.is_none() && !has_rows {
+        guarantees(&mut page, history, report, &summary.anomalies, summary.anomalies_count);
+    }
+    stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
+    availability::table(&mut page, summary.availability.as_ref(), &spans);
+    run::faults(&mut page, &spans, events);
+    packets::section(&mut page, of.packets.as_ref(), summary.verdict != RunVerdict::Valid);
+    page + END
+}
+
+/// Returns the report of a key-value history file.
+#[must_use]
+pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
+    let &CheckedHistory { name, history, report, .. } = of;
+    let verdict = word(report.verdict, report.counts.known());
+    let anomalies = verdict::anomalies(report, history, &[]);
+    let sentence = match (verdict, anomalies.first()) {
+        (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
+        (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
+        _ => full_stop(&report.sentence()),
+    };
+    let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
+    file_summary(&mut page, name, report.counts, report.elapsed_ms);
+    let scene = Scene { bands: Band::of_notes(of.notes), ..key_value_scene(history, report, &anomalies) };
+    drawings(&mut page, scene, None, "");
+    markup::list(&mut page, "Warnings", of.warnings);
+    guarantees(&mut page, history, report, &anomalies, report.anomalies.len());
+    page + END
+}
+
+/// Returns the report of a history file under any other model.
+#[must_use]
+pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> String {
+    let isolation = analysis.isolation.as_ref();
+    let mut heading =
+        Heading::new(word(analysis.verdict, analysis.counts.known()), true, isolation.is_some());
+    if !analysis.violations.is_empty() {
+        heading.verdict = analysis.verdict.to_string();
+    }
+    let mut page = heading.begin(name, &full_stop(&analysis.sentence));
+    file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
+    let scene = Scene {
+        entries: timeline.rows.iter().map(|row| row as &dyn Entry).collect(),
+        counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
+        bands: Band::of_notes(&timeline.faults),
+        ..Scene::default()
+    };
+    drawings(&mut page, scene, isolation, "");
+    markup::list(&mut page, "Warnings", &analysis.warnings);
+    page + END
+}
+
+/// The style sheet of all reports.
+pub const STYLE: &str = include_str!("style.css");
+const END: &str = "</body></html>\n";
+/// The number of anomalies that the timeline can step through.
+const ANOMALIES_MAX: usize = 50;
+
+struct Heading {
+    class: &'static str,
+    sign: char,
+    verdict: String,
+}
+
+impl Heading {
+    fn new(verdict: RunVerdict, is_success: bool, is_isolation: bool) -> Self {
+        let (class, sign) = match verdict {
+            RunVerdict::Valid if is_success => ("valid", '✓'),
+            RunVerdict::NotLinearizable | RunVerdict::Unsafe => ("bad", '✗'),
+            RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged => ("open-verdict", '?'),
+        };
+        let verdict = match verdict {
+            RunVerdict::NotLinearizable if is_isolation => "isolation violated".to_owned(),
+            verdict => verdict.to_string(),
+        };
+        Heading { class, sign, verdict }
+    }
+
+    fn begin(&self, name: &str, sentence: &str) -> String {
+        let Heading { class, sign, verdict } = self;
+        format!(
+            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
+             <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">{GENERATOR}\
+             <title>{}: {verdict}</title><style>{STYLE}</style></head><body>\n\
+             <header class=\"{class}\"><h1>{sign} {}</h1><p class=\"lead\">{}</p></header>\n",
+            cell(name),
+            full_stop(verdict).trim_end_matches('.'),
+            markup::sentence(sentence),
+        )
+    }
+}
+
+fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64) {
+    let Counts { operations, ok, failed, unknown, .. } = counts;
+    let outcomes = format!("{ok} ok, {failed} failed, {unknown} unknown");
+    markup::note(
+        page,
+        &format!("{name} · {operations} operations: {outcomes} · checked in {}", seconds(elapsed_ms)),
+    );
+}
+
+fn key_value_scene<'a>(history: &'a History, report: &Report, anomalies: &[AnomalyRecord]) -> Scene<'a> {
+    let failing = failing(&anomalies[..anomalies.len().min(ANOMALIES_MAX)], report, history);
+    Scene {
+        entries: history.operations.iter().map(|op| op as &dyn Entry).collect(),
+        counterexamples: failing.iter().map(|failing| Counterexample::of_failing(failing, history)).collect(),
+        points: timeline::linearization_points(report, history),
+        ..Scene::default()
+    }
+}
+
+/// Writes the counterexample, the timeline, a diagram of `messages` and the plots. Without a counterexample
+/// the timeline comes last.
+fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>, messages: &str) {
+    if let Some(anomalies @ [first, others @ ..]) = isolation.map(|result| result.anomalies.as_slice()) {
+        scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
+        cycle::section(page, first);
+        scene.section(page);
+        cycle::others(page, others);
+    } else if let Some(first) = scene.counterexamples.first() {
+        scene.section(page);
+        first.section(page, &scene.entries, &scene.bands);
+    } else if let Some(result) = isolation.filter(|result| !result.allowed.is_empty()) {
+        markup::note(
+            page,
+            &format!("Found, but not prohibited at this level: {}.", result.allowed.join(", ")),
+        );
+    }
+    page.push_str(messages);
+    plots::section(page, &scene.entries, &scene.bands);
+    if scene.counterexamples.is_empty() {
+        scene.section(page);
+    }
+}
+
+/// Writes which guarantees held, and lists the first of `count` anomalies.
+fn guarantees(
+    page: &mut String,
+    history: &History,
+    report: &Report,
+    anomalies: &[AnomalyRecord],
+    count: usize,
+) {
+    if history.operations.is_empty() {
+        return;
+    }
+    let promises = promises(history, report);
+    let linearizability = match report.verdict {
+        Verdict::Valid => ["linearizability", "✓ holds", ""],
+        Verdict::Invalid => ["linearizability", "✗ violated", "the counterexample above"],
+        Verdict::Unknown => ["linearizability", "? unknown", ""],
+    };
+    let weaker = promises.verdicts.iter().map(|guarantee| {
+        let (verdict, example) = match guarantee.verdict {
+            Kept::Kept => ("✓ holds".to_owned(), None),
+            Kept::Unknown => ("? unknown".to_owned(), None),
+            Kept::Broken => (format!("✗ violated ({})", guarantee.broken), guarantee.first.clone()),
+        };
+        [guarantee.promise.words().to_owned(), verdict, example.unwrap_or_default()]
+    });
+    let _ = writeln!(page, "<h2>Consistency guarantees</h2>");
+    let rows = std::iter::once(linearizability.map(str::to_owned)).chain(weaker);
+    markup::table(page, ["guarantee", "verdict", "example"], rows);
+    describe_guarantees(&promises).iter().skip(1).for_each(|line| markup::note(page, &full_stop(line)));
+    if let Some(worst) = &promises.staleness.worst {
+        markup::note(page, &format!("The stalest read: {worst}."));
+    }
+    let sentences: Vec<String> = anomalies.iter().map(|anomaly| anomaly.sentence.clone()).collect();
+    markup::foldable(page, "All anomalies", count, |page| markup::items(page, &sentences, count));
+}

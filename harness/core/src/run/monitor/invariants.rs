@@ -1,0 +1,202 @@
+//! Checks the status that nodes report against Raft's safety properties (Figure 3), which clients may never
+//! see broken: one leader per term, leader completeness, and equal state and voters at equal log positions.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::node_id::NodeId;
+use crate::system::{GroupView, NodeView};
+
+/// How many of a group's newest states are kept: enough for 7 nodes polled 20 times a second for ten minutes.
+const STATES_MAX: usize = 100_000;
+/// The most violations that are kept, since diverged replicas differ at every later index.
+const BROKEN_MAX: usize = 10;
+
+/// A leader is compared with this many preceding terms, which bounds the cost in a long run.
+const TERMS_COMPARED: usize = 16;
+
+/// Everything that nodes have reported so far.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct InvariantMonitor {
+    leaders: BTreeMap<(u32, u64), NodeId>,
+    /// By group and index.
+    states: BTreeMap<u32, BTreeMap<u64, (u64, NodeId)>>,
+    /// By group and term: the highest index that a node in that term had applied.
+    applied: BTreeMap<(u32, u64), (u64, NodeId)>,
+    /// By group and index: the voters according to a fully applied log that ends there.
+    voters: BTreeMap<u32, BTreeMap<u64, (BTreeSet<NodeId>, NodeId)>>,
+    /// The number of times that two nodes had equal states at the same index.
+    #[doc(hidden)]
+    pub compared: u64,
+    /// The largest log of any node, in bytes of commands.
+    #[doc(hidden)]
+    pub log_bytes_max: u64,
+    /// The newest snapshot of any node.
+    #[doc(hidden)]
+    pub snapshot_max: u64,
+    /// The longest delay of a poll, which indicates an overloaded machine.
+    #[doc(hidden)]
+    pub stall_max: Duration,
+    /// The violations found.
+    #[doc(hidden)]
+    pub broken: Vec<String>,
+}
+
+impl InvariantMonitor {
+    /// Records a node's status and checks it.
+    #[doc(hidden)]
+    pub fn note(&mut self, view: &NodeView) {
+        for of in &view.groups {
+            if of.leads {
+                let leader = *self.leaders.entry((of.group, of.term)).or_insert(view.node);
+                if leader != view.node {
+                    self.find(format!(
+                        "{leader} and {} both lead g{} in term {}",
+                        view.node, of.group, of.term
+                    ));
+                }
+            }
+            // A probe that does not report log positions leaves `last` at zero.
+            if of.last > 0 {
+                self.check_completeness(view.node, of);
+                self.check_voters(view.node, of);
+            }
+            self.log_bytes_max = self.log_bytes_max.max(of.log_bytes);
+            self.snapshot_max = self.snapshot_max.max(of.snapshot);
+            let states = self.states.entry(of.group).or_default();
+            if states.len() >= STATES_MAX {
+                states.pop_first();
+            }
+            match states.entry(of.applied) {
+                Entry::Vacant(free) => {
+                    free.insert((of.digest, view.node));
+                }
+                Entry::Occupied(known) => {
+                    let (digest, node) = *known.get();
+                    if digest != of.digest {
+                        self.find(format!(
+                            "{node} and {} have applied g{} up to {} and differ: digests {digest:016x} and {:016x}",
+                            view.node, of.group, of.applied, of.digest
+                        ));
+                    } else if node != view.node {
+                        self.compared += 1;
+                    }
+                }
+            }
+        }
+    }
+
+    /// An entry that was applied in some term is in the log of every later leader.
+    fn check_completeness(&mut self, node: NodeId, of: &GroupView) {
+        let GroupView { group, term, last, .. } = *of;
+        let highest = self.applied.entry((group, term)).or_insert((of.applied, node));
+        *highest = (*highest).max((of.applied, node));
+        let earlier =
+            self.applied.range((group, 0)..(group, term)).rev().take(TERMS_COMPARED).map(|(_, seen)| *seen);
+        if of.leads
+            && let Some((index, other)) = earlier.max().filter(|(index, _)| *index > last)
+        {
+            self.find(format!(
+                "{node} leads g{group} in term {term} without entry {index}, which {other} had applied"
+            ));
+        }
+    }
+
+    fn check_voters(&mut self, node: NodeId, of: &GroupView) {
+        // A joining node knows no voters until it reaches the entry that adds it.
+        if of.applied != of.last || of.voters.is_empty() {
+            return;
+        }
+        let seen = self.voters.entry(of.group).or_default();
+        if seen.len() >= STATES_MAX {
+            seen.pop_first();
+        }
+        let (voters, other) = seen.entry(of.last).or_insert_with(|| (of.voters.clone(), node)).clone();
+        if voters != of.voters {
+            self.find(format!(
+                "{other} and {node} have the same log of g{} but different voters: {voters:?} and {:?}",
+                of.group, of.voters
+            ));
+        }
+    }
+
+    fn find(&mut self, what: String) {
+        if self.broken.len() < BROKEN_MAX && !self.broken.contains(&what) {
+            self.broken.push(what);
+        }
+    }
+}
+
+/// Returns whether all `nodes` answered and each group's members have the same applied index, which means
+/// that all of them were compared.
+pub(crate) fn are_level(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
+    let mut applied: BTreeMap<u32, u64> = BTreeMap::new();
+    nodes.iter().all(|node| {
+        views.get(node).is_some_and(|view| {
+            // A node keeps an empty, idle replica of each group that it does not belong to.
+            let mut members = view.groups.iter().filter(|of| of.is_of(*node));
+            members.all(|of| *applied.entry(of.group).or_insert(of.applied) == of.applied)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::GroupView;
+
+    fn view(node: u32, term: u64, leads: bool, applied: u64, digest: u64) -> NodeView {
+        let voters = [1, 2].map(NodeId).into();
+        let group = GroupView { group: 1, term, leads, voters, applied, digest, ..GroupView::default() };
+        NodeView { node: NodeId(node), groups: vec![group] }
+    }
+
+    #[test]
+    fn a_later_leader_has_every_applied_entry_and_equal_logs_have_equal_voters() {
+        let violations = |term, applied, last, voters: &[u32]| {
+            let (mut first, mut second) = (view(1, 4, false, 10, 7), view(2, term, true, applied, 7));
+            (first.groups[0].last, second.groups[0].last) = (10, last);
+            second.groups[0].voters = voters.iter().copied().map(NodeId).collect();
+            let mut monitor = InvariantMonitor::default();
+            monitor.note(&first);
+            monitor.note(&second);
+            monitor.broken.len()
+        };
+        assert_eq!(violations(5, 10, 10, &[1, 2]), 0);
+        assert_eq!(violations(5, 8, 9, &[1, 2]), 1);
+        assert_eq!(violations(3, 8, 9, &[1, 2]), 0, "a deposed leader may lag");
+        assert_eq!(violations(5, 10, 10, &[1, 2, 3]), 1);
+        assert_eq!(violations(5, 10, 11, &[1, 2, 3]), 0, "entry 11 may change the voters");
+    }
+
+    #[test]
+    fn two_leaders_in_a_term_and_two_states_at_an_index_are_found_once_each() {
+        let mut monitor = InvariantMonitor::default();
+        for seen in [view(1, 4, true, 10, 7), view(2, 4, false, 10, 7), view(2, 5, true, 11, 8)] {
+            monitor.note(&seen);
+            monitor.note(&seen);
+        }
+        assert_eq!((monitor.broken.len(), monitor.compared), (0, 2), "{:?}", monitor.broken);
+        for _ in 0..2 {
+            monitor.note(&view(3, 5, true, 11, 9));
+        }
+        assert_eq!(monitor.broken.len(), 2, "{:?}", monitor.broken);
+        assert!(monitor.broken[0].contains("n2 and n3 both lead g1 in term 5"), "{:?}", monitor.broken);
+        assert!(monitor.broken[1].contains("differ"), "{:?}", monitor.broken);
+    }
+
+    #[test]
+    fn replicas_are_level_when_all_answer_with_the_same_applied_index() {
+        let check = |applied: &[(u32, u64)], expected: bool| {
+            let of = |&(node, applied): &(u32, u64)| (NodeId(node), view(node, 1, false, applied, 7));
+            let views: BTreeMap<_, _> = applied.iter().map(of).collect();
+            assert_eq!(are_level(&views, &[1, 2, 3].map(NodeId)), expected, "{applied:?}");
+        };
+        // n3 is not a voter of any group, so its replica is idle.
+        check(&[(1, 10), (2, 10), (3, 0)], true);
+        check(&[(1, 10), (2, 9), (3, 0)], false);
+        check(&[(1, 10), (2, 10)], false);
+    }
+}

@@ -1,0 +1,138 @@
+//! The nemesis injects a run's faults.
+//!
+//! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
+//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
+
+pub mod active;
+pub mod admin;
+#[doc(hidden)]
+pub mod episodes;
+mod injector;
+pub(super) mod migration;
+pub(super) mod roles;
+pub mod schedule;
+pub mod target;
+pub(super) mod trigger;
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+
+use super::Run;
+use crate::artifacts::Event;
+use crate::cluster::{Cluster, Evidence};
+use crate::exit::Cause;
+use crate::latch::Latch;
+use crate::plan::{FaultKind, has_episodes};
+use crate::workload::Clients;
+use active::ActiveFaults;
+use admin::{CALM_TIME_MAX, Changes, Pending, restore};
+use schedule::{Schedule, ScheduleError};
+use target::Observed;
+
+/// How long a serving cluster may take to restore its initial membership.
+const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The result of a nemesis thread: a change that still has to be undone, if any.
+type Outcome = Result<Option<Pending>, ScheduleError>;
+
+impl Run<'_> {
+    /// Runs the faults while watching for crashes, client errors and interrupts. Returns a change that still
+    /// has to be undone.
+    pub(super) fn faults_until_over(
+        &self,
+        cluster: &Cluster,
+        clients: &dyn Clients,
+    ) -> anyhow::Result<Option<Pending>> {
+        let start = Instant::now();
+        let over = Latch::new();
+        let stage = Observed { cluster, tally: clients.tally() };
+        std::thread::scope(|scope| {
+            let faults = scope.spawn(|| {
+                let ended = if has_episodes(&self.session.plan.faults) || self.options.upgrade_from.is_some()
+                {
+                    vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
+                } else {
+                    self.all_faults(&stage, start)
+                };
+                over.set();
+                ended
+            });
+            let watched = self.watch(cluster, clients, start, &over);
+            self.session.stop.set();
+            let ended = faults.join().unwrap_or_else(|_| vec![None]);
+            watched?;
+            let mut pending = None;
+            for ended in ended {
+                match ended.context("a nemesis thread panicked; see its message above")? {
+                    Ok(left) => pending = pending.or(left),
+                    Err(ScheduleError::Store(error)) => return Err(error.into()),
+                    Err(ScheduleError::NotVerified { name, reason }) => {
+                        self.session.report(Cause::SetUp, format!("fault not verified: {name}: {reason}"));
+                    }
+                    Err(error @ ScheduleError::NotStarted { .. }) => {
+                        self.session.report(Cause::Cluster, format!("a node did not restart: {error}"));
+                    }
+                }
+            }
+            let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
+            if !outdated.is_empty() {
+                let what = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
+                self.session.report(Cause::SetUp, what);
+            }
+            Ok(pending)
+        })
+    }
+
+    /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
+    fn all_faults(&self, stage: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
+        let (trouble, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
+        let changes = Changes {
+            plan: &self.session.plan,
+            stage,
+            events: &self.session.events,
+            now_ns: &now_ns,
+            trouble: &trouble,
+            start,
+            calm: CALM_TIME_MAX,
+            stop: self.session.stop,
+        };
+        let ended = |outcome: Outcome| {
+            if outcome.is_err() {
+                self.session.stop.set();
+            }
+            outcome
+        };
+        std::thread::scope(|scope| {
+            let kinds = FaultKind::ALL.into_iter().filter(|kind| kind.is_change());
+            let mut threads: Vec<_> =
+                kinds.map(|kind| scope.spawn(move || ended(changes.run(kind)))).collect();
+            threads.push(scope.spawn(|| {
+                let schedule =
+                    Schedule::new(&self.session.plan, stage, &self.session.events, &now_ns, &trouble);
+                ended(schedule.run(start, self.session.stop).map(|()| None))
+            }));
+            threads.into_iter().map(|thread| thread.join().ok()).collect()
+        })
+    }
+
+    /// Restores the cluster's initial membership.
+    pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
+        if !self.order.settings.faults.contains(&FaultKind::Members) {
+            return Ok(());
+        }
+        let asked_ns = self.session.now_ns();
+        if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
+            let limit = RESTORE_TIME_MAX.as_secs();
+            let what =
+                format!("the cluster did not restore its initial membership within {limit} s: {failed}");
+            self.session.report(Cause::Cluster, what);
+        } else if let Some(Pending { fault, began: true }) = pending {
+            let now_ns = self.session.now_ns();
+            let proof = "the initial membership is restored".to_owned();
+            let evidence = vec![Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }];
+            self.session.events.write(&Event::FaultUndone { fault, evidence })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Writes the run's schedule: first as planned, and at the end as executed.
+
+use std::time::Duration;
+
+use super::{Run, RunConfig};
+use crate::artifacts::{Event, StoreError};
+use crate::plan::{Overrides, PlannedFault, Script, has_episodes};
+
+impl RunConfig {
+    /// The settings as `set` lines, including the node's binary and arguments.
+    #[doc(hidden)]
+    pub fn asked(&self) -> Overrides {
+        let own = std::env::current_exe().ok();
+        let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
+        Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(&self.settings) }
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn write_planned(&self) -> Result<(), StoreError> {
+        self.write_schedule(self.session.plan.faults.clone(), "as planned")
+    }
+
+    /// Missed faults are kept as planned. Faults whose time never came are left out.
+    pub(super) fn write_executed(&self) -> Result<(), StoreError> {
+        let (events, planned) = (self.session.dir.read_events()?, &self.session.plan.faults);
+        let mut faults: Vec<PlannedFault> = if has_episodes(planned) {
+            let spans = &self.coverage().episodes;
+            let timed = planned.iter().zip(spans).map(|(episode, span)| PlannedFault {
+                at_ms: planned[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
+                for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
+                ..episode.clone()
+            });
+            timed.collect()
+        } else {
+            let executed = events.into_iter().filter_map(|event| match event {
+                Event::FaultBegan { done, .. } => done,
+                Event::FaultMissed { fault, .. } => planned.get(fault).cloned(),
+                _ => None,
+            });
+            executed.collect()
+        };
+        faults.sort_by_key(|planned| planned.at_ms);
+        self.write_schedule(faults, "as executed; `ordeal run --schedule` runs it again")
+    }
+
+    fn write_schedule(&self, faults: Vec<PlannedFault>, comment: &str) -> Result<(), StoreError> {
+        let mut options = self.options.clone();
+        options.failover = self.coverage().failover_ms.map(Duration::from_millis).or(options.failover);
+        self.session.dir.write_schedule_with(&Script { asked: self.order.asked(), faults }, &options, comment)
+    }
+}

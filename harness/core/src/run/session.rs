@@ -1,0 +1,245 @@
+//! The lifecycle that plans and scenarios share: create the run directory, start a cluster, let a driver use
+//! it, stop it, check the history, and write the verdict.
+//!
+//! Once a session exists, errors become findings. Whatever was recorded is always checked.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ordeal_history::{Budget, Header, Recorder};
+
+use super::interrupt::Interrupt;
+use super::progress::{Screen, explain};
+use crate::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary};
+use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
+use crate::exit::Cause;
+use crate::lab::Lab;
+use crate::latch::Latch;
+use crate::node_id::NodeId;
+use crate::plan::{FaultKind, Plan};
+use crate::report;
+use crate::system::System;
+use crate::verdict::{Known, conclude};
+
+/// From starting a process until it is ready, including log recovery.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+/// A signal to the whole process tree may stop the nodes this long before the harness sees it.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// One run in progress.
+#[doc(hidden)]
+pub struct Session<'a> {
+    #[doc(hidden)]
+    pub plan: Plan,
+    #[doc(hidden)]
+    pub dir: RunDir,
+    pub(crate) origin: Instant,
+    #[doc(hidden)]
+    pub recorder: Arc<Recorder>,
+    #[doc(hidden)]
+    pub events: EventLog,
+    #[doc(hidden)]
+    pub system: Arc<dyn System>,
+    #[doc(hidden)]
+    pub screen: &'a Screen,
+    pub(crate) interrupt: &'a Interrupt,
+    /// Set when clients and faults must stop.
+    #[doc(hidden)]
+    pub stop: &'a Latch,
+    findings: Mutex<Vec<(Cause, String)>>,
+    reported_crashes: Mutex<BTreeSet<(NodeId, String)>>,
+}
+
+impl<'a> Session<'a> {
+    /// Creates the run directory with the plan, an empty history and an empty event log.
+    #[doc(hidden)]
+    pub fn create(
+        store: &Path,
+        plan: Plan,
+        system: Arc<dyn System>,
+        screen: &'a Screen,
+        interrupt: &'a Interrupt,
+        stop: &'a Latch,
+    ) -> anyhow::Result<Self> {
+        let seed = plan.settings.seed;
+        let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
+        dir.write_plan(&plan)?;
+        system.external().map_or(Ok(()), |system| system.save(dir.path()))?;
+        let mut header = Header::default();
+        header.notes.insert("run".to_owned(), dir.name());
+        header.notes.insert("seed".to_owned(), seed.to_string());
+        header.notes.extend(plan.scenario.clone().map(|name| ("scenario".to_owned(), name)));
+        let origin = Instant::now();
+        let recorder = match system.maelstrom() {
+            Some(_) => Recorder::create_empty(&dir.history(), origin)?,
+            None => Recorder::create_at(&dir.history(), &header, origin)?,
+        };
+        Ok(Session {
+            recorder: Arc::new(recorder),
+            events: EventLog::create(&dir.events())?,
+            findings: Mutex::default(),
+            reported_crashes: Mutex::default(),
+            plan,
+            dir,
+            origin,
+            system,
+            screen,
+            interrupt,
+            stop,
+        })
+    }
+
+    /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
+    #[doc(hidden)]
+    pub fn with_cluster(
+        &self,
+        lab: Arc<dyn Lab>,
+        drive: impl FnOnce(&Cluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.phase("start")?;
+        let (settings, origin) = (&self.plan.settings, self.origin);
+        let routed = self.system.maelstrom().map(|system| system.router().nodes());
+        let config = ClusterConfig {
+            nodes: routed.map_or_else(|| settings.node_ids(), |it| it.iter().map(|(id, _)| *id).collect()),
+            spares: Vec::from_iter(settings.spare()),
+            dir: self.dir.nodes(),
+            ready_timeout: READY_TIMEOUT,
+            disks: self.plan.disks(),
+            clocks: settings.faults.contains(&FaultKind::Clocks),
+        };
+        let (system, clock) = (Arc::clone(&self.system), Arc::new(move || elapsed_ns(origin)));
+        let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.asked())?;
+        self.report_error(drive(&cluster));
+        self.report_error(self.check_clients());
+        self.report_error(self.phase("stop"));
+        self.report_crashes(&cluster);
+        cluster.stop();
+        // A node may also panic while it shuts down.
+        self.report_crashes(&cluster);
+        cluster.close_disks()
+    }
+
+    /// Checks the history and writes the verdict and the report. A passing run drops its data directories.
+    #[doc(hidden)]
+    pub fn conclude(
+        &self,
+        mut known: Known,
+        coverage: Option<Coverage>,
+        budget: &Budget,
+    ) -> anyhow::Result<Summary> {
+        if self.interrupt.asked() {
+            self.report(Cause::Interrupted, "interrupted");
+        }
+        self.report_error(self.phase("check"));
+        let synced = self.recorder.sync().map_err(Into::into);
+        known.broke_off = synced.is_err();
+        self.report_error(synced);
+        known.causes.splice(..0, self.findings().clone());
+        known.system = self.system.name();
+        let concluded = conclude(&self.dir, known, budget, &|progress| {
+            self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
+        })?;
+        let passed = concluded.summary.exit == 0;
+        let covered = coverage.map_or(Ok(()), |mut coverage| {
+            crate::verdict::coverage::complete(&mut coverage, &concluded);
+            self.dir.write_coverage(&coverage)
+        });
+        let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
+        // Written even if the report failed: a run without a summary counts as interrupted.
+        match self.dir.write_summary(&concluded.summary).and(reported) {
+            Ok(()) if passed => self.dir.drop_data(),
+            Ok(()) => {}
+            Err(error) if passed => return Err(error.into()),
+            // A full disk must not hide a finding.
+            Err(error) => self.screen.say(&error.to_string()),
+        }
+        Ok(concluded.summary)
+    }
+
+    /// Fails once an external client or a Maelstrom node has broken the protocol.
+    pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
+        self.system.maelstrom().map_or(Ok(()), |system| system.router().check())?;
+        self.system.external().map_or(Ok(()), |system| system.check_clients())
+    }
+
+    #[doc(hidden)]
+    pub fn now_ns(&self) -> u64 {
+        elapsed_ns(self.origin)
+    }
+
+    #[doc(hidden)]
+    pub fn phase(&self, phase: &str) -> anyhow::Result<()> {
+        Ok(self.events.write(&Event::Phase { at_ns: self.now_ns(), phase: phase.to_owned() })?)
+    }
+
+    /// Records and prints a reason why the run fails, unless it is already known.
+    #[doc(hidden)]
+    pub fn report(&self, cause: Cause, what: impl Into<String>) {
+        let (finding, mut findings) = ((cause, what.into()), self.findings());
+        if !findings.contains(&finding) {
+            self.screen.say(&finding.1);
+            findings.push(finding);
+        }
+    }
+
+    /// Records an error of the harness itself.
+    #[doc(hidden)]
+    pub fn report_error(&self, result: anyhow::Result<()>) {
+        if let Err(error) = result.context("set-up failed") {
+            self.report(Cause::SetUp, explain(&error));
+        }
+    }
+
+    /// Records crashes that are not yet known, and returns whether there were any.
+    pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
+        let at_ns = self.now_ns();
+        let mut reported = self.reported_crashes.lock().unwrap_or_else(PoisonError::into_inner);
+        if cluster.crashed().iter().all(|crash| reported.contains(crash)) {
+            return false;
+        }
+        self.stop.wait(SIGNAL_DELAY_MAX);
+        // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
+        let mut crashes =
+            if self.interrupt.asked() { cluster.crashed_in_disorder() } else { cluster.crashed() };
+        crashes.retain(|crash| reported.insert(crash.clone()));
+        for (node, how) in crashes.iter().cloned() {
+            let last_words = match cluster.state(node) {
+                NodeState::Crashed { last_words, .. } => last_words,
+                NodeState::Down | NodeState::Up { .. } | NodeState::Paused { .. } => Vec::new(),
+            };
+            // Rust prints a panic's message on the line after its location, and then a backtrace.
+            let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
+            let line = panic.or_else(|| last_words.iter().rfind(|line| line.starts_with("error: ")));
+            let tail =
+                line.or(last_words.last()).map(|line| format!(" (stderr: {line})")).unwrap_or_default();
+            self.report(Cause::Cluster, format!("{node} exited unexpectedly: {how}{tail}"));
+            let event = Event::Crashed { at_ns, node, how, last_words };
+            self.report_error(self.events.write(&event).map_err(Into::into));
+        }
+        !crashes.is_empty()
+    }
+
+    pub(crate) fn has_findings(&self) -> bool {
+        !self.findings().is_empty()
+    }
+
+    fn findings(&self) -> MutexGuard<'_, Vec<(Cause, String)>> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Classifies a failed action. A node that does not restart is the system's failure; anything else is ours.
+#[doc(hidden)]
+pub fn cause_of(action: &Action) -> Cause {
+    match action {
+        Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
+        _ => Cause::SetUp,
+    }
+}
+
+fn elapsed_ns(origin: Instant) -> u64 {
+    u64::try_from(origin.elapsed().as_nanos()).expect("584 years fit")
+}

@@ -1,0 +1,286 @@
+//! The schema of a system file. `docs/systems.md` is its reference.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use regex_lite::Regex;
+use serde::Deserialize;
+use toml::Value;
+
+use super::client::Builtin;
+use super::probe::Probe;
+use crate::lab::disk::DiskModel;
+
+/// The faults that need no cooperation from the system under test.
+pub(crate) const GENERAL_FAULTS: [&str; 8] =
+    ["kill", "pause", "partition", "packets", "power", "disk", "clocks", "resources"];
+
+/// A parsed system file. Its templates are not rendered yet.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SystemFile {
+    pub(super) name: String,
+    #[serde(default)]
+    pub(super) description: String,
+    pub(super) install: Option<String>,
+    pub(super) version: Option<Argv>,
+    pub(super) here: Option<PathBuf>,
+    #[serde(default)]
+    pub(super) path: Vec<String>,
+    pub(super) workloads: Vec<String>,
+    #[serde(default = "general_faults")]
+    pub(super) faults: Vec<String>,
+    #[serde(default)]
+    pub(super) canary: Vec<String>,
+    pub(super) max_nodes: Option<u32>,
+    #[serde(default)]
+    pub(super) non_root: bool,
+    #[serde(default = "ext4")]
+    pub(super) disk: DiskModel,
+    #[serde(default)]
+    pub(super) data_files: Vec<String>,
+    #[serde(default)]
+    pub(super) crash_patterns: Vec<Pattern>,
+    #[serde(default)]
+    pub(super) one_leader_per_term: bool,
+    #[serde(default)]
+    pub(super) tolerates_clock_drift: bool,
+    #[serde(default)]
+    pub(super) tolerates_corrupt_packets: bool,
+    pub(super) start_timeout: Option<Timeout>,
+    #[serde(default)]
+    pub(super) parameters: BTreeMap<String, Parameter>,
+    #[serde(default)]
+    pub(super) defaults: BTreeMap<String, Scalar>,
+    pub(super) ports: BTreeMap<String, std::num::NonZeroU16>,
+    #[serde(default)]
+    pub(super) files: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) init: Vec<Program>,
+    pub(super) process: Vec<Program>,
+    #[serde(default)]
+    pub(super) setup: Vec<Program>,
+    #[serde(default)]
+    pub(super) ready: Probe,
+    pub(super) leader: Option<Probe>,
+    pub(super) client: ClientSpec,
+}
+
+/// A command and its additional environment.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Program {
+    pub(super) command: Argv,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, Scalar>,
+}
+
+/// The `[client]` table: a built-in client with options, or a command.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClientSpec {
+    pub(super) builtin: Option<Builtin>,
+    #[serde(default)]
+    pub(super) options: BTreeMap<String, String>,
+    pub(super) command: Option<Argv>,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, Scalar>,
+}
+
+/// A program and its arguments. Never empty.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) struct Argv(pub(super) Vec<String>);
+
+/// A string, number or boolean, as text.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) struct Scalar(pub(super) String);
+
+/// A value that `--set` can change.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) struct Parameter {
+    pub(super) value: String,
+    /// Empty if any value is allowed.
+    pub(super) choices: Vec<String>,
+}
+
+/// A regular expression.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Pattern(pub(super) Regex);
+
+/// A duration of at most an hour.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Timeout(pub(super) Duration);
+
+/// A `--set` flag that the system file does not allow.
+#[derive(Debug, thiserror::Error)]
+#[error("--set {assignment}: {reason}\nhint: {hint}")]
+pub struct SetError {
+    assignment: String,
+    reason: &'static str,
+    hint: String,
+}
+
+impl SystemFile {
+    /// Parses a file and checks the rules that span several keys.
+    pub(super) fn parse(text: &str) -> anyhow::Result<SystemFile> {
+        let mut file: SystemFile = toml::from_str(text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let message = super::printable(error.message().trim());
+            anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1)
+        })?;
+        file.validate()?;
+        // A file that was saved on Windows must not pass its line endings on to the server.
+        file.files.values_mut().for_each(|content| *content = content.replace("\r\n", "\n"));
+        Ok(file)
+    }
+
+    /// Applies one `--set key=value`.
+    pub(super) fn set(&mut self, assignment: &str) -> Result<(), SetError> {
+        let invalid = |reason, hint| SetError { assignment: super::printable(assignment), reason, hint };
+        let names: Vec<&str> = self.parameters.keys().map(String::as_str).chain(["disk"]).collect();
+        let declared = format!("the parameters of {} are: {}", self.name, names.join(", "));
+        let Some((key, value)) = assignment.split_once('=') else {
+            return Err(invalid("expected KEY=VALUE", declared));
+        };
+        if key == "disk" {
+            let model = Value::from(value).try_into();
+            self.disk = model.map_err(|_| invalid("invalid value", "use one of: ext4, strict".to_owned()))?;
+            return Ok(());
+        }
+        let parameter = self.parameters.get_mut(key).ok_or_else(|| invalid("unknown parameter", declared))?;
+        if !parameter.choices.is_empty() && !parameter.choices.iter().any(|choice| choice == value) {
+            return Err(invalid("invalid value", format!("use one of: {}", parameter.choices.join(", "))));
+        }
+        value.clone_into(&mut parameter.value);
+        Ok(())
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.name.is_empty() && !self.name.contains(char::is_control),
+            "`name` must be one line of text"
+        );
+        ensure!(!self.process.is_empty(), "a node needs at least one [[process]]");
+        ensure!(!self.workloads.is_empty(), "`workloads` is empty");
+        ensure!(self.ports.contains_key("client"), "[ports] needs a port named `client`");
+        for fault in &self.faults {
+            ensure!(
+                GENERAL_FAULTS.contains(&fault.as_str()),
+                "`faults`: unknown fault {fault:?}, expected some of {}",
+                GENERAL_FAULTS.join(", ")
+            );
+        }
+        for name in self.parameters.keys() {
+            let is_reserved = name == "disk" || super::template::VARIABLES.contains(&name.as_str());
+            ensure!(!is_reserved, "[parameters]: the name `{name}` is reserved");
+        }
+        for name in self.files.keys() {
+            let stays_inside = name.split('/').all(|part| !part.is_empty() && part != "..");
+            ensure!(stays_inside, "[files]: {name:?} is not a relative path inside the data directory");
+        }
+        self.ready.validate(&self.ports).context("[ready]")?;
+        if let Some(leader) = &self.leader {
+            leader.validate(&self.ports).and_then(|()| leader.validate_as_leader()).context("[leader]")?;
+        }
+        ensure!(
+            !self.one_leader_per_term || self.leader.as_ref().is_some_and(|probe| probe.term.is_some()),
+            "`one_leader_per_term` needs a [leader] probe with `term`"
+        );
+        match (&self.client.builtin, &self.client.command) {
+            (Some(_), None) => ensure!(self.client.env.is_empty(), "[client]: `env` needs `command`"),
+            (None, Some(_)) => ensure!(self.client.options.is_empty(), "[client]: `options` needs `builtin`"),
+            _ => bail!("[client] needs either `command` or `builtin`"),
+        }
+        let supported = self.client.builtin.map_or(super::client::PROCESS_WORKLOADS, Builtin::workloads);
+        for workload in &self.workloads {
+            ensure!(
+                supported.contains(&workload.as_str()),
+                "`workloads`: this client cannot run {workload:?}, expected some of {}",
+                supported.join(", ")
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Parameter {
+    /// Returns a declaration whose default is the current value.
+    pub(super) fn declaration(&self) -> Value {
+        let mut choices = self.choices.clone();
+        choices.sort_by_key(|choice| *choice != self.value);
+        if choices.is_empty() { self.value.as_str().into() } else { choices.into() }
+    }
+}
+
+fn general_faults() -> Vec<String> {
+    GENERAL_FAULTS.map(str::to_owned).into()
+}
+
+fn ext4() -> DiskModel {
+    DiskModel::Ext4
+}
+
+fn scalars(values: Vec<Value>) -> Result<Vec<String>, &'static str> {
+    values.into_iter().map(|value| Ok(Scalar::try_from(value)?.0)).collect()
+}
+
+impl TryFrom<Value> for Scalar {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        match value {
+            Value::String(text) => Ok(Scalar(text)),
+            Value::Array(_) | Value::Table(_) => Err("expected a string, a number or a boolean"),
+            other => Ok(Scalar(other.to_string())),
+        }
+    }
+}
+
+impl TryFrom<Value> for Argv {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        match value {
+            Value::Array(words) if !words.is_empty() => scalars(words).map(Argv),
+            _ => Err(r#"a command is a list such as ["program", "argument"]; no shell is involved"#),
+        }
+    }
+}
+
+impl TryFrom<Value> for Parameter {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        let choices = match value {
+            Value::Array(choices) => scalars(choices)?,
+            Value::Boolean(default) => vec![default.to_string(), (!default).to_string()],
+            other => return Ok(Parameter { value: Scalar::try_from(other)?.0, choices: Vec::new() }),
+        };
+        Ok(Parameter { value: choices.first().ok_or("the list of choices is empty")?.clone(), choices })
+    }
+}
+
+impl TryFrom<String> for Pattern {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Regex::new(&text).map(Pattern).map_err(|error| format!("invalid regular expression: {error}"))
+    }
+}
+
+impl TryFrom<String> for Timeout {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
+        let valid = parsed.filter(|time| time.as_secs() <= 3600);
+        valid.map(Timeout).ok_or(r#"expected a duration of at most an hour, such as "30s""#)
+    }
+}

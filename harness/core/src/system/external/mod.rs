@@ -1,0 +1,502 @@
+//! A system under test that a TOML file describes: a preset such as etcd, or the user's own.
+//!
+//! `file` is the schema and `template` renders it for each node. `probe` finds out whether a node is ready
+//! or leads, and `client` performs operations. Every node has its own IP address and the same ports, so these
+//! systems need the kernel network backend.
+
+mod child;
+mod client;
+mod file;
+mod probe;
+mod socket;
+mod template;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use ordeal_history::Outcome;
+use serde::Serialize;
+
+use self::client::process::{ProcessClient, Shared};
+use self::client::{NodeClient, RoundRobin};
+#[doc(hidden)]
+pub use self::file::SetError;
+use self::file::{Program, SystemFile};
+use self::template::{Hosts, MissingProgram, Scope};
+use super::{ClientSetup, GroupView, NodeView, Place, System, SystemClient, printable};
+use crate::lab::disk::DiskModel;
+use crate::lab::sandbox::exec::Launch;
+use crate::lab::{self, LabKind, NetChoice};
+use crate::node_id::NodeId;
+
+/// The embedded system files, by name.
+#[doc(hidden)]
+pub const PRESETS: [(&str, &str); 4] = [
+    ("etcd", include_str!("presets/etcd.toml")),
+    ("postgres", include_str!("presets/postgres.toml")),
+    ("redis", include_str!("presets/redis.toml")),
+    ("zookeeper", include_str!("presets/zookeeper.toml")),
+];
+
+/// The files that `ordeal system init` writes.
+#[doc(hidden)]
+pub const EXAMPLE: [(&str, &str); 3] = [
+    (FILE_NAME, include_str!("example/system.toml")),
+    ("server.py", include_str!("example/server.py")),
+    ("client.py", include_str!("example/client.py")),
+];
+
+/// The name of the system file in a run, cluster or example directory.
+#[doc(hidden)]
+pub const FILE_NAME: &str = "system.toml";
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A system that a system file describes. One instance serves one cluster.
+#[derive(Debug)]
+pub struct ExternalSystem {
+    text: String,
+    file: SystemFile,
+    /// The base of the file's relative paths.
+    here: PathBuf,
+    version: OnceLock<String>,
+    /// Known once the first node has been prepared.
+    hosts: OnceLock<Hosts>,
+    clients: Arc<Shared>,
+}
+
+/// The declarations of a system file, as `ordeal system list --json` prints them.
+#[derive(Debug, Serialize)]
+#[doc(hidden)]
+pub struct SystemSummary {
+    #[doc(hidden)]
+    pub name: String,
+    #[doc(hidden)]
+    pub description: String,
+    /// The first is the default.
+    #[doc(hidden)]
+    pub workloads: Vec<String>,
+    #[doc(hidden)]
+    pub faults: Vec<String>,
+    /// Arguments of `ordeal run` with which the run must find a violation. Empty if there is no canary.
+    #[doc(hidden)]
+    pub canary: Vec<String>,
+    #[doc(hidden)]
+    pub max_nodes: Option<u32>,
+    /// Each parameter's value, or its choices with the current one first.
+    #[doc(hidden)]
+    pub parameters: toml::Table,
+    /// Why the system cannot run on this machine.
+    #[doc(hidden)]
+    pub missing: Option<String>,
+}
+
+/// The context of every error in a system file.
+#[derive(Debug, thiserror::Error)]
+#[error("system {0:?}")]
+#[doc(hidden)]
+pub struct InvalidFile(String);
+
+impl ExternalSystem {
+    /// Loads a preset or a file and applies `key=value` assignments. The server need not be installed.
+    ///
+    /// # Errors
+    /// If the file is missing or invalid, or does not allow one of the assignments.
+    pub fn load(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
+        let invalid = || InvalidFile(name.to_owned());
+        let (text, dir) = match PRESETS.iter().find(|(preset, _)| *preset == name) {
+            Some((_, text)) => ((*text).to_owned(), std::env::current_dir()?),
+            None => read(Path::new(name)).map_err(|error| {
+                let presets = PRESETS.map(|(preset, _)| preset).join(", ");
+                anyhow!("{error}\nhint: name a system file or a preset: {presets}").context(invalid())
+            })?,
+        };
+        let mut file = SystemFile::parse(&text).map_err(|error| {
+            anyhow!("{error:#}\nhint: docs/systems.md describes the keys of a system file").context(invalid())
+        })?;
+        set.iter().try_for_each(|assignment| file.set(assignment))?;
+        let here = file.here.as_ref().map_or_else(|| dir.clone(), |here| dir.join(here));
+        let (version, hosts, clients) = Default::default();
+        let system = ExternalSystem { text, file, here, version, hosts, clients };
+        let error = system.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
+        error.map_or(Ok(system), |error| Err(error.context(invalid())))
+    }
+
+    #[doc(hidden)]
+    pub fn summary(&self) -> SystemSummary {
+        let file = &self.file;
+        SystemSummary {
+            name: file.name.clone(),
+            description: printable(&file.description),
+            workloads: file.workloads.clone(),
+            faults: file.faults.clone(),
+            canary: file.canary.clone(),
+            max_nodes: file.max_nodes,
+            parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
+            missing: self.dry_run().first().map(|error| error.root_cause().to_string()),
+        }
+    }
+
+    /// Checks that every program exists, and returns the first line that the version command prints.
+    #[doc(hidden)]
+    pub fn check_installed(&self) -> anyhow::Result<&str> {
+        if let Some(version) = self.version.get() {
+            return Ok(version);
+        }
+        if let Some(error) = self.dry_run().first() {
+            bail!("{}", error.root_cause());
+        }
+        let Some(argv) = &self.file.version else { return Ok("") };
+        let output = child::run(self.scope().command(argv, &BTreeMap::new())?, START_TIMEOUT);
+        let output = output.with_context(|| {
+            let hint = self.file.install.as_deref().unwrap_or("check `version` in the system file");
+            format!("the version command of {}\nhint: {}", self.file.name, printable(hint))
+        })?;
+        Ok(self.version.get_or_init(|| printable(output.trim().lines().next().unwrap_or_default())))
+    }
+
+    /// Writes the file into `dir`, with the parameters and the base directory that are in effect.
+    #[doc(hidden)]
+    pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
+        let mut table: toml::Table = self.text.parse()?;
+        table.insert("here".to_owned(), self.here.display().to_string().into());
+        table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
+        table.insert("parameters".to_owned(), self.summary().parameters.into());
+        let path = dir.join(FILE_NAME);
+        fs::write(&path, format!("# {}\n{table}", self.name()))
+            .with_context(|| format!("write {}", path.display()))
+    }
+
+    /// Returns the file's defaults for flags of `ordeal run`, by flag name.
+    #[doc(hidden)]
+    pub fn defaults(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        let nodes = self.file.max_nodes.map_or(3, |max| max.min(3));
+        let mut defaults = BTreeMap::from([
+            ("nodes".to_owned(), nodes.to_string()),
+            ("workload".to_owned(), self.file.workloads[0].clone()),
+        ]);
+        for (flag, value) in &self.file.defaults {
+            defaults.insert(flag.replace('_', "-"), self.scope().render(&value.0)?);
+        }
+        Ok(defaults)
+    }
+
+    /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a
+    /// proxy.
+    #[doc(hidden)]
+    pub fn check_network(&self, net: NetChoice) -> anyhow::Result<()> {
+        let choice = lab::choose(net)?;
+        ensure!(
+            choice.kind == LabKind::Kernel,
+            "{} needs network namespaces and cannot use the proxy backend: {}\n\
+             hint: leave out --net proxy; `ordeal doctor` shows what this machine lacks",
+            self.file.name,
+            choice.why
+        );
+        Ok(())
+    }
+
+    /// Checks that the system can form a cluster of `nodes` nodes.
+    #[doc(hidden)]
+    pub fn check_size(&self, nodes: u32) -> anyhow::Result<()> {
+        let (name, max) = (&self.file.name, self.file.max_nodes.unwrap_or(nodes));
+        ensure!(nodes <= max, "--nodes {nodes}: {name} supports at most {max}\nhint: leave out --nodes");
+        Ok(())
+    }
+
+    /// Returns the node's main program if it is a wrapper script. Clock faults do not survive its `exec`.
+    #[doc(hidden)]
+    pub fn wrapper_script(&self) -> Option<PathBuf> {
+        let commands = self.commands(&sample_place(NodeId(1))).ok()?;
+        let program = PathBuf::from(commands[0].get_program());
+        let mut magic = [0; 2];
+        File::open(&program).ok()?.read_exact(&mut magic).ok()?;
+        (magic == *b"#!").then_some(program)
+    }
+
+    #[doc(hidden)]
+    pub fn start_timeout(&self) -> Duration {
+        self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
+    }
+
+    pub(crate) fn disk_model(&self) -> DiskModel {
+        self.file.disk
+    }
+
+    pub(crate) fn is_non_root(&self) -> bool {
+        self.file.non_root
+    }
+
+    pub(crate) fn tolerates_corrupt_packets(&self) -> bool {
+        self.file.tolerates_corrupt_packets
+    }
+
+    #[doc(hidden)]
+    pub fn has_leader_probe(&self) -> bool {
+        self.file.leader.is_some()
+    }
+
+    /// Returns the suffixes of the files that the `damage` fault may corrupt.
+    #[doc(hidden)]
+    pub fn data_files(&self) -> &[String] {
+        &self.file.data_files
+    }
+
+    #[doc(hidden)]
+    pub fn client_address(&self, ip: IpAddr) -> SocketAddr {
+        SocketAddr::new(ip, self.file.ports["client"].get())
+    }
+
+    pub(crate) fn is_crash_line(&self, line: &str) -> bool {
+        self.file.crash_patterns.iter().any(|pattern| pattern.0.is_match(line))
+    }
+
+    /// Returns the first protocol error of an external client.
+    #[doc(hidden)]
+    pub fn check_clients(&self) -> anyhow::Result<()> {
+        self.clients.error.get().map_or(Ok(()), |error| bail!("{error}"))
+    }
+
+    /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
+    pub(crate) fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+        let hosts = hosts_of(place)?;
+        self.hosts.get_or_init(|| hosts);
+        if self.file.client.command.is_some() {
+            let path = dir.join("client.log");
+            let log = File::options().create(true).read(true).append(true).open(&path);
+            let log = log.with_context(|| format!("open {}", path.display()))?;
+            self.clients.log.get_or_init(|| log);
+        }
+        Ok(())
+    }
+
+    /// Fills a new node's data directory: writes `[files]`, then runs the `[[init]]` steps.
+    pub(crate) fn prepare(&self, place: &Place) -> anyhow::Result<()> {
+        let scope = self.node_scope(place)?;
+        for (name, template) in &self.file.files {
+            let (path, content) = (place.dir.join(name), scope.render(template)?);
+            fs::create_dir_all(path.parent().unwrap_or(&place.dir))
+                .and_then(|()| fs::write(&path, content))
+                .with_context(|| format!("write {}", path.display()))?;
+        }
+        self.run_steps("init", &self.file.init, &scope, &place.dir)
+    }
+
+    /// Returns the commands of a node's processes, the main one first.
+    pub(crate) fn commands(&self, place: &Place) -> anyhow::Result<Vec<Command>> {
+        let scope = self.node_scope(place)?;
+        let command = |program: &Program| {
+            let mut command = scope.command(&program.command, &program.env)?;
+            command.current_dir(&place.dir);
+            Ok(command)
+        };
+        self.file.process.iter().map(command).collect()
+    }
+
+    /// Returns whether a node accepts connections on any of its ports. That needs no quorum.
+    pub(crate) fn is_listening(&self, ip: IpAddr) -> bool {
+        let mut addresses = self.file.ports.values().map(|port| SocketAddr::new(ip, port.get()));
+        addresses.any(|address| TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok())
+    }
+
+    /// Runs the readiness probe once. `output` returns what the node has printed since it started.
+    pub(crate) fn check_ready(&self, node: NodeId, output: impl FnOnce() -> String) -> anyhow::Result<()> {
+        let probe = &self.file.ready;
+        if let Some(pattern) = &probe.log {
+            let found = output().lines().any(|line| pattern.0.is_match(line));
+            ensure!(found, "no line of its output matches {:?}", pattern.0.as_str());
+            return Ok(());
+        }
+        let hosts = self.hosts.get().context("the cluster has not started")?;
+        probe.check(&probe.ask(&self.scope().at(node, hosts), hosts[&node], PROBE_TIMEOUT)?)
+    }
+
+    /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`.
+    pub(crate) fn set_up(&self, place: &Place) -> anyhow::Result<()> {
+        self.run_steps("setup", &self.file.setup, &self.node_scope(place)?, &self.here)
+    }
+
+    /// Tries a write at each node in turn, and succeeds as soon as one is acknowledged.
+    pub(crate) fn check_serves(&self) -> anyhow::Result<()> {
+        let hosts = self.hosts.get().context("the cluster has not started")?;
+        let mut client = self.round_robin(hosts, NodeId(1), PROBE_TIMEOUT)?;
+        let mut reasons = Vec::new();
+        for _ in hosts {
+            match client.probe() {
+                Outcome::Ok(..) => return Ok(()),
+                Outcome::Failed(reason) | Outcome::Unknown(reason) => reasons.push(reason),
+            }
+        }
+        bail!("{}{}", reasons.join("; "), self.client_log_tail())
+    }
+
+    #[doc(hidden)]
+    pub fn client_log_tail(&self) -> String {
+        self.clients.log_tail()
+    }
+
+    fn run_steps(&self, table: &str, steps: &[Program], scope: &Scope<'_>, dir: &Path) -> anyhow::Result<()> {
+        for step in steps {
+            let mut command = scope.command(&step.command, &step.env)?;
+            let launch = Launch { non_root: self.file.non_root, ..Launch::default() };
+            child::run(launch.wrap(command.current_dir(dir)), self.start_timeout()).with_context(|| {
+                let program = command.get_program().display();
+                format!("[[{table}]] step {program}\nhint: each step must exit with 0 within `start_timeout`")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::new(&self.file, &self.here)
+    }
+
+    fn node_scope(&self, place: &Place) -> anyhow::Result<Scope<'_>> {
+        let dir = std::path::absolute(&place.dir)?.display().to_string();
+        Ok(self.scope().at(place.node, &hosts_of(place)?).with("dir", dir))
+    }
+
+    fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<RoundRobin> {
+        ensure!(!targets.is_empty(), "a client needs at least one node");
+        let hosts = self.hosts.get().unwrap_or(targets).clone();
+        let spec = &self.file.client;
+        let mut clients: Vec<(NodeId, Box<dyn NodeClient>)> = Vec::new();
+        for (&node, &ip) in targets {
+            let scope = self.scope().at(node, &hosts).with("timeout_ms", timeout.as_millis().to_string());
+            let client = match (&spec.command, spec.builtin) {
+                (Some(argv), _) => {
+                    Box::new(ProcessClient::new(scope.command(argv, &spec.env)?, Arc::clone(&self.clients)))
+                }
+                (None, builtin) => builtin.context("no client")?.client(&scope, ip)?,
+            };
+            clients.push((node, client));
+        }
+        let current = targets.keys().position(|node| *node == first).unwrap_or(0);
+        Ok(RoundRobin { clients, current, hosts, timeout })
+    }
+
+    /// Renders every template for a sample cluster, starts nothing, and returns the errors.
+    fn dry_run(&self) -> Vec<anyhow::Error> {
+        let file = &self.file;
+        let mut errors = Vec::new();
+        let mut note = |key: &'static str, error: Option<anyhow::Error>| {
+            errors.extend(error.map(|error| error.context(key)));
+        };
+        // Templates often treat the first node specially.
+        for node in [NodeId(1), NodeId(2)] {
+            let hosts = hosts_of(&sample_place(node)).expect("the sample addresses are valid");
+            let scope = self.scope().at(node, &hosts).with("dir", "/data");
+            let tables =
+                [("[[process]]", &file.process), ("[[init]]", &file.init), ("[[setup]]", &file.setup)];
+            for (table, programs) in tables {
+                programs.iter().for_each(|it| note(table, scope.command(&it.command, &it.env).err()));
+            }
+            file.files.values().for_each(|template| note("[files]", scope.render(template).err()));
+            let scope = self.scope().at(node, &hosts);
+            note("[ready]", file.ready.dry_run(&scope).err());
+            note("[leader]", file.leader.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
+            let targets = self.hosts.get().unwrap_or(&hosts);
+            note("[client]", self.round_robin(targets, node, PROBE_TIMEOUT).err());
+        }
+        note(
+            "version",
+            file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
+        );
+        note("[defaults]", self.defaults().err());
+        errors
+    }
+}
+
+impl System for ExternalSystem {
+    fn name(&self) -> String {
+        match self.check_installed() {
+            Ok("") | Err(_) => self.file.name.clone(),
+            Ok(version) => format!("{} ({version})", self.file.name),
+        }
+    }
+
+    /// Returns the main process only. A cluster starts all of the file's processes.
+    fn command(&self, place: &Place) -> Command {
+        let unresolved = |_| Command::new(&self.file.process[0].command.0[0]);
+        self.commands(place).map_or_else(unresolved, |mut commands| commands.swap_remove(0))
+    }
+
+    /// Readiness is probed instead.
+    fn ready(&self, _line: &str) -> Option<SocketAddr> {
+        None
+    }
+
+    fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
+        let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
+        if self.file.client.command.is_some() {
+            // Starts the process now. Otherwise a slow runtime would miss the first faults.
+            client.probe();
+        }
+        Ok(Box::new(client))
+    }
+
+    fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
+        let (probe, hosts) = (self.file.leader.as_ref()?, self.hosts.get()?);
+        let (&node, &ip) = hosts.iter().find(|(_, ip)| **ip == address.ip())?;
+        let reply = probe.ask(&self.scope().at(node, hosts), ip, timeout).ok()?;
+        let term = probe.term(&reply);
+        // Leaders whose terms are unknown must not count as leaders of the same term.
+        let leads = probe.check(&reply).is_ok() && (term.is_some() || !self.file.one_leader_per_term);
+        let voters = hosts.keys().copied().collect();
+        let group = GroupView { group: 1, term: term.unwrap_or(0), leads, voters, ..GroupView::default() };
+        Some(NodeView { node, groups: vec![group] })
+    }
+
+    fn assumes_bounded_drift(&self) -> bool {
+        !self.file.tolerates_clock_drift
+    }
+
+    fn has_raft_invariants(&self) -> bool {
+        self.file.one_leader_per_term
+    }
+
+    fn external(&self) -> Option<&ExternalSystem> {
+        Some(self)
+    }
+}
+
+/// Reads a system file, or the one in a directory. Returns its text and its directory.
+fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
+    let mut path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
+    let meta = path.metadata()?;
+    ensure!(meta.is_file() && meta.len() <= FILE_BYTES_MAX, "expected a regular file of at most 1 MiB");
+    let text = String::from_utf8(fs::read(&path)?).context("TOML must be encoded as UTF-8")?;
+    path.pop();
+    Ok((text.trim_start_matches('\u{feff}').to_owned(), path))
+}
+
+/// Returns the addresses at which the nodes reach each other.
+fn hosts_of(place: &Place) -> anyhow::Result<Hosts> {
+    parse_hosts(place.members.iter().chain(&place.dial).chain([(&place.node, &place.listen)]))
+}
+
+fn parse_hosts<'a>(addresses: impl IntoIterator<Item = (&'a NodeId, &'a String)>) -> anyhow::Result<Hosts> {
+    addresses.into_iter().map(|(node, address)| Ok((*node, address.parse::<SocketAddr>()?.ip()))).collect()
+}
+
+/// A node of an imaginary cluster, for checking templates.
+fn sample_place(node: NodeId) -> Place {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string();
+    let members = (1..=5).map(|id| (NodeId(id), listen.clone())).collect();
+    Place { node, dir: "/data".into(), listen, members, joins: false, dial: BTreeMap::new() }
+}
+
+/// Quotes the start of a reply for an error message.
+fn excerpt(text: &str) -> String {
+    let start: String = text.trim().chars().take(200).collect();
+    format!("`{}`", printable(&start))
+}

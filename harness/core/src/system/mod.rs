@@ -1,0 +1,385 @@
+//! The [`System`] trait: how to start, probe and query a system under test.
+//!
+//! [`ExternalSystem`] is any system that a TOML file describes, and
+//! [`MaelstromSystem`] is a node that was written for Maelstrom.
+
+#[doc(hidden)]
+pub mod external;
+#[doc(hidden)]
+pub mod maelstrom;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
+use ordeal_history::{Call, Outcome};
+
+pub use external::ExternalSystem;
+pub use maelstrom::MaelstromSystem;
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::ClusterAdmin as Steward;
+
+/// A system under test.
+pub trait System: Send + Sync {
+    /// Returns the name and version, for reports.
+    fn name(&self) -> String;
+
+    /// Returns the command that runs a node in the foreground. The cluster sets its namespace and captures
+    /// its output.
+    fn command(&self, place: &Place) -> Command;
+
+    /// Returns the node's address if this line of its stdout announces that it is ready.
+    fn ready(&self, line: &str) -> Option<SocketAddr>;
+
+    /// Creates a client for one thread.
+    fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>>;
+
+    /// A client that sends every operation to `setup.prefer` and follows no redirects.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    fn pinned_client(&self, mut setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
+        setup.members.retain(|node, _| *node == setup.prefer);
+        self.client(setup)
+    }
+
+    /// Text that a node logs once for every snapshot that it installs from a peer.
+    fn snapshot_marker(&self) -> Option<&str> {
+        None
+    }
+
+    /// Whether clients resend a write whose reply was lost, relying on the system to apply it once. If so,
+    /// some clients connect through a relay (`ClientSetup::dial`) that loses replies.
+    fn retries_writes(&self) -> bool {
+        false
+    }
+
+    /// The nodes that a rolling upgrade has not replaced yet.
+    fn outdated(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Makes a stopped node use the new version from its next start.
+    fn upgrade(&self, _node: NodeId) {}
+
+    /// Whether the system's guarantees assume that monotonic clocks run at about the same rate, as leases do.
+    /// Episodes then change only the wall clock.
+    fn assumes_bounded_drift(&self) -> bool {
+        false
+    }
+
+    /// Returns a node's status, or `None` if it does not answer in time. Used to aim faults and for reports.
+    fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView>;
+
+    /// Returns a command that prints the end of a node's write-ahead log, even while the node runs.
+    fn inspect(&self, _data: &Path) -> Option<Command> {
+        None
+    }
+
+    /// Returns the space-separated suffixes of the files that may be corrupted. Empty means all files.
+    fn damaged_endings(&self) -> &str {
+        ""
+    }
+
+    /// Creates pipelined clients for bulk writes, or returns `None` if the system has none.
+    ///
+    /// # Errors
+    /// If the clients cannot be created.
+    fn flood(&self, _setup: &ClientSetup, _clients: usize) -> anyhow::Result<Option<Box<dyn Flood>>> {
+        Ok(None)
+    }
+
+    /// Creates a client of the shard controller.
+    ///
+    /// # Errors
+    /// If the system has no controller.
+    fn administrator(&self, _setup: &ClientSetup) -> anyhow::Result<Box<dyn Administrator>> {
+        anyhow::bail!("{} has no shard controller", self.name())
+    }
+
+    /// Returns the API for membership changes and leadership transfer, or `None` if the system has none.
+    fn steward(&self) -> Option<&dyn ClusterAdmin> {
+        None
+    }
+
+    /// Returns whether the views must satisfy Raft's invariants: one leader per term, and equal digests at
+    /// equal applied indexes.
+    fn has_raft_invariants(&self) -> bool {
+        true
+    }
+
+    /// Returns the system file behind this system, if any. The file then decides how nodes are prepared,
+    /// started and probed, in place of [`command`](Self::command) and [`ready`](Self::ready).
+    fn external(&self) -> Option<&ExternalSystem> {
+        None
+    }
+
+    /// Returns this system if its nodes speak Maelstrom's protocol. Its router is then their only network.
+    fn maelstrom(&self) -> Option<&MaelstromSystem> {
+        None
+    }
+}
+
+/// Clients that keep many writes in flight.
+pub trait Flood: Send {
+    /// Makes each client submit `writes` writes to its own key, and returns how many were acknowledged within
+    /// `time`. The rest are retried until this is dropped.
+    ///
+    /// # Errors
+    /// If `writes` exceeds a client's window, or sockets run out.
+    fn pour(&mut self, writes: usize, time: Duration) -> anyhow::Result<usize>;
+}
+
+/// A client of the shard controller. Commands are idempotent per id, so they can be retried.
+pub trait Administrator: Send {
+    /// Returns the configuration with this number, or the latest.
+    ///
+    /// # Errors
+    /// If it does not exist or the request times out.
+    fn configuration(&mut self, number: Option<u64>) -> Result<Configuration, String>;
+
+    /// Waits up to a second for a configuration later than `after`, and otherwise returns the latest.
+    ///
+    /// # Errors
+    /// If the request times out.
+    fn watch(&mut self, after: u64) -> Result<Configuration, String>;
+
+    /// Changes the shard assignment, provided that `base` is still the latest configuration.
+    ///
+    /// # Errors
+    /// If the request times out. The change may still take effect.
+    fn reshape(&mut self, id: CommandId, base: u64, change: &AdminChange) -> Result<Decision, String>;
+}
+
+impl Administrator for ordeal_client::Client {
+    fn configuration(&mut self, number: Option<u64>) -> Result<Configuration, String> {
+        Self::configuration(self, number).map_err(|error| error.to_string())
+    }
+
+    fn watch(&mut self, after: u64) -> Result<Configuration, String> {
+        Self::watch(self, after).map_err(|error| error.to_string())
+    }
+
+    fn reshape(&mut self, id: CommandId, base: u64, change: &AdminChange) -> Result<Decision, String> {
+        Self::reshape(self, id, base, change).map_err(|error| error.to_string())
+    }
+}
+
+/// The cluster's admin API. Each method requests a state and is idempotent. After an error, the change may
+/// still take effect.
+pub trait ClusterAdmin: Send + Sync {
+    /// Makes a node a voter of a group.
+    ///
+    /// # Errors
+    /// If it is not a voter by the deadline.
+    fn add(&self, contact: &Contact, group: u32, node: NodeId, address: &str) -> Result<(), String>;
+
+    /// Removes a node from a group.
+    ///
+    /// # Errors
+    /// If it is still a member at the deadline.
+    fn remove(&self, contact: &Contact, group: u32, node: NodeId) -> Result<(), String>;
+
+    /// Transfers the leadership of a group.
+    ///
+    /// # Errors
+    /// If `to` does not lead by the deadline.
+    fn transfer(&self, contact: &Contact, group: u32, to: NodeId) -> Result<(), String>;
+
+    /// Migrates a shard to the group `steps` after its owner, and returns the evidence.
+    ///
+    /// # Errors
+    /// If the migration does not finish.
+    fn move_shard(&self, contact: &Contact, shard: u32, steps: u32) -> Result<String, Unmoved>;
+
+    /// Starts such a migration without waiting, or returns the one in progress.
+    ///
+    /// # Errors
+    /// If the migration does not start.
+    fn open_move(&self, contact: &Contact, shard: u32, steps: u32) -> Result<Moving, Unmoved>;
+
+    /// Waits until a shard's migration has ended, and returns the evidence.
+    ///
+    /// # Errors
+    /// If it is still in progress.
+    fn settle(&self, contact: &Contact, shard: u32) -> Result<String, String>;
+
+    /// Migrates all shards away from a group, and returns the evidence.
+    ///
+    /// # Errors
+    /// If the group still owns a shard.
+    fn leave(&self, contact: &Contact, group: u32) -> Result<String, String>;
+
+    /// Rebalances shards to a group, and returns the evidence.
+    ///
+    /// # Errors
+    /// If the group does not get its share.
+    fn join(&self, contact: &Contact, group: u32) -> Result<String, String>;
+}
+
+/// The reason why a shard did not migrate.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unmoved {
+    /// All other groups have left. The migration is possible once one rejoins.
+    #[error("{0}")]
+    NowhereToGo(String),
+    /// Any other failure.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for Unmoved {
+    fn from(reason: String) -> Unmoved {
+        Unmoved::Failed(reason)
+    }
+}
+
+/// A migration in progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Moving {
+    /// The shard.
+    pub shard: u32,
+    /// The donor group.
+    pub from: u32,
+    /// The recipient group.
+    pub to: u32,
+}
+
+/// The connection settings of an admin request.
+#[derive(Debug, Clone)]
+pub struct Contact {
+    /// The addresses of all nodes, including spares.
+    pub members: BTreeMap<NodeId, String>,
+    /// How long a change may take.
+    pub deadline: Duration,
+}
+
+/// The directory and addresses of a node.
+#[derive(Debug, Clone)]
+pub struct Place {
+    /// The node.
+    pub node: NodeId,
+    /// Its data directory; exists.
+    pub dir: PathBuf,
+    /// The `ip:port` to listen on. Port 0 lets the node choose.
+    pub listen: String,
+    /// The advertised addresses of the nodes, including this one.
+    pub members: BTreeMap<NodeId, String>,
+    /// Whether the node starts empty and joins an existing cluster.
+    pub joins: bool,
+    /// Addresses that this node must dial instead, to reach other nodes.
+    pub dial: BTreeMap<NodeId, String>,
+}
+
+/// The settings of a client.
+#[derive(Debug, Clone)]
+pub struct ClientSetup {
+    /// The initial endpoints.
+    pub members: BTreeMap<NodeId, String>,
+    /// Addresses to dial instead of those that the nodes advertise.
+    pub dial: BTreeMap<NodeId, String>,
+    /// The consistency level of reads.
+    pub read_level: ReadLevel,
+    /// The node to try first. Stale reads always use it.
+    pub prefer: NodeId,
+    /// Seed of its jitter.
+    pub seed: u64,
+    /// How long one operation may take before its outcome counts as unknown.
+    pub deadline: Duration,
+}
+
+/// A client of one thread.
+pub trait SystemClient: Send {
+    /// Performs one operation. Returns its outcome and the node that answered.
+    fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>);
+}
+
+/// The status that a node reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeView {
+    /// The node.
+    pub node: NodeId,
+    /// Its groups. Group 0 is the controller and holds no data.
+    pub groups: Vec<GroupView>,
+}
+
+impl GroupView {
+    /// Returns whether `node` is a voter or a learner.
+    #[must_use]
+    pub fn is_of(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.learners.contains(&node)
+    }
+}
+
+impl NodeView {
+    /// Its groups that hold data.
+    pub fn data(&self) -> impl Iterator<Item = &GroupView> {
+        self.groups.iter().filter(|group| group.group > 0)
+    }
+}
+
+/// The status of one replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GroupView {
+    /// Number of the group.
+    pub group: u32,
+    /// Current term.
+    pub term: u64,
+    /// Whether this node leads.
+    pub leads: bool,
+    /// The voters, including outgoing ones during a joint configuration.
+    pub voters: BTreeSet<NodeId>,
+    /// Whether a membership change is in progress.
+    pub changing: bool,
+    /// The non-voting members.
+    pub learners: BTreeSet<NodeId>,
+    /// Last index of its log.
+    pub last: u64,
+    /// Highest index applied.
+    pub applied: u64,
+    /// Checksum of the state at `applied`.
+    pub digest: u64,
+    /// Bytes of the commands in its log.
+    pub log_bytes: u64,
+    /// Index of its newest snapshot; 0: none.
+    pub snapshot: u64,
+    /// Length of that snapshot.
+    pub snapshot_bytes: u64,
+    /// Shards that it owns.
+    pub shards: u64,
+    /// Keys in its state.
+    pub keys: u64,
+    /// The migrations in progress, by shard.
+    pub moves: BTreeMap<u32, MoveStage>,
+}
+
+/// Returns the term and leader of each group. Of several claimants, the one with the highest term wins.
+#[must_use]
+pub fn leaders(views: &BTreeMap<NodeId, NodeView>) -> BTreeMap<u32, (u64, NodeId)> {
+    let mut leaders: BTreeMap<u32, (u64, NodeId)> = BTreeMap::new();
+    for view in views.values() {
+        for group in view.groups.iter().filter(|group| group.leads) {
+            let newest = leaders.entry(group.group).or_insert((group.term, view.node));
+            *newest = (*newest).max((group.term, view.node));
+        }
+    }
+    leaders
+}
+
+/// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
+#[doc(hidden)]
+pub fn printable(line: &str) -> String {
+    ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
+}
+
+/// Formats the last lines of a program's output for the end of an error message.
+#[doc(hidden)]
+pub fn quote_tail(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
+    lines[lines.len().saturating_sub(10)..].iter().map(|line| format!("\n  | {}", printable(line))).collect()
+}

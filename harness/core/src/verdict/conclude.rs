@@ -1,0 +1,387 @@
+//! Checks the history of a run, and combines the result with everything else that the run recorded.
+
+use std::path::Path;
+
+use ordeal_history::formats::{Format, FormatError, load};
+use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
+
+use super::availability::RequestLog;
+use super::check as words;
+use super::metrics::{Metrics, metrics, window};
+use super::require::{Required, required};
+use super::stop::{self, SavedFile};
+use super::untested::{Observations, no_effect_warning};
+use super::{isolation, maelstrom};
+use crate::artifacts::{
+    AnomalyRecord, Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure,
+    Results, RunDir, RunVerdict, SUMMARY_VERSION, Summary, WireCounts, spans,
+};
+use crate::exit::{Cause, code_of};
+use crate::lab::LabKind;
+use crate::lab::net::impairment::{JOURNAL, Window};
+use crate::plan::{FaultKind, Plan};
+
+/// A history and the result of checking it.
+pub struct HistoryCheck {
+    /// The history.
+    pub history: History,
+    /// The checker's report.
+    pub report: Report,
+    /// Warnings about the history.
+    pub warnings: Vec<String>,
+}
+
+/// Measurements from the end of a run that its files do not hold.
+#[derive(Debug, Default)]
+pub struct RunStats {
+    /// The time that the cluster took to serve again.
+    pub recovery_ms: Option<u64>,
+    /// The number of keys that could not be read at the end.
+    pub keys_unread: usize,
+}
+
+/// The facts about a run that its files do not hold.
+#[derive(Debug, Default)]
+pub struct RunFacts {
+    /// The reasons for failure found so far.
+    pub causes: Vec<(Cause, String)>,
+    /// The name of the system under test.
+    pub system: String,
+    /// The network backend.
+    pub lab: Option<LabKind>,
+    /// The reason for choosing that backend.
+    pub lab_reason: String,
+    /// Whether the recording ended early. The missing part may contain a violation.
+    pub broke_off: bool,
+    /// The number of operations that must complete.
+    pub require_ops: Option<usize>,
+    /// Measurements from the end of the run.
+    pub course: RunStats,
+    /// A scenario's measurements and limits.
+    pub measures: Vec<Measure>,
+    /// A scenario's traffic counts.
+    pub wire: Option<WireCounts>,
+}
+
+/// Everything that a report shows.
+pub struct Concluded {
+    /// The result.
+    pub summary: Summary,
+    /// The plan.
+    pub plan: Plan,
+    /// The history of the clients.
+    pub history: History,
+    /// The event log.
+    pub events: Vec<Event>,
+    /// Throughput and latency.
+    pub figures: Metrics,
+    /// The checker's report.
+    pub report: Report,
+    /// The nodes' diagnostics, if the run was stopped at a violation.
+    pub kept: Vec<SavedFile>,
+    /// The packets around the most relevant time, if any were recorded.
+    pub packets: Option<Window>,
+}
+
+/// The result of checking a run's history with the checker of its workload.
+pub(super) struct RunCheck {
+    pub(super) checked: HistoryCheck,
+    pub(super) anomalies: Vec<AnomalyRecord>,
+    /// Describes the first anomaly, or else states the verdict.
+    pub(super) headline: String,
+    pub(super) keys: usize,
+    /// Reasons for a failure besides the checker's verdict.
+    pub(super) causes: Vec<(Cause, String)>,
+    pub(super) results: Option<Results>,
+}
+
+impl RunCheck {
+    pub(super) fn of_keys(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>) -> RunCheck {
+        let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
+        let keys = checked.report.keys.len();
+        RunCheck { checked, anomalies, headline, keys, causes: Vec::new(), results: None }
+    }
+}
+
+/// The finding for a system that never replied.
+const NOTHING_KNOWN: &str = "no operation has a known outcome";
+/// The limits of a packet diagram that stays readable.
+const PACKETS_MAX: usize = 150;
+const PACKETS_REACH_NS: u64 = 250_000_000;
+
+/// Returns the packets in flight around a time of the run.
+#[must_use]
+pub fn packets_around(dir: &RunDir, around_ns: u64) -> Option<Window> {
+    Window::read(&dir.path().join(JOURNAL), around_ns, PACKETS_REACH_NS, PACKETS_MAX)
+}
+
+/// Returns the packets around the first violation, or else around the start of the first packet fault.
+fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option<Window> {
+    let violation = summary.stopped.as_ref().map(|stop| stop.returned_ns);
+    let violation = violation.or_else(|| Some(summary.anomalies.first()?.at_ns));
+    let spans = spans(events);
+    let impaired = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
+    packets_around(dir, violation.or(impaired)?)
+}
+
+/// Checks a history file. Without a `format`, it is detected.
+///
+/// # Errors
+/// If the file is missing or damaged.
+pub fn check_file(
+    path: &Path,
+    format: Option<Format>,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> Result<HistoryCheck, FormatError> {
+    let loaded = load(path, format)?.loaded;
+    Ok(check_history(loaded.history, loaded.warnings, budget, progress))
+}
+
+/// Checks a history, and adds to `warnings` if it tested nothing.
+#[must_use]
+pub fn check_history(
+    history: History,
+    warnings: Vec<String>,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> HistoryCheck {
+    let report = check(&history, budget, progress);
+    with_warnings(history, report, warnings)
+}
+
+fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
+    let mut observed = Observations::default();
+    observed.add(&history);
+    let warnings = warnings.into_iter().chain(observed.warning()).collect();
+    HistoryCheck { history, report, warnings }
+}
+
+/// Checks the history of a run and assembles its result.
+///
+/// # Errors
+/// If a file of the run is missing or damaged.
+pub fn conclude(
+    dir: &RunDir,
+    mut known: RunFacts,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Concluded> {
+    let (plan, events) = (dir.read_plan()?, dir.read_events()?);
+    let check = check_run(dir, &plan, &spans(&events), budget, progress)?;
+    if let Some(results) = &check.results {
+        // A full disk must not hide a finding.
+        known.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
+        // A test that ended early has not checked enough to be valid.
+        known.broke_off |= !known.causes.is_empty();
+    }
+    if !known.broke_off {
+        known.causes.extend(check.causes.iter().cloned());
+    }
+    let checked = &check.checked;
+    let figures = metrics(&checked.history, window(&events, &checked.history));
+    let unavailability = unavailability(&plan, &events, &checked.history);
+    let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
+    let mut summary = summarize(dir, &plan, known, &check, &events, &figures, &required);
+    summary.availability = unavailability.map(Availability::of);
+    let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
+    let packets = relevant_packets(dir, &summary, &events);
+    Ok(Concluded { summary, plan, history, events, figures, report, kept, packets })
+}
+
+/// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
+/// report draws, but the stored verdict is kept.
+///
+/// # Errors
+/// If a file of the run is missing or damaged.
+pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
+    let (plan, events) = (dir.read_plan()?, dir.read_events()?);
+    let HistoryCheck { history, report, .. } =
+        check_run(dir, &plan, &[], &Budget::default(), &|_| {})?.checked;
+    // The run may have been moved since.
+    summary.dir = dir.path().display().to_string();
+    let figures = metrics(&history, window(&events, &history));
+    summary.availability = unavailability(&plan, &events, &history).map(Availability::of);
+    let packets = relevant_packets(dir, &summary, &events);
+    Ok(Concluded { summary, plan, history, events, figures, report, kept: stop::saved_files(dir), packets })
+}
+
+/// Returns the availability around each fault, or `None` for a scenario, whose clients do not run
+/// continuously.
+fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultUnavailability>> {
+    let mut requests = RequestLog::default();
+    requests.add(history, plan.settings.shards);
+    plan.scenario.is_none().then(|| requests.of_run(events))
+}
+
+/// Reads the operations of a run without checking them, and the warnings about its history.
+pub fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
+    if dir.read_plan()?.settings.workload.is_maelstrom() {
+        return Ok((maelstrom::outline(&maelstrom::rows(dir)?), Vec::new()));
+    }
+    let loaded = read_file(&dir.history())?;
+    Ok((loaded.history, loaded.warnings))
+}
+
+fn check_run(
+    dir: &RunDir,
+    plan: &Plan,
+    spans: &[FaultSpan],
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    if plan.settings.workload.is_maelstrom() {
+        return maelstrom::check(dir, spans, budget, progress);
+    }
+    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
+    let Some(result) = isolation::check(dir, &loaded.history, budget)? else {
+        let checked = check_history(loaded.history, loaded.warnings, budget, progress);
+        let anomalies = words::anomalies(&checked.report, &checked.history, spans);
+        return Ok(RunCheck::of_keys(checked, anomalies));
+    };
+    let anomalies = isolation::anomalies(&result, &loaded.history, spans);
+    let headline = match anomalies.first() {
+        Some(first) => format!("{} {}", words::full_stop(&result.summary()), first.sentence),
+        None => result.sentence(),
+    };
+    let report = isolation::as_report(&result, &loaded.history);
+    let checked = with_warnings(loaded.history, report, loaded.warnings);
+    Ok(RunCheck { headline, keys: result.keys, ..RunCheck::of_keys(checked, anomalies) })
+}
+
+fn summarize(
+    dir: &RunDir,
+    plan: &Plan,
+    known: RunFacts,
+    check: &RunCheck,
+    events: &[Event],
+    metrics: &Metrics,
+    required: &Required,
+) -> Summary {
+    let (spans, checked) = (spans(events), &check.checked);
+    let safety_broken = known.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
+    let word = match words::word(checked.report.verdict, checked.report.counts.known()) {
+        // An invariant that the nodes violated is as conclusive as an anomaly in the history.
+        RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged if safety_broken => {
+            RunVerdict::Unsafe
+        }
+        RunVerdict::Valid
+            if known.broke_off || known.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
+        {
+            RunVerdict::NotJudged
+        }
+        RunVerdict::Unknown if known.broke_off && check.results.is_some() => RunVerdict::NotJudged,
+        word => word,
+    };
+    let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
+    let mut causes = causes(&known, &checked.report, &headline, metrics, required);
+    let stopped = stop::stop_of(events);
+    if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
+        causes.push((Cause::OwnBug, what));
+        causes.sort_by_key(|(cause, _)| *cause);
+    }
+    let sentence = match (word, anomalies.first(), causes.first()) {
+        (RunVerdict::NotLinearizable, Some(_), _) => headline,
+        (RunVerdict::Unsafe, _, Some((_, what))) => words::full_stop(what),
+        (RunVerdict::NotJudged, _, Some((_, what))) => words::full_stop(what),
+        (RunVerdict::NotJudged, _, None) => words::full_stop(NOTHING_KNOWN),
+        _ => words::full_stop(&headline),
+    };
+    let kinds: Vec<Cause> = causes.iter().map(|(cause, _)| *cause).collect();
+    let faults = fault_counts(plan, events, &spans);
+    // If set-up failed, warnings about faults that never happened would only be noise.
+    let has_begun = !checked.history.operations.is_empty() || !kinds.contains(&Cause::SetUp);
+    let warnings = if has_begun { run_warnings(checked, required, events, &faults) } else { Vec::new() };
+    Summary {
+        version: SUMMARY_VERSION,
+        run: dir.name(),
+        dir: dir.path().display().to_string(),
+        verdict: word,
+        sentence,
+        exit: code_of(&kinds),
+        findings: causes.into_iter().map(|(cause, what)| Finding { code: cause.code(), what }).collect(),
+        scenario: plan.scenario.clone(),
+        system: known.system,
+        lab: known.lab,
+        lab_reason: known.lab_reason,
+        settings: plan.settings.clone(),
+        require_ops: known.require_ops,
+        clients_ms: (metrics.until_ns - metrics.from_ns) / 1_000_000,
+        operations: metrics.operations,
+        ok_per_s: metrics.ok_per_s,
+        latency_ms: metrics.latency,
+        gap_longest_ms: metrics.gap_longest_ms,
+        keys: check.keys,
+        keys_unread: known.course.keys_unread,
+        availability: None,
+        stopped: stopped.cloned(),
+        recovery_ms: known.course.recovery_ms,
+        check_ms: checked.report.elapsed_ms,
+        anomalies_count: checked.report.anomalies.len().max(anomalies.len()),
+        anomalies,
+        warnings,
+        faults,
+        measures: known.measures,
+        wire: known.wire,
+    }
+}
+
+/// Returns the warnings that accompany the verdict.
+fn run_warnings(
+    checked: &HistoryCheck,
+    required: &Required,
+    events: &[Event],
+    faults: &[FaultCount],
+) -> Vec<String> {
+    let mut run_warnings = [&checked.warnings[..], &required.untested, &stop::warnings(events)].concat();
+    run_warnings.extend(faults.iter().filter_map(no_effect_warning));
+    run_warnings
+}
+
+/// Returns the reasons why the run failed, the most important first.
+fn causes(
+    known: &RunFacts,
+    report: &Report,
+    headline: &str,
+    metrics: &Metrics,
+    required: &Required,
+) -> Vec<(Cause, String)> {
+    let mut causes = known.causes.clone();
+    match report.verdict {
+        // Nothing was checked. Report that, unless another cause explains it.
+        Verdict::Valid if report.counts.known() == 0 && causes.is_empty() => {
+            causes.push((Cause::Undecided, NOTHING_KNOWN.to_owned()));
+        }
+        Verdict::Valid => {}
+        // The anomaly is the headline, so it precedes any violated invariant.
+        Verdict::Invalid => causes.insert(0, (Cause::NotLinearizable, headline.to_owned())),
+        Verdict::Unknown => causes.push((Cause::Undecided, headline.to_owned())),
+    }
+    let completed = metrics.operations.completed;
+    if let Some(required) = known.require_ops
+        && completed < required
+    {
+        let what = format!("{completed} operations completed, but {required} are required");
+        causes.push((Cause::Requirement, what));
+    }
+    causes.extend(required.broken.iter().map(|what| (Cause::Availability, what.clone())));
+    causes.sort_by_key(|(cause, _)| *cause);
+    causes
+}
+
+/// Counts the planned and verified faults of each kind.
+fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<FaultCount> {
+    let counts = FaultKind::ALL.into_iter().map(|kind| {
+        let of_kind = || spans.iter().filter(move |span| span.kind == kind);
+        let verified = of_kind().count();
+
+        let undone = of_kind().filter(|span| !span.undone.is_empty()).count();
+        let missed = |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if *of == kind);
+        let missed = events.iter().filter(missed).count();
+        // Scripts and episodes choose their faults as they run.
+        let is_reactive = plan.scenario.is_some() || plan.count(FaultKind::Episode) > 0;
+        let planned = if is_reactive { verified + missed } else { plan.count(kind) };
+        FaultCount { kind, planned, verified, undone, missed }
+    });
+    counts.filter(|count| count.planned > 0).collect()
+}

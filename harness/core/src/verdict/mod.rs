@@ -1,0 +1,43 @@
+//! Computes the result of a run: its metrics, its verdict and the explanation of any violation.
+//!
+//! The input is the run's files, so the same code handles a stored run and one that has just ended.
+
+mod availability;
+mod check;
+mod conclude;
+pub(crate) mod coverage;
+mod failing;
+mod guarantees;
+#[doc(hidden)]
+pub mod isolation;
+#[doc(hidden)]
+pub mod maelstrom;
+mod merge;
+mod metrics;
+mod require;
+mod stop;
+mod untested;
+
+pub use availability::RequestLog;
+pub use check::{anomalies, full_stop, word};
+#[doc(hidden)]
+pub use conclude::recorded;
+pub use conclude::{
+    Concluded, HistoryCheck, RunFacts, RunStats, check_file, check_history, conclude, packets_around, reload,
+};
+pub use failing::{Failing, failing};
+pub use guarantees::describe_guarantees;
+pub use merge::{MergedCheck, PartialCheck};
+pub use metrics::{Bucket, Metrics, metrics, window};
+pub use require::{Required, required};
+pub use stop::SavedFile;
+pub use untested::Observations;
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{
+    HistoryCheck as Judged, MergedCheck as Whole, Metrics as Figures, Observations as Shown,
+    PartialCheck as Gathered, RequestLog as Asks, RunFacts as Known, RunStats as Course, SavedFile as Kept,
+    check_file as judge_file, check_history as judge, describe_guarantees as promise_words,
+    metrics::metrics as figures, reload as recall,
+};

@@ -1,0 +1,128 @@
+//! Shard migrations in the built-in store: requests them, waits, and verifies them by the controller's
+//! configuration.
+
+use ordeal_client::wire::{
+    AdminChange, CommandId, Configuration, Decision, GroupId, Owner, RejectReason, ShardId,
+};
+use ordeal_client::{Client, members_of};
+
+use crate::system::{Moving, Unmoved};
+
+/// The most polls of the configuration. Each waits up to a second for a change.
+const LOOKS_MAX: u32 = 20;
+
+/// Migrates a shard to the group `steps` after its owner, skipping groups that are leaving.
+pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Result<String, Unmoved> {
+    let before = newest(client)?;
+    let (from, to) = destination(&before, shard, steps)?;
+    reshape(client, &before, &AdminChange::Move { shard, to })?;
+    let so = |now: &Configuration| now.owner(shard).is_some_and(|owner| owner.epoch > from.epoch);
+    let now = wait(client, before, so).map_err(|_| format!("{shard} is still owned by {}", from.group))?;
+    let owner = now.owner(shard).ok_or_else(|| format!("{shard} no longer exists"))?;
+    Ok(format!(
+        "configuration {}: {shard} is owned by {} in epoch {}, previously by {} in epoch {}",
+        now.number, owner.group, owner.epoch, from.group, from.epoch
+    ))
+}
+
+/// Starts a migration, or returns the one in progress.
+pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Result<Moving, Unmoved> {
+    let before = newest(client)?;
+    let moving = |from: GroupId, to: GroupId| Moving { shard: shard.0, from: from.0, to: to.0 };
+    if let Some(open) = before.moves.get(&shard) {
+        return Ok(moving(open.from, open.to));
+    }
+    let (from, to) = destination(&before, shard, steps)?;
+    reshape(client, &before, &AdminChange::Move { shard, to })?;
+    Ok(moving(from.group, to))
+}
+
+/// Waits until a shard's migration has ended.
+pub(crate) fn settle(client: &mut Client, shard: ShardId) -> Result<String, String> {
+    let before = newest(client)?;
+    let now = wait(client, before, |now| !now.moves.contains_key(&shard))
+        .map_err(|_| format!("{shard} is still migrating"))?;
+    let owner = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
+    Ok(format!("configuration {}: {shard} is owned by {} in epoch {}", now.number, owner.group, owner.epoch))
+}
+
+/// Returns a shard's owner and the group `steps` after it.
+fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner, GroupId), Unmoved> {
+    let from = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
+    let staying: Vec<GroupId> =
+        now.groups.iter().filter(|(_, info)| !info.leaving).map(|(&group, _)| group).collect();
+    let at = staying.iter().position(|group| *group == from.group);
+    let at = at.ok_or_else(|| {
+        Unmoved::NowhereToGo(format!("{shard} is owned by {}, which is leaving", from.group))
+    })?;
+    let to = staying[(at + steps as usize) % staying.len()];
+    if to == from.group {
+        return Err(Unmoved::NowhereToGo(format!(
+            "{shard} has nowhere to go: all groups but {to} are leaving"
+        )));
+    }
+    Ok((from, to))
+}
+
+/// Migrates all shards away from a group. Succeeds if the group has already left.
+pub(crate) fn leave(client: &mut Client, group: GroupId) -> Result<String, String> {
+    let before = newest(client)?;
+    if before.groups.get(&group).is_some_and(|info| !info.leaving) {
+        reshape(client, &before, &AdminChange::Leave([group].into()))?;
+    }
+    let now = wait(client, before, |now| owned(now, group) == 0)
+        .map_err(|now| format!("{group} still owns {} shards", owned(&now, group)))?;
+    Ok(format!("configuration {}: {group} owns no shard", now.number))
+}
+
+/// Rebalances shards to a group. Succeeds if the group never left.
+pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Result<String, String> {
+    let before = newest(client)?;
+    if before.groups.get(&group).is_none_or(|info| info.leaving) {
+        let members = members_of(nodes, group)?;
+        reshape(client, &before, &AdminChange::Join([(group, members)].into()))?;
+    }
+    let least = before.owners.len() / (before.groups.len() + 1);
+    let now = wait(client, before, |now| owned(now, group) >= least.max(1))
+        .map_err(|now| format!("{group} owns only {} shards", owned(&now, group)))?;
+    Ok(format!("configuration {}: {group} owns {} shards", now.number, owned(&now, group)))
+}
+
+fn owned(configuration: &Configuration, group: GroupId) -> usize {
+    configuration.owners.iter().filter(|owner| owner.group == group).count()
+}
+
+fn newest(client: &mut Client) -> Result<Configuration, String> {
+    client.configuration(None).map_err(|error| error.to_string())
+}
+
+/// Sends one command, which the client retries as needed. A concurrent change is reported as a conflict.
+fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) -> Result<(), String> {
+    let id = CommandId::new();
+    match client.reshape(id, before.number, change).map_err(|error| error.to_string())? {
+        // An earlier attempt succeeded, but its reply was lost.
+        Decision::Done { .. }
+        | Decision::Refused(RejectReason::GroupThere { .. } | RejectReason::GroupLeaving { .. }) => Ok(()),
+        Decision::Conflict { current } => Err(format!("conflict with the newer configuration {current}")),
+        Decision::Refused(objection) => Err(objection.to_string()),
+    }
+}
+
+/// Waits for a configuration that satisfies the condition. The error is the latest configuration.
+fn wait(
+    client: &mut Client,
+    mut now: Configuration,
+    so: impl Fn(&Configuration) -> bool,
+) -> Result<Configuration, Box<Configuration>> {
+    for _ in 0..LOOKS_MAX {
+        if so(&now) {
+            return Ok(now);
+        }
+        match client.watch(now.number) {
+            Ok(next) if next.number > now.number => now = next,
+            // No change or no reply for a second. The caller may retry.
+            Ok(_) | Err(_) => return Err(Box::new(now)),
+        }
+    }
+    if so(&now) { Ok(now) } else { Err(Box::new(now)) }
+}

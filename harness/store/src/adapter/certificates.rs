@@ -1,0 +1,97 @@
+//! Generates a CA and the certificates of a local cluster (docs/security.md).
+
+use std::fs::{DirBuilder, File};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use ordeal_client::tls::{ClientTlsArgs, NodeTlsArgs};
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use tempfile::TempDir;
+
+#[doc(hidden)]
+pub use crate::node_id::NodeId;
+
+/// A directory with `NAME.pem` and `NAME-key.pem` for `ca`, `client` and each node.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Certificates {
+    dir: PathBuf,
+    /// The parent of `dir`, if it is deleted with this value.
+    _temporary: Option<TempDir>,
+}
+
+impl Certificates {
+    /// Uses the certificates in `dir`, or generates them if it does not exist. They never expire.
+    #[doc(hidden)]
+    pub fn open(dir: &Path, nodes: &[NodeId]) -> anyhow::Result<Certificates> {
+        if !dir.exists() {
+            // Renamed when complete, so that an interruption leaves no partial set.
+            let partial = dir.with_extension("new");
+            generate(&partial, nodes)
+                .and_then(|()| Ok(std::fs::rename(&partial, dir)?))
+                .with_context(|| format!("generate certificates in {}", dir.display()))?;
+        }
+        Ok(Certificates { dir: std::path::absolute(dir)?, _temporary: None })
+    }
+
+    /// Generates certificates for one run.
+    #[doc(hidden)]
+    pub fn temporary(nodes: &[NodeId]) -> anyhow::Result<Certificates> {
+        let parent = TempDir::with_prefix("ordeal-tls-").context("create a directory for certificates")?;
+        let Certificates { dir, .. } = Certificates::open(&parent.path().join("tls"), nodes)?;
+        Ok(Certificates { dir, _temporary: Some(parent) })
+    }
+
+    #[doc(hidden)]
+    pub fn of_client(&self) -> ClientTlsArgs {
+        let file = |name| Some(self.dir.join(name));
+        ClientTlsArgs { cacert: file("ca.pem"), cert: file("client.pem"), key: file("client-key.pem") }
+    }
+
+    #[doc(hidden)]
+    pub fn of_node(&self, node: NodeId) -> NodeTlsArgs {
+        let mut args = NodeTlsArgs::default();
+        args.cert_file = Some(self.dir.join(format!("{node}.pem")));
+        args.key_file = Some(self.dir.join(format!("{node}-key.pem")));
+        args.trusted_ca_file = Some(self.dir.join("ca.pem"));
+        args
+    }
+}
+
+fn generate(dir: &Path, nodes: &[NodeId]) -> anyhow::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let write = |name: &str, certificate: &rcgen::Certificate, key: &KeyPair| {
+        let files =
+            [(format!("{name}.pem"), certificate.pem()), (format!("{name}-key.pem"), key.serialize_pem())];
+        files.iter().try_for_each(|(name, pem)| {
+            let mut file =
+                File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(name))?;
+            file.write_all(pem.as_bytes()).and_then(|()| file.sync_all())
+        })
+    };
+    let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate()?);
+    ca.distinguished_name.push(DnType::CommonName, "Ordeal cluster CA");
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    write("ca", &ca.self_signed(&ca_key)?, &ca_key)?;
+
+    let issuer = Issuer::new(ca, ca_key);
+    let issue =
+        |name: &str, hosts: &[&str], usages: &[rcgen::ExtendedKeyUsagePurpose]| -> anyhow::Result<()> {
+            let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(ToString::to_string)))?;
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.extended_key_usages = usages.to_vec();
+            params.use_authority_key_identifier_extension = true;
+            let key = KeyPair::generate()?;
+            Ok(write(name, &params.signed_by(&key, &issuer)?, &key)?)
+        };
+    issue("client", &[], &[ClientAuth])?;
+    // The loopback names are for HTTP clients, which verify the host.
+    let mut names = nodes.iter().map(ToString::to_string);
+    names.try_for_each(|name| {
+        issue(&name, &[&name, "localhost", "127.0.0.1", "::1"], &[ServerAuth, ClientAuth])
+    })
+}

@@ -1,0 +1,9 @@
+//! The built-in store as a system under test: its [`adapter`], and the [`scenario`]s that only it can run.
+//! Use them through `ordeal-harness`.
+
+pub mod adapter;
+pub mod scenario;
+
+use ordeal_harness_core::{
+    artifacts, cluster, exit, lab, latch, node_id, plan, rng, run, system, verdict, workload,
+};

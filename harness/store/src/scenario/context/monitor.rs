@@ -1,0 +1,65 @@
+//! Polls every node's status directly, bypassing network faults, and checks the safety invariants.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::cluster::{Cluster, NodeState};
+use crate::lab::ProxyLab;
+use crate::latch::Latch;
+#[doc(hidden)]
+pub use crate::node_id::NodeId;
+#[doc(hidden)]
+pub use crate::run::monitor::invariants::InvariantMonitor;
+use crate::system::NodeView;
+
+/// The polling interval. It doubles above seven nodes, because each poll costs every node some CPU time.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The timeout of a status request, which bypasses network faults.
+const VIEW_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Polls a cluster's status.
+pub struct Monitor<'a> {
+    cluster: &'a Cluster,
+    lab: Arc<ProxyLab>,
+    invariants: Mutex<InvariantMonitor>,
+}
+
+impl<'a> Monitor<'a> {
+    pub(crate) fn new(cluster: &'a Cluster, lab: Arc<ProxyLab>) -> Monitor<'a> {
+        Monitor { cluster, lab, invariants: Mutex::default() }
+    }
+
+    /// Polls until `stop` is set.
+    pub(crate) fn run(&self, stop: &Latch) {
+        let every = if self.cluster.nodes().len() > 7 { 2 * POLL_INTERVAL } else { POLL_INTERVAL };
+        let mut since = Instant::now();
+        while !stop.wait(every) {
+            let late = since.elapsed().saturating_sub(every);
+            self.poll();
+            since = Instant::now();
+            let mut invariants = self.invariants();
+            invariants.stall_max = invariants.stall_max.max(late);
+        }
+    }
+
+    /// Fetches the status of each running node, and checks the invariants.
+    pub(crate) fn poll(&self) -> BTreeMap<NodeId, NodeView> {
+        let states = self.cluster.states();
+        let up = states.into_iter().filter(|(_, state)| matches!(state, NodeState::Up { .. }));
+        let places: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
+        let system = self.cluster.system();
+        let views: BTreeMap<NodeId, NodeView> = std::thread::scope(|scope| {
+            let request = |(node, address)| (node, scope.spawn(move || system.view(address, VIEW_TIMEOUT)));
+            let threads: Vec<_> = places.into_iter().map(request).collect();
+            threads.into_iter().filter_map(|(node, thread)| Some((node, thread.join().ok()??))).collect()
+        });
+        let mut invariants = self.invariants();
+        views.values().for_each(|view| invariants.note(view));
+        views
+    }
+
+    pub(crate) fn invariants(&self) -> MutexGuard<'_, InvariantMonitor> {
+        self.invariants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
