@@ -2,7 +2,8 @@
 //!
 //! 1. `infer` derives ww, wr and rw edges from unique values, and finds the anomalies that are not cycles.
 //! 2. `cycles` decides which classes of cycle exist, and picks short examples.
-//! 3. If no cycle is prohibited, `version_order` orders the writes whose order no read revealed. A valid verdict
+//! 3. `visibility` looks for fractured reads, at the levels that allow some cycles but not these.
+//! 4. If no cycle is prohibited, `version_order` orders the writes whose order no read revealed. A valid verdict
 //!    therefore means that an execution exists, not merely that no anomaly was found.
 //!
 //! ```
@@ -29,8 +30,10 @@ mod infer;
 mod model;
 mod recorded;
 mod report;
+mod session;
 mod transactions;
 mod version_order;
+mod visibility;
 
 use std::time::Instant;
 
@@ -40,9 +43,9 @@ pub use transactions::{Atom, Header, InputError, Status, Transactions};
 
 use self::cycles::Cycle;
 use self::describe::Describer;
-use self::graph::Projection;
+use self::graph::{Label, Projection};
 use self::infer::Inferred;
-use self::model::{Class, Kind, Order};
+use self::model::{Class, Kind, Level, Order};
 use self::transactions::{SIZE_MAX, index};
 use self::version_order::Solution;
 use crate::check::report::Verdict;
@@ -72,7 +75,7 @@ pub(super) fn check_with(
     strictness: Strictness,
 ) -> Result<IsolationReport, InputError> {
     let started = Instant::now();
-    let mut models: Vec<_> = ConsistencyModel::all().filter(|model| models.contains(model)).collect();
+    let mut models: Vec<_> = ConsistencyModel::known().filter(|model| models.contains(model)).collect();
     if models.is_empty() {
         models.push(ConsistencyModel::default());
     }
@@ -122,18 +125,43 @@ const EXAMPLES_MAX: usize = 5;
 struct Example {
     kind: Kind,
     anomaly: Anomaly,
+    /// For a cycle, the number of its transactions that write nothing.
+    read_only: usize,
+    /// Whether it has one rw edge, from a read that follows the read through which the cycle arrives.
+    is_regression: bool,
 }
 
 impl Example {
     fn of_cycle(txns: &Transactions, cycle: &Cycle) -> Self {
-        Example { kind: Kind::Cycle(cycle.class, cycle.order), anomaly: Describer(txns).cycle(cycle) }
+        let edges = &cycle.edges;
+        let writes = |txn| txns.ops_of(txn).any(|op| txns.op(op).written().is_some());
+        let regresses = edges
+            .iter()
+            .zip(edges.iter().cycle().skip(1))
+            .any(|(into, out)| (into.label, out.label) == (Label::Wr, Label::Rw) && into.ops[1] < out.ops[0]);
+        Example {
+            kind: Kind::Cycle(cycle.class, cycle.order),
+            anomaly: Describer(txns).cycle(cycle),
+            read_only: edges.iter().filter(|edge| !writes(edge.from)).count(),
+            is_regression: cycle.class == Class::GSingle && regresses,
+        }
     }
 
     fn violates(&self, model: ConsistencyModel) -> bool {
         let edges = &self.anomaly.cycle;
-        let misses_cause = self.kind == Kind::Cycle(Class::GSingle, Order::Data)
-            && edges.iter().all(|edge| edge.kind != "ww");
-        model.prohibits(self.kind) || (misses_cause && model.prohibits_missed_cause(edges.len() - 1))
+        let is_special_case = match (model.level, self.kind) {
+            (Level::Session(guarantee), Kind::Cycle(..)) => guarantee.is_broken_by(edges),
+            // Adya's G-update and G-monotonic.
+            (Level::UpdateSerializable, Kind::Cycle(_, Order::Data)) => self.read_only <= 1,
+            (Level::MonotonicView | Level::MonotonicSnapshotRead, Kind::Cycle(_, Order::Data)) => {
+                self.is_regression
+            }
+            (_, Kind::Cycle(Class::GSingle, Order::Data)) => {
+                edges.iter().all(|edge| edge.kind != "ww") && model.prohibits_missed_cause(edges.len() - 1)
+            }
+            _ => false,
+        };
+        model.prohibits(self.kind) || is_special_case
     }
 }
 
@@ -168,11 +196,18 @@ impl<'a> Checker<'a> {
         if order == Order::Realtime {
             inferred.graph.add_realtime_order(txns);
         }
-        let decide_g_single = models.iter().any(|model| model.suspect_cycles() == Class::GSingle);
+        let decide_g_single = models
+            .iter()
+            .any(|model| [model.suspect_cycles(), model.prohibited_cycles()].contains(&Class::GSingle));
         let cycles = cycles::find(&inferred.graph, index(txns.headers.len()), order, decide_g_single);
         let findings = inferred.findings.values().flatten();
         let observed = findings
-            .map(|&finding| Example { kind: finding.kind(), anomaly: Describer(txns).finding(finding) })
+            .map(|&finding| Example {
+                kind: finding.kind(),
+                anomaly: Describer(txns).finding(finding),
+                read_only: 0,
+                is_regression: false,
+            })
             .chain(cycles.iter().map(|cycle| Example::of_cycle(txns, cycle)))
             .collect();
         Ok(Checker { txns, inferred, observed })
@@ -192,8 +227,15 @@ impl<'a> Checker<'a> {
 
     /// Returns the counterexamples to `model`, none if it holds, or the reason why it is undecided.
     fn violations(&self, model: ConsistencyModel, budget: &Budget) -> Result<Vec<Example>, &'static str> {
-        const PARTIAL: &str =
-            "the history violates snapshot-isolation, and the check for this weaker model is incomplete";
+        let partial = match model.level {
+            Level::Session(_) => {
+                "the history violates strong-session-snapshot-isolation, and the check for this weaker model is incomplete"
+            }
+            Level::UpdateSerializable => {
+                "the history violates serializable, and the check for this weaker model is incomplete"
+            }
+            _ => "the history violates snapshot-isolation, and the check for this weaker model is incomplete",
+        };
         let Inferred { graph, unordered, .. } = &self.inferred;
         let found: Vec<Example> =
             self.observed.iter().filter(|example| example.violates(model)).cloned().collect();
@@ -201,13 +243,27 @@ impl<'a> Checker<'a> {
         if !found.is_empty() || model.suspect_cycles() <= Class::G1c {
             return Ok(found);
         }
-        if unordered.iter().all(Vec::is_empty) && !self.has_cycle(model.suspect_cycles(), model.order) {
+        let has_finding = self.observed.iter().any(|example| !matches!(example.kind, Kind::Cycle(..)));
+        if has_finding && matches!(model.level, Level::Session(_)) {
+            return Err(partial);
+        }
+        let is_suspect = self.has_cycle(model.suspect_cycles(), model.order);
+        // Otherwise a fractured read would have shown as a cycle.
+        let may_fracture = is_suspect || has_finding || self.txns.keys.iter().any(|key| key.is_register);
+        if let Some(required) = model.visibility().filter(|_| may_fracture) {
+            let cycles = visibility::fractured_reads(self.txns, graph, required);
+            if !cycles.is_empty() {
+                return Ok(cycles.iter().map(|cycle| Example::of_cycle(self.txns, cycle)).collect());
+            }
+        }
+        let is_decided = matches!(model.level, Level::MonotonicAtomicView | Level::ReadAtomic);
+        if is_decided || (unordered.iter().all(Vec::is_empty) && !is_suspect) {
             return Ok(found);
         }
-        // A model without a projection of its own holds if snapshot isolation does.
+        // A model without a projection of its own holds if the next stronger one with a projection does.
         let class = model.suspect_cycles().max(Class::GNonadjacent);
         if self.has_cycle(class, model.order) {
-            return Err(PARTIAL);
+            return Err(partial);
         }
         match version_order::solve(
             self.txns,
@@ -220,7 +276,7 @@ impl<'a> Checker<'a> {
             Solution::GaveUp => {
                 Err("no anomaly was found, but the budget ran out while ordering blind writes")
             }
-            Solution::Impossible(_) if class != model.prohibited_cycles() => Err(PARTIAL),
+            Solution::Impossible(_) if class != model.prohibited_cycles() => Err(partial),
             Solution::Impossible(edges) => {
                 let mut graph = graph.clone();
                 graph.edges.extend(edges);

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::session::Guarantee;
 use crate::check::Consistency;
 
 /// An isolation level, such as `snapshot-isolation`, or a [`Consistency`]. The default is
@@ -34,10 +35,17 @@ impl ConsistencyModel {
         self.object
     }
 
+    /// Returns every isolation level and every promise about single objects.
+    pub(super) fn known() -> impl Iterator<Item = Self> {
+        Self::all().chain(Consistency::ALL.map(Self::from))
+    }
+
+    /// Whether every anomaly of this kind violates the model.
     pub(super) fn prohibits(self, kind: Kind) -> bool {
         use Level::*;
         match kind {
             Kind::GarbageRead | Kind::DuplicateElements => true,
+            _ if matches!(self.level, Session(_)) => kind == Kind::G1a,
             Kind::G1a | Kind::G1b | Kind::DirtyUpdate | Kind::IncompatibleOrder | Kind::FutureRead => {
                 self.level != ReadUncommitted
             }
@@ -63,6 +71,24 @@ impl ConsistencyModel {
         }
     }
 
+    /// The atomic visibility that the model requires, unless its check of cycles decides that anyway.
+    pub(super) fn visibility(self) -> Option<Visibility> {
+        use Level::*;
+        match self.level {
+            MonotonicAtomicView | MonotonicView | MonotonicSnapshotRead => Some(Visibility::Monotonic),
+            ReadAtomic
+            | UpdateAtomic
+            | Causal
+            | Prefix
+            | ConsistentView
+            | ForwardConsistentView
+            | ParallelSnapshot
+            | UpdateSerializable => Some(Visibility::Atomic),
+            Session(_) | ReadUncommitted | ReadCommitted | CursorStability | Snapshot | RepeatableRead
+            | Serializable => None,
+        }
+    }
+
     /// The widest class of which every cycle violates the model.
     pub(super) fn prohibited_cycles(self) -> Class {
         self.cycle_bounds().0
@@ -77,9 +103,14 @@ impl ConsistencyModel {
         use Level::*;
         match self.level {
             ReadUncommitted => (Class::G0, Class::G0),
+            Session(_) => (Class::G0, Class::GNonadjacent),
             ReadCommitted | CursorStability => (Class::G1c, Class::G1c),
-            MonotonicAtomicView | ReadAtomic | UpdateAtomic | Causal => (Class::G1c, Class::GSingle),
-            Prefix => (Class::G1c, Class::GNonadjacent),
+            MonotonicAtomicView | MonotonicView | ReadAtomic | UpdateAtomic | Causal => {
+                (Class::G1c, Class::GSingle)
+            }
+            Prefix | MonotonicSnapshotRead => (Class::G1c, Class::GNonadjacent),
+            ForwardConsistentView => (Class::GSingle, Class::GNonadjacent),
+            UpdateSerializable => (Class::GSingle, Class::G2),
             ConsistentView | ParallelSnapshot => (Class::GSingle, Class::GSingle),
             Snapshot => (Class::GNonadjacent, Class::GNonadjacent),
             RepeatableRead | Serializable => (Class::G2, Class::G2),
@@ -117,11 +148,20 @@ impl FromStr for ConsistencyModel {
             "PL-2+" => "consistent-view",
             "PL-SI" => "snapshot-isolation",
             "PL-2.99" => "repeatable-read",
-            "PL-3" => "serializable",
+            "PL-2L" => "monotonic-view",
+            "PL-MSR" => "monotonic-snapshot-read",
+            "PL-FCV" => "forward-consistent-view",
+            "PL-3U" => "update-serializable",
+            // Clients see only which write each read returned, so these cannot be told apart.
+            "PL-3" | "conflict-serializable" | "view-serializable" | "1SR" => "serializable",
+            "session-serializable" => "strong-session-serializable",
+            "strong-session-PL-1" => "strong-session-read-uncommitted",
+            "strong-session-PL-2" => "strong-session-read-committed",
+            "strong-PL-1" => "strong-read-uncommitted",
+            "strong-PL-2" => "strong-read-committed",
             name => name,
         };
-        let mut models = Self::all().chain(Consistency::ALL.map(Self::from));
-        models.find(|model| model.to_string() == name).ok_or_else(|| UnknownModel(text.to_owned()))
+        Self::known().find(|model| model.to_string() == name).ok_or_else(|| UnknownModel(text.to_owned()))
     }
 }
 
@@ -156,19 +196,33 @@ pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Level {
+    Session(Guarantee),
     ReadUncommitted,
     ReadCommitted,
     MonotonicAtomicView,
+    MonotonicView,
+    MonotonicSnapshotRead,
     CursorStability,
     ReadAtomic,
     UpdateAtomic,
     Causal,
     Prefix,
     ConsistentView,
+    ForwardConsistentView,
     ParallelSnapshot,
     Snapshot,
+    UpdateSerializable,
     RepeatableRead,
     Serializable,
+}
+
+/// Which reads of a transaction must reflect the writes of another that it observes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Visibility {
+    /// Those from the observation onwards.
+    Monotonic,
+    /// All of them.
+    Atomic,
 }
 
 /// The edges that count besides data dependencies. Each variant includes those before it.
@@ -235,7 +289,13 @@ impl fmt::Display for Kind {
     }
 }
 
-const NAMES: [(&str, Level, Order); 21] = [
+const NAMES: [(&str, Level, Order); 31] = [
+    ("read-your-writes", Level::Session(Guarantee::ReadYourWrites), Order::Process),
+    ("monotonic-reads", Level::Session(Guarantee::MonotonicReads), Order::Process),
+    ("monotonic-writes", Level::Session(Guarantee::MonotonicWrites), Order::Process),
+    ("writes-follow-reads", Level::Session(Guarantee::WritesFollowReads), Order::Process),
+    ("PRAM", Level::Session(Guarantee::Pram), Order::Process),
+    ("causal", Level::Session(Guarantee::Causal), Order::Process),
     ("read-uncommitted", Level::ReadUncommitted, Order::Data),
     ("strong-session-read-uncommitted", Level::ReadUncommitted, Order::Process),
     ("strong-read-uncommitted", Level::ReadUncommitted, Order::Realtime),
@@ -243,16 +303,20 @@ const NAMES: [(&str, Level, Order); 21] = [
     ("strong-session-read-committed", Level::ReadCommitted, Order::Process),
     ("strong-read-committed", Level::ReadCommitted, Order::Realtime),
     ("monotonic-atomic-view", Level::MonotonicAtomicView, Order::Data),
+    ("monotonic-view", Level::MonotonicView, Order::Data),
+    ("monotonic-snapshot-read", Level::MonotonicSnapshotRead, Order::Data),
     ("cursor-stability", Level::CursorStability, Order::Data),
     ("read-atomic", Level::ReadAtomic, Order::Data),
     ("update-atomic", Level::UpdateAtomic, Order::Data),
     ("causal-cerone", Level::Causal, Order::Data),
     ("prefix", Level::Prefix, Order::Data),
     ("consistent-view", Level::ConsistentView, Order::Data),
+    ("forward-consistent-view", Level::ForwardConsistentView, Order::Data),
     ("parallel-snapshot-isolation", Level::ParallelSnapshot, Order::Data),
     ("snapshot-isolation", Level::Snapshot, Order::Data),
     ("strong-session-snapshot-isolation", Level::Snapshot, Order::Process),
     ("strong-snapshot-isolation", Level::Snapshot, Order::Realtime),
+    ("update-serializable", Level::UpdateSerializable, Order::Data),
     ("repeatable-read", Level::RepeatableRead, Order::Data),
     ("serializable", Level::Serializable, Order::Data),
     ("strong-session-serializable", Level::Serializable, Order::Process),

@@ -109,8 +109,64 @@ fn a_cycle_is_explained_edge_by_edge_without_control_characters() {
 #[test]
 fn an_incomplete_check_is_unknown() {
     let long_fork = List.load(&script("x+1, y+1, x=1 y=, x= y=1", 0));
-    assert_eq!(check_model(&long_fork, "prefix").verdict, Verdict::Unknown);
+    for model in ["prefix", "update-serializable", "forward-consistent-view", "causal"] {
+        assert_eq!(check_model(&long_fork, model).verdict, Verdict::Unknown, "{model}");
+    }
     assert_eq!(check_model(&Transactions::default(), "serializable").verdict, Verdict::Unknown);
+}
+
+/// Datatypes, script, the models that it violates, and those that it satisfies.
+#[rustfmt::skip]
+const WEAK_CASES: &[(&[Datatype], &str, &str, &str)] = &[
+    (BOTH, "x+1 y+1, x=1 y=", "monotonic-atomic-view PL-2L PL-MSR PL-FCV PL-3U read-atomic causal", "PL-2"),
+    (BOTH, "x+1 y+1, y= x=1", "read-atomic update-atomic prefix", "monotonic-atomic-view"),
+    (BOTH, "x+1, x=1 x=", "monotonic-atomic-view", "PL-2"),
+    (&[List], "x+1 y+1, x+2, x=12 y=", "monotonic-atomic-view read-atomic", "PL-2"),
+    (&[Register], "x+1 y+1, x+2 y+2, x=2 y=1", "read-atomic causal-cerone PL-2+", "monotonic-atomic-view"),
+    (&[Register], "x+1 y+1, x+2 y+2, x=2 y=1, x=1 y=2", "monotonic-atomic-view", "PL-2"),
+    (&[Register], "y+1, y=1 x+2 y+2, x=2 y=1", "monotonic-atomic-view read-atomic", "PL-2"),
+    (BOTH, "x+1, x=1 y+1, y=1 x=", "monotonic-view causal", "monotonic-atomic-view read-atomic"),
+    (BOTH, "x= y+1, y= x+1", "update-serializable 1SR view-serializable", "PL-FCV PL-MSR PL-2L causal"),
+    (BOTH, "x+1, then x=", "read-your-writes PRAM causal session-serializable sequential", "PL-3U durable"),
+    (BOTH, "x+1, x=1, then x=", "monotonic-reads PRAM causal", "conflict-serializable"),
+    (&[List], "x+1, then x+2, x=21", "monotonic-writes PRAM strong-session-PL-1", "PL-3"),
+    (&[List], "x+1 y+1, y=1, then x+2, x=21", "writes-follow-reads causal", "PL-3"),
+    (BOTH, "x+1, later x=", "linearizable", "sequential causal PRAM read-your-writes monotonic-reads"),
+];
+
+#[test]
+fn weak_models_are_violated_by_their_own_anomalies() {
+    for &(datatypes, text, violated, satisfied) in WEAK_CASES {
+        for datatype in datatypes {
+            let txns = datatype.load(&script(text, 0));
+            for (models, expected) in [(violated, Verdict::Invalid), (satisfied, Verdict::Valid)] {
+                for model in models.split(' ') {
+                    assert_eq!(check_model(&txns, model).verdict, expected, "{model}: {datatype:?} {text}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn every_name_of_elle_is_a_model() {
+    let names = "1SR PL-1 PL-2 PL-2+ PL-2.99 PL-2L PL-3 PL-3U PL-CS PL-FCV PL-MSR PL-SI PL-SS PRAM causal \
+        causal-cerone conflict-serializable consistent-view cursor-stability forward-consistent-view \
+        linearizable monotonic-atomic-view monotonic-reads monotonic-snapshot-read monotonic-view \
+        monotonic-writes parallel-snapshot-isolation prefix read-atomic read-committed read-uncommitted \
+        read-your-writes repeatable-read sequential serializable session-serializable snapshot-isolation \
+        strict-serializable strong-PL-1 strong-PL-2 strong-read-committed strong-read-uncommitted \
+        strong-serializable strong-session-PL-1 strong-session-PL-2 strong-session-read-committed \
+        strong-session-read-uncommitted strong-session-serializable strong-session-snapshot-isolation \
+        strong-snapshot-isolation update-atomic update-serializable view-serializable writes-follow-reads";
+    for datatype in [List, Register] {
+        let config = Config { datatype, engine: Engine::Serial, txns: 200, clients: 5, keys: 4 };
+        let (valid, garbage) = (datatype.load(&generate(config, 1)), datatype.load(&script("x=1", 0)));
+        for name in names.split(' ') {
+            assert_eq!(check_model(&valid, name).verdict, Verdict::Valid, "{name}");
+            assert_eq!(check_model(&garbage, name).verdict, Verdict::Invalid, "{name}");
+        }
+    }
 }
 
 #[test]

@@ -67,11 +67,45 @@ impl Search<'_> {
                 (if is_locked { now } else { 0 }..=now).any(|snapshot| self.matches(txn, at, snapshot))
             });
         }
+        if self.model.contains("atomic") {
+            let subsets = 0..1 << now;
+            return match self.model {
+                "read-atomic" => subsets
+                    .into_iter()
+                    .any(|visible| (0..txn.ops.len()).all(|op| self.matches_view(txn, op, visible))),
+                _ => self.has_growing_views(txn),
+            };
+        }
         let must_be_visible = |&other: &usize| {
             let other = &self.history[other];
             self.precedes(other, txn) || writes(&other.ops).any(|a| writes(&txn.ops).any(|b| a.0 == b.0))
         };
         (self.order.iter().rposition(must_be_visible).map_or(0, |at| at + 1)..=now).any(reads_from)
+    }
+
+    /// Whether each operation agrees with a set of committed transactions that includes the previous one.
+    fn has_growing_views(&self, txn: &Txn) -> bool {
+        let mut views = vec![0];
+        for op in 0..txn.ops.len() {
+            let grows = |visible: &u32| views.iter().any(|earlier| earlier & visible == *earlier);
+            let subsets = (0..1 << self.order.len()).filter(grows);
+            views = subsets.filter(|&visible| self.matches_view(txn, op, visible)).collect();
+        }
+        !views.is_empty()
+    }
+
+    /// Like `matches`, for the transactions whose positions in the commit order are the bits of `visible`.
+    fn matches_view(&self, txn: &Txn, op: usize, visible: u32) -> bool {
+        let (Op::Read(key, seen), Status::Committed) = (&txn.ops[op], txn.status) else { return true };
+        let others = self.order.iter().enumerate().filter(|(position, _)| visible >> position & 1 == 1);
+        let all = others.flat_map(|(_, &at)| writes(&self.history[at].ops)).chain(writes(&txn.ops[..op]));
+        let mut contents = Vec::new();
+        all.filter(|(written, _)| written == key)
+            .for_each(|(_, value)| self.datatype.write(&mut contents, value));
+        // Lists have one version order, so an append extends the latest version.
+        let mut latest = self.states[self.order.len()].get(key).cloned().unwrap_or_default();
+        latest.extend(writes(&txn.ops[..op]).filter(|(written, _)| written == key).map(|(_, value)| value));
+        contents == *seen && (self.datatype == Datatype::Register || latest.starts_with(seen))
     }
 
     /// Whether an operation agrees with a snapshot followed by its transaction's earlier writes.

@@ -42,7 +42,7 @@ fn compare(model: &str, datatype: Datatype, history: &[Txn]) -> Option<bool> {
     let holds = brute_force::holds(model, datatype, history);
     // As in Elle, read-committed does not require a transaction to see its own writes.
     if !holds && report.verdict == Verdict::Valid && report.allowed.iter().any(|name| name == "internal") {
-        assert!(model.ends_with("read-committed"));
+        assert!(model.ends_with("read-committed") || model == "monotonic-atomic-view");
         return None;
     }
     let expected = match holds {
@@ -83,6 +83,25 @@ fn agrees_with_brute_force_on_100_000_histories() {
     assert!(verdicts.iter().flatten().all(|&count| count > 15_000), "{verdicts:?}");
 }
 
+#[test]
+fn atomic_visibility_agrees_with_brute_force() {
+    let mut verdicts = [[0; 2]; 2];
+    for seed in 0..20_000 {
+        let rng = &mut Pcg64::seed_from_u64(!seed);
+        let datatype = *[Datatype::List, Datatype::Register].choose(rng).unwrap();
+        let (txns, keys) = (rng.random_range(3..=5), rng.random_range(2..=3));
+        let mut history =
+            generate(Config { datatype, engine: Engine::Unisolated, txns, clients: 2, keys }, seed);
+        (0..rng.random_range(0..3)).for_each(|_| corrupt(&mut history, datatype, rng));
+        for (model, counts) in ["monotonic-atomic-view", "read-atomic"].iter().zip(&mut verdicts) {
+            if let Some(holds) = compare(model, datatype, &history) {
+                counts[usize::from(holds)] += 1;
+            }
+        }
+    }
+    assert!(verdicts.iter().flatten().all(|&count| count > 2_000), "{verdicts:?}");
+}
+
 /// Concurrent blind writers and their readers, whose completion times say nothing about the version order.
 #[test]
 fn version_order_search_agrees_with_brute_force() {
@@ -104,7 +123,7 @@ fn version_order_search_agrees_with_brute_force() {
             Txn { process, status: Status::Committed, invoked: 0, completed: rng.random_range(1..99), ops }
         };
         let history: Vec<Txn> = (0..7).map(txn).collect();
-        for model in ["serializable", "snapshot-isolation"] {
+        for model in ["serializable", "snapshot-isolation", "read-atomic"] {
             verdicts[usize::from(compare(model, Datatype::Register, &history).unwrap())] += 1;
         }
     }
