@@ -1,11 +1,13 @@
 //! The models by name, as `--model` selects them.
 
 use std::fmt;
+use std::mem::discriminant;
 use std::str::FromStr;
 
 use crate::operation::Call;
 
-/// The kind of system that a history is checked against. docs/checking.md lists the operations of each.
+/// The kind of system that a history is checked against. docs/checking.md and docs/models.md list the
+/// operations of each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ModelKind {
@@ -49,9 +51,28 @@ pub enum ModelKind {
     PnCounter,
     /// Kafka-style logs.
     Kafka,
+    /// Sets of unique elements, checked element by element.
+    SetFull,
+    /// Append-only logs that are read from an offset.
+    Log,
+    /// Queues that deliver every message at least once, in any order.
+    TotalQueue,
+    /// Counters whose reads lie between the acknowledged and the attempted sum.
+    CounterBounds,
+    /// Locks whose fencing tokens protect a resource.
+    FencedLock,
+    /// Keys whose changes are watched from a revision.
+    Watch,
+    /// Banks whose total never changes. An `open` operation in the history overrides both fields.
+    BankTotal {
+        /// The sum of all balances. Without it, the first read gives the sum.
+        total: Option<i64>,
+        /// The names of the accounts. If empty, any account may occur.
+        accounts: Vec<String>,
+    },
 }
 
-static NAMES: [(&str, ModelKind); 20] = [
+static NAMES: [(&str, ModelKind); 27] = [
     ("key-value", ModelKind::KeyValue),
     ("register", ModelKind::Register),
     ("cas-register", ModelKind::CasRegister),
@@ -72,6 +93,13 @@ static NAMES: [(&str, ModelKind); 20] = [
     ("g-set", ModelKind::GSet),
     ("pn-counter", ModelKind::PnCounter),
     ("kafka", ModelKind::Kafka),
+    ("set-full", ModelKind::SetFull),
+    ("log", ModelKind::Log),
+    ("total-queue", ModelKind::TotalQueue),
+    ("counter-bounds", ModelKind::CounterBounds),
+    ("fenced-lock", ModelKind::FencedLock),
+    ("watch", ModelKind::Watch),
+    ("bank-total", ModelKind::BankTotal { total: None, accounts: Vec::new() }),
 ];
 
 impl ModelKind {
@@ -87,8 +115,43 @@ impl ModelKind {
         matches!(self, Self::Txn | Self::ListAppend | Self::RwRegister)
     }
 
-    /// Whether it is checked by the rules of a Maelstrom workload, without a search.
+    /// Returns the model that checks the same operations against a promise weaker than linearizability.
+    #[must_use]
+    pub fn weakened(&self) -> Option<ModelKind> {
+        match self {
+            Self::Set => Some(Self::SetFull),
+            Self::Counter => Some(Self::CounterBounds),
+            Self::Queue => Some(Self::TotalQueue),
+            _ => None,
+        }
+    }
+
+    /// Returns the [`ModelKind::BankTotal`] of a bank with these initial balances, whose accounts are numbered
+    /// from 0. Without balances, or if their sum overflows, the first read gives the total.
+    #[must_use]
+    pub fn bank_total(balances: &[u64]) -> ModelKind {
+        let total = balances.iter().try_fold(0_i64, |sum, balance| sum.checked_add_unsigned(*balance));
+        let accounts = (0..balances.len()).map(|account| account.to_string()).collect();
+        Self::BankTotal { total: total.filter(|_| !balances.is_empty()), accounts }
+    }
+
+    /// Whether it is checked by rules, without a search.
     pub(crate) fn has_rules(&self) -> bool {
+        self.is_maelstrom()
+            || matches!(
+                self,
+                Self::SetFull
+                    | Self::Log
+                    | Self::TotalQueue
+                    | Self::CounterBounds
+                    | Self::FencedLock
+                    | Self::Watch
+                    | Self::BankTotal { .. }
+            )
+    }
+
+    /// Whether its rules are those of a Maelstrom workload.
+    pub(crate) fn is_maelstrom(&self) -> bool {
         matches!(self, Self::Echo | Self::UniqueIds | Self::GSet | Self::PnCounter | Self::Kafka)
     }
 
@@ -110,8 +173,11 @@ impl FromStr for ModelKind {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let model = match (name, name.strip_prefix("bank=")) {
-            (_, Some(balances)) => {
+        let model = match (name, name.split_once('=')) {
+            (_, Some(("bank-total", total))) => {
+                total.parse().ok().map(|total| Self::BankTotal { total: Some(total), accounts: Vec::new() })
+            }
+            (_, Some(("bank", balances))) => {
                 balances.split(',').map(|text| text.parse().ok()).collect::<Option<_>>().map(Self::Bank)
             }
             ("kv", _) => Some(Self::KeyValue),
@@ -129,6 +195,7 @@ impl FromStr for ModelKind {
 
 impl fmt::Display for ModelKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(NAMES.iter().find(|(_, model)| model == self).map_or("bank", |(name, _)| name))
+        let named = NAMES.iter().find(|(_, model)| discriminant(model) == discriminant(self));
+        f.pad(named.expect("every model has a name").0)
     }
 }

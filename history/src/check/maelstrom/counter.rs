@@ -1,54 +1,178 @@
-//! An eventually consistent counter: each final read is the sum of the acknowledged adds and of some subset of
-//! the adds whose outcome is unknown.
+//! Counters, by two sets of rules.
+//!
+//! [`Bounds`] are those of Jepsen's counter checker: a read includes the adds acknowledged before it began, and
+//! none that began after it ended. [`Sums`] are Maelstrom's: each final read is the sum of the acknowledged adds
+//! and of some subset of the others.
 
-use super::{Checker, Findings, Witness, brief, function, no_final_read, unexpected};
-use crate::check::Analysis;
-use crate::check::report::Verdict;
+use std::ops::RangeInclusive;
+
+use rustc_hash::FxHashMap;
+
+use super::finals::{Finals, Marking};
+use super::index::Horizon;
+use super::keyed::{Coverage, Rules};
+use super::{Findings, NO_FINAL_READ, Witness, brief, counted, integer, unexpected};
+use crate::check::Consistency;
 use crate::display::Status;
-use crate::formats::Form;
-use crate::formats::jepsen::line::Line;
+use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 
 /// The limit on disjoint ranges of possible sums. Small deltas merge into a few.
 const RANGES_MAX: usize = 100_000;
 
-#[derive(Default)]
-pub(super) struct Counter {
-    acknowledged: i128,
-    /// The adds that did not fail, and whether each was acknowledged.
-    adds: Vec<(i128, bool, Witness)>,
-    reads: Vec<(i128, Witness)>,
+pub(super) struct Bounds {
+    /// Without a promise, the bounds hold for every read, and reads are not compared with each other.
+    pub(super) promise: Option<Consistency>,
 }
 
-impl Checker for Counter {
-    fn add(&mut self, op: &Op, _: &Line, at: Witness, _: &mut Findings) -> Result<(), String> {
-        let integer = |form: &Form| {
-            form.integer().map(i128::from).ok_or_else(|| format!("{} is not an integer", brief(form)))
-        };
-        match (function(op), op.status) {
-            ("add" | "read", Status::Failed) | ("read", Status::Unknown) => {}
-            ("add", status) => {
-                let delta = integer(&op.argument)?;
-                self.acknowledged += if status == Status::Ok { delta } else { 0 };
-                self.adds.push((delta, status == Status::Ok, at));
-            }
-            ("read", Status::Ok) => self.reads.push((integer(&op.result)?, at)),
-            _ => return Err(unexpected(op, "add or read")),
-        }
-        Ok(())
+pub(super) struct Sums;
+
+#[derive(Default)]
+pub(super) struct Counter {
+    /// The adds that did not fail and the reads that succeeded, each in the order of completion.
+    adds: Vec<(Witness, i128)>,
+    reads: Vec<(Witness, i128)>,
+}
+
+/// The running sums of the negative and of the positive deltas, by time.
+struct Totals(Vec<(u64, [i128; 2])>);
+
+impl Rules for Bounds {
+    type Object = Counter;
+
+    const KINDS: &[&str] = &[
+        "lost add",
+        "impossible read",
+        "divergent replicas",
+        "missed own write",
+        "nonmonotonic read",
+        "stale read",
+    ];
+
+    const UNOBSERVED: &str = "no read succeeded";
+
+    fn add(&mut self, counter: &mut Counter, op: &Op, at: Witness, _: &mut Findings) -> Result<(), String> {
+        counter.add(op, at, true)
     }
 
-    fn finish(&mut self, findings: &mut Findings) -> Analysis {
-        self.check_bounds(findings);
-        let finals: Vec<_> = self.reads.iter().filter(|(_, read)| read.is_final).collect();
-        let Some((first_value, first)) = finals.first() else { return no_final_read() };
-        let Some(ranges) = self.possible_sums() else {
-            return Analysis::new(Verdict::Unknown, "the adds with unknown outcomes allow too many sums");
+    fn finish(&mut self, counter: Counter, finals: Finals, findings: &mut Findings) -> Coverage {
+        let promise = self.promise.unwrap_or(Consistency::Linearizable);
+        let (attempted, acknowledged) = (counter.attempted(), counter.acknowledged());
+        // The negative and the positive sum of the adds that may take effect between the start of `first` and
+        // the end of `last`.
+        let open = |first: &Witness, last: &Witness| {
+            let (begun, done) = (attempted.before(last.returned_ns), acknowledged.before(first.invoked_ns));
+            (begun[0] - done[0])..=(begun[1] - done[1])
         };
-        for (value, read) in &finals {
+        let bounds = |read: &Witness| {
+            let (sum, open) = (acknowledged.before(read.invoked_ns).iter().sum::<i128>(), open(read, read));
+            (sum + open.start())..=(sum + open.end())
+        };
+        let binding = finals.binding(counter.reads());
+        // Under real time, a last read that nobody marked as final is a read like any other.
+        let is_end_known = finals.marking != Marking::LastRead || promise < Consistency::Linearizable;
+        for (read, value) in counter.reads() {
+            let (bounds, [low, high]) = (bounds(read), attempted.before(read.returned_ns));
+            let sentence = |noun: &str| {
+                format!("the {noun} {read} returned {value}, but the adds until then allow {}", span(&bounds))
+            };
+            if bounds.contains(&value) {
+                continue;
+            } else if !(low..=high).contains(&value) {
+                findings.violation("impossible read", &[read], || sentence("read"));
+            } else if is_end_known && binding.iter().any(|(other, _)| other.id == read.id) {
+                match binding.iter().find(|(_, other)| bounds.contains(other)) {
+                    Some((other, seen)) => findings.violation("divergent replicas", &[read, other], || {
+                        format!("{}, and {other} returned {seen}", sentence(finals.noun()))
+                    }),
+                    None => findings.violation("lost add", &[read], || sentence(finals.noun())),
+                }
+            } else if promise == Consistency::Linearizable {
+                findings.violation("stale read", &[read], || sentence("read"));
+            } else {
+                findings.permit("stale read", 1);
+            }
+        }
+        let plausible = Vec::from_iter(binding.iter().filter(|(read, value)| bounds(read).contains(value)));
+        for (read, value) in &plausible {
+            let mut earlier = plausible.iter().filter(|(other, _)| other.precedes(read));
+            if let Some((other, seen)) =
+                earlier.find(|(other, seen)| !open(other, read).contains(&(value - seen)))
+            {
+                findings.violation("divergent replicas", &[read, other], || {
+                    format!("the final read {read} returned {value}, after {other} had returned {seen}")
+                });
+            }
+        }
+        if counter.adds.iter().all(|(_, delta)| *delta >= 0) {
+            if self.promise >= Some(Consistency::Sequential) {
+                counter.check_sessions(findings);
+            }
+            if self.promise == Some(Consistency::Linearizable) {
+                counter.check_growth(findings);
+            }
+        }
+        let is_written = counter.adds.iter().any(|(add, _)| is_acknowledged(add));
+        Coverage::of(counter.reads.len()).requiring_final_read(is_written && binding.is_empty(), promise)
+    }
+
+    fn summary(&self, counters: usize, reads: usize) -> String {
+        let promise = self.promise.map_or_else(String::new, |promise| format!("{promise} "));
+        let (reads, counters) = (counted(reads, "read"), counted(counters, "counter"));
+        format!("the {promise}bounds hold for {reads} of {counters}")
+    }
+}
+
+impl Rules for Sums {
+    type Object = Counter;
+
+    const KINDS: &[&str] = &["wrong final value", "impossible read", "divergent final reads"];
+
+    const UNOBSERVED: &str = NO_FINAL_READ;
+
+    fn add(&mut self, counter: &mut Counter, op: &Op, at: Witness, _: &mut Findings) -> Result<(), String> {
+        counter.add(op, at, false)
+    }
+
+    fn finish(&mut self, counter: Counter, finals: Finals, findings: &mut Findings) -> Coverage {
+        let mut binding = finals.binding(counter.reads());
+        // A read during the adds says nothing about convergence.
+        if finals.marking == Marking::LastRead {
+            binding.retain(|(read, _)| counter.adds.iter().all(|(add, _)| add.invoked_ns < read.invoked_ns));
+        }
+        let attempted = counter.attempted();
+        for (read, value) in counter.reads() {
+            let [low, high] = attempted.before(read.returned_ns);
+            if !(low..=high).contains(&value) && binding.iter().all(|(other, _)| other.id != read.id) {
+                findings.strict("impossible read", &[read], || {
+                    format!("the read {read} returned {value}, but the adds until then allow {low} to {high}")
+                });
+            }
+        }
+        let Some((first, first_value)) = binding.first() else {
+            return Coverage { observed: 0, doubt: Some(NO_FINAL_READ) };
+        };
+        let (certain, open): (Vec<_>, Vec<_>) = counter.adds.iter().partition(|(add, _)| add.precedes(first));
+        let sum = certain.iter().map(|(_, delta)| delta).sum();
+        let Some(ranges) = possible_sums(sum, open.iter().map(|(_, delta)| *delta)) else {
+            return Coverage {
+                observed: 0,
+                doubt: Some("the adds with unknown outcomes allow too many sums"),
+            };
+        };
+        let expectation = || {
+            let sum = format!("the {} acknowledged adds sum to {sum}", certain.len());
+            let allowed =
+                brief(Vec::from_iter(ranges.iter().map(|(low, high)| span(&(*low..=*high)))).join(", "));
+            match open.len() {
+                0 => sum,
+                unknown => format!("{sum}, and {unknown} with unknown outcomes allow only {allowed}"),
+            }
+        };
+        for (read, value) in &binding {
             if !ranges.iter().any(|(low, high)| (low..=high).contains(&value)) {
                 findings.violation("wrong final value", &[read], || {
-                    format!("the final read {read} returned {value}, but {}", self.expectation(&ranges))
+                    format!("the {} {read} returned {value}, but {}", finals.noun(), expectation())
                 });
             } else if value != first_value {
                 findings.strict("divergent final reads", &[read, first], || {
@@ -56,58 +180,136 @@ impl Checker for Counter {
                 });
             }
         }
-        Analysis::new(Verdict::Valid, &format!("all {} final reads match the adds", finals.len()))
+        Coverage::of(binding.len())
+    }
+
+    fn summary(&self, _: usize, reads: usize) -> String {
+        format!("all {reads} final reads match the adds")
     }
 }
 
 impl Counter {
-    /// Returns the possible final values as sorted, inclusive ranges.
-    fn possible_sums(&self) -> Option<Vec<(i128, i128)>> {
-        let mut ranges = vec![(self.acknowledged, self.acknowledged)];
-        for (delta, ..) in self.adds.iter().filter(|(_, is_acknowledged, _)| !is_acknowledged) {
-            ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + delta, high + delta)));
-            ranges.sort_unstable();
-            ranges.dedup_by(|next, last| {
-                let touches = next.0 <= last.1 + 1;
-                if touches {
-                    last.1 = last.1.max(next.1);
+    fn add(&mut self, op: &Op, at: Witness, is_nil_zero: bool) -> Result<(), String> {
+        match (op.function, op.status) {
+            (Function::Add | Function::Read, Status::Failed) | (Function::Read, Status::Unknown) => {}
+            (Function::Add, _) => self.adds.push((at, integer(&op.argument)?.into())),
+            (Function::Read, _) if is_nil_zero && op.result.is_nil() => self.reads.push((at, 0)),
+            (Function::Read, _) => self.reads.push((at, integer(&op.result)?.into())),
+            _ => return Err(unexpected(op, "add or read")),
+        }
+        Ok(())
+    }
+
+    fn reads(&self) -> impl Iterator<Item = (&Witness, i128)> {
+        self.reads.iter().map(|(read, value)| (read, *value))
+    }
+
+    fn attempted(&self) -> Totals {
+        Totals::new(self.adds.iter().map(|(add, delta)| (add.invoked_ns, *delta)))
+    }
+
+    fn acknowledged(&self) -> Totals {
+        let adds = self.adds.iter().filter(|(add, _)| is_acknowledged(add));
+        Totals::new(adds.map(|(add, delta)| (add.returned_ns, *delta)))
+    }
+
+    /// Checks that a process reads at least its previous read plus its own adds since. No delta is negative.
+    fn check_sessions(&self, findings: &mut Findings) {
+        #[derive(Default)]
+        struct Session<'a> {
+            read: Option<(&'a Witness, i128)>,
+            add: Option<&'a Witness>,
+            floor: i128,
+        }
+        let mut sessions: FxHashMap<u32, Session<'_>> = FxHashMap::default();
+        let mut adds = self.adds.iter().filter(|(add, _)| is_acknowledged(add)).peekable();
+        for (read, value) in self.reads() {
+            while let Some((add, delta)) = adds.next_if(|(add, _)| add.returned_ns < read.returned_ns) {
+                let session = sessions.entry(add.client).or_default();
+                (session.add, session.floor) = (Some(add), session.floor + delta);
+            }
+            let session = sessions.entry(read.client).or_default();
+            match (session.read, session.add) {
+                (Some((earlier, seen)), _) if value < seen => {
+                    findings.violation("nonmonotonic read", &[read, earlier], || {
+                        format!("the read {read} returned {value}, after {earlier} had returned {seen}")
+                    });
                 }
-                touches
-            });
-            if ranges.len() > RANGES_MAX {
-                return None;
+                (earlier, Some(add)) if value < session.floor => {
+                    let earlier = earlier.map_or(add, |(earlier, _)| earlier);
+                    findings.violation("missed own write", &[read, add, earlier], || {
+                        let floor = session.floor;
+                        format!(
+                            "the read {read} returned {value}, but its process knew of {floor} after {add}"
+                        )
+                    });
+                }
+                _ => {}
             }
-        }
-        Some(ranges)
-    }
-
-    fn expectation(&self, ranges: &[(i128, i128)]) -> String {
-        let count = self.adds.iter().filter(|(_, is_acknowledged, _)| *is_acknowledged).count();
-        let sum = format!("the {count} acknowledged adds sum to {}", self.acknowledged);
-        let range = |(low, high): &(i128, i128)| match low == high {
-            true => low.to_string(),
-            false => format!("{low} to {high}"),
-        };
-        let allowed = brief(Vec::from_iter(ranges.iter().map(range)).join(", "));
-        match self.adds.len() - count {
-            0 => sum,
-            unknown => format!("{sum}, and {unknown} with unknown outcomes allow only {allowed}"),
+            *session = Session { read: Some((read, value)), add: None, floor: value };
         }
     }
 
-    /// Checks that no read exceeds what the adds invoked before its completion can sum to.
-    fn check_bounds(&mut self, findings: &mut Findings) {
-        self.adds.sort_by_key(|(.., add)| add.invoked_ns);
-        let (mut adds, mut low, mut high) = (self.adds.iter().peekable(), 0, 0);
-        for (value, read) in self.reads.iter().filter(|(_, read)| !read.is_final) {
-            while let Some((delta, ..)) = adds.next_if(|(.., add)| add.invoked_ns < read.returned_ns) {
-                *if *delta < 0 { &mut low } else { &mut high } += delta;
-            }
-            if !(low..=high).contains(value) {
-                findings.strict("impossible read", &[read], || {
-                    format!("the read {read} returned {value}, but the adds until then allow {low} to {high}")
+    /// Checks that no read is below one that ended before it began. No delta is negative.
+    fn check_growth(&self, findings: &mut Findings) {
+        let mut horizon = Horizon::default();
+        for (read, value) in self.reads() {
+            let larger = horizon.before(read).filter(|(seen, _)| value < *seen);
+            // Within a process, `check_sessions` has reported it.
+            if let Some((seen, earlier)) = larger.filter(|(_, earlier)| earlier.client != read.client) {
+                findings.violation("nonmonotonic read", &[read, earlier], || {
+                    format!("the read {read} returned {value}, after {earlier} had returned {seen}")
                 });
             }
+            horizon.raise(value, read);
         }
     }
+}
+
+impl Totals {
+    fn new(deltas: impl Iterator<Item = (u64, i128)>) -> Totals {
+        let mut deltas = Vec::from_iter(deltas);
+        deltas.sort_by_key(|(time_ns, _)| *time_ns);
+        let mut sums = [0; 2];
+        Totals(Vec::from_iter(deltas.into_iter().map(|(time_ns, delta)| {
+            sums[usize::from(delta > 0)] += delta;
+            (time_ns, sums)
+        })))
+    }
+
+    fn before(&self, time_ns: u64) -> [i128; 2] {
+        let count = self.0.partition_point(|(other_ns, _)| *other_ns < time_ns);
+        self.0[..count].last().map_or([0; 2], |(_, sums)| *sums)
+    }
+}
+
+fn is_acknowledged(add: &Witness) -> bool {
+    add.returned_ns != u64::MAX
+}
+
+fn span(range: &RangeInclusive<i128>) -> String {
+    match range.start() == range.end() {
+        true => range.start().to_string(),
+        false => format!("{} to {}", range.start(), range.end()),
+    }
+}
+
+/// Returns the sums of `base` and any subset of `deltas`, as sorted, inclusive ranges.
+fn possible_sums(base: i128, deltas: impl Iterator<Item = i128>) -> Option<Vec<(i128, i128)>> {
+    let mut ranges = vec![(base, base)];
+    for delta in deltas {
+        ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + delta, high + delta)));
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, last| {
+            let touches = next.0 <= last.1 + 1;
+            if touches {
+                last.1 = last.1.max(next.1);
+            }
+            touches
+        });
+        if ranges.len() > RANGES_MAX {
+            return None;
+        }
+    }
+    Some(ranges)
 }

@@ -1,22 +1,38 @@
-//! The checkers of Maelstrom's workloads that need no search: echo, unique ids, eventually consistent sets and
-//! counters, and logs. Each reads its history once, in the order of completion.
+//! The checkers that apply rules and need no search: those of Maelstrom's workloads, and those of the sets, logs,
+//! queues, counters, locks, watches and banks of docs/models.md. Each reads its history once, in the order of
+//! completion.
 //!
-//! A checker also makes checks that Maelstrom does not. [`Strictness`] decides whether they fail a history.
+//! An operation with an unknown outcome may take effect at any time after its invocation, or never. A failed one
+//! never does. A rule only fires if no such choice explains the history.
+//!
+//! The checkers of Maelstrom's workloads also make checks that Maelstrom does not. [`Strictness`] decides whether
+//! those fail a history.
 
+mod append_log;
+mod bank;
 mod counter;
+mod finals;
+mod index;
+mod keyed;
+mod lock;
 mod log;
+mod queue;
 mod replies;
+mod sequence;
 mod set;
 #[cfg(test)]
 mod tests;
+mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
+use rustc_hash::FxHashSet;
 pub use set::SetStatistics;
 
+use self::keyed::Keyed;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Pipeline};
 use crate::display::{Status, moment, shortened};
@@ -58,40 +74,56 @@ pub struct Violation {
 const WARNING_TIME_MAX: Duration = Duration::from_secs(2);
 /// The characters of a value that a sentence shows.
 const VALUE_CHARS: usize = 60;
+const NO_FINAL_READ: &str = "no final read succeeded, so convergence was not checked";
 
 /// Checks a history of one of the models in this module.
 pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks), CheckError> {
-    if pipeline.input.initial.is_some() || !pipeline.keys.is_empty() {
+    let is_maelstrom = pipeline.model.is_maelstrom();
+    if is_maelstrom && (pipeline.input.initial.is_some() || !pipeline.keys.is_empty()) {
         let message = "this model takes neither --initial nor --key\nhint: leave them out";
         return Err(CheckError::Options(message.to_owned()));
     }
-    let mut checker: Box<dyn Checker> = match pipeline.model {
-        ModelKind::Echo => Box::new(replies::Echo),
-        ModelKind::UniqueIds => Box::<replies::UniqueIds>::default(),
-        ModelKind::GSet => Box::<set::Set>::default(),
-        ModelKind::PnCounter => Box::<counter::Counter>::default(),
-        _ => Box::<log::Logs>::default(),
-    };
+    if pipeline.input.initial.is_some() {
+        let message = format!("the model {} takes no --initial\nhint: leave it out", pipeline.model);
+        return Err(CheckError::Options(message));
+    }
+    let mut checker = checker(pipeline);
     let (mut findings, mut counts) = (Findings::default(), Counts::default());
+    let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
     // For each node, a final read that failed, or `None` once one has succeeded.
     let mut unread: BTreeMap<Option<Rc<str>>, Option<Witness>> = BTreeMap::new();
-    let remarks = pipeline.input.scan(false, |op, line| {
+    // A put returns its revision. Only for transactions does the reader not take that for the value written.
+    let remarks = pipeline.input.scan(pipeline.model == ModelKind::Watch, |op, line| {
+        if !pipeline.keys.is_empty() {
+            let Some(key) = op.key.as_ref().map(Form::to_value) else { return Ok(()) };
+            let is_selected = pipeline.selects(&key);
+            keys.insert(key);
+            if !is_selected {
+                return Ok(());
+            }
+        }
         counts.operations += 1;
         *match op.status {
             Status::Ok => &mut counts.ok,
             Status::Failed => &mut counts.failed,
             Status::Unknown => &mut counts.unknown,
         } += 1;
-        let at = Witness::of(op, line);
+        let at = Witness::of(op, line, &mut nodes);
         if at.is_final {
             let failure = unread.entry(at.node.clone()).or_insert_with(|| Some(at.clone()));
             failure.take_if(|_| op.status == Status::Ok);
         }
         checker.add(op, line, at, &mut findings).map_err(|detail| format!("{}: {detail}", pipeline.model))
     })?;
-    let conclusion = checker.finish(&mut findings);
+    pipeline.require_keys(keys.into_iter())?;
+    let mut conclusion = checker.finish(&mut findings);
     for read in unread.values().flatten() {
-        findings.strict("failed final read", &[read], || format!("the final read {read} never succeeded"));
+        let sentence = || format!("the final read {read} never succeeded");
+        if is_maelstrom {
+            findings.strict("failed final read", &[read], sentence);
+        } else {
+            conclusion.warnings.push(sentence());
+        }
     }
     let analysis = findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
     Ok((Analysis { counts, ..analysis }, remarks))
@@ -125,6 +157,26 @@ pub(super) fn warning(kind: &str, sentence: &str) -> String {
     format!("--strict would fail: {kind}: {sentence}")
 }
 
+fn checker(pipeline: &Pipeline) -> Box<dyn Checker> {
+    let promise = pipeline.consistency();
+    match &pipeline.model {
+        ModelKind::Echo => Box::new(replies::Echo),
+        ModelKind::UniqueIds => Box::<replies::UniqueIds>::default(),
+        ModelKind::GSet => Keyed::boxed(set::Sets::grow_only(), pipeline),
+        ModelKind::PnCounter => Keyed::boxed(counter::Sums, pipeline),
+        ModelKind::SetFull => Keyed::boxed(set::Sets::new(promise), pipeline),
+        ModelKind::Log => Keyed::boxed(append_log::Logs::new(promise), pipeline),
+        ModelKind::TotalQueue => Keyed::boxed(queue::Queues::default(), pipeline),
+        ModelKind::CounterBounds => Keyed::boxed(counter::Bounds { promise }, pipeline),
+        ModelKind::FencedLock => Keyed::boxed(lock::Locks, pipeline),
+        ModelKind::Watch => Keyed::boxed(watch::Watches, pipeline),
+        ModelKind::BankTotal { total, accounts } => {
+            Keyed::boxed(bank::Banks::new(*total, accounts, promise, false), pipeline)
+        }
+        _ => Box::<log::Logs>::default(),
+    }
+}
+
 trait Checker {
     /// Takes an operation when it completes. An error means that it does not fit the model.
     fn add(&mut self, op: &Op, line: &Line, at: Witness, findings: &mut Findings) -> Result<(), String>;
@@ -147,15 +199,27 @@ struct Witness {
 }
 
 impl Witness {
-    fn of(op: &Op, line: &Line) -> Witness {
+    fn of(op: &Op, line: &Line, nodes: &mut FxHashSet<Rc<str>>) -> Witness {
+        let shared = |name: &str| {
+            nodes.get(name).cloned().unwrap_or_else(|| {
+                let name = Rc::from(name);
+                nodes.insert(Rc::clone(&name));
+                name
+            })
+        };
         Witness {
             id: op.id,
             client: op.client,
-            node: line.other("node").and_then(Form::name).map(Rc::from),
+            node: line.other("node").and_then(Form::name).map(shared),
             invoked_ns: op.invoked_ns.unwrap_or_default(),
             returned_ns: op.ok().and(op.returned_ns).unwrap_or(u64::MAX),
-            is_final: line.other("final?") == Some(&Form::Bool(true)),
+            is_final: line.other("final?") == Some(&Form::Bool(true)) || function(op) == "final-read",
         }
+    }
+
+    /// Whether it succeeded before `other` began.
+    fn precedes(&self, other: &Witness) -> bool {
+        self.returned_ns < other.invoked_ns
     }
 }
 
@@ -171,17 +235,27 @@ impl fmt::Display for Witness {
 struct Findings {
     violations: Vec<Violation>,
     strict: Vec<Violation>,
+    permitted: BTreeMap<&'static str, usize>,
+    /// The key of the object that is being checked, which sentences name.
+    key: Option<Rc<str>>,
 }
 
 impl Findings {
-    /// Records an anomaly that Maelstrom rejects.
+    /// Records an anomaly that fails the history.
     fn violation(&mut self, kind: &'static str, operations: &[&Witness], sentence: impl FnOnce() -> String) {
-        record(&mut self.violations, kind, operations, sentence);
+        record(&mut self.violations, kind, operations, || on_key(self.key.as_deref(), sentence()));
     }
 
     /// Records an anomaly that Maelstrom does not look for.
     fn strict(&mut self, kind: &'static str, operations: &[&Witness], sentence: impl FnOnce() -> String) {
-        record(&mut self.strict, kind, operations, sentence);
+        record(&mut self.strict, kind, operations, || on_key(self.key.as_deref(), sentence()));
+    }
+
+    /// Counts an anomaly that the promise allows.
+    fn permit(&mut self, kind: &'static str, count: usize) {
+        if count > 0 {
+            *self.permitted.entry(kind).or_default() += count;
+        }
     }
 
     fn into_analysis(mut self, mut analysis: Analysis, is_strict: bool) -> Analysis {
@@ -199,7 +273,14 @@ impl Findings {
             analysis.counterexample.clone_from(&first.operations);
             analysis.explanation = self.violations.iter().map(described).collect();
         }
-        Analysis { violations: self.violations, ..analysis }
+        Analysis { violations: self.violations, permitted: self.permitted, ..analysis }
+    }
+}
+
+fn on_key(key: Option<&str>, sentence: String) -> String {
+    match key {
+        Some(key) => format!("on {key}, {sentence}"),
+        None => sentence,
     }
 }
 
@@ -214,7 +295,8 @@ fn record(
         return;
     }
     let mut operations: Vec<u64> = operations.iter().map(|operation| operation.id).collect();
-    operations.dedup();
+    let mut cited = BTreeSet::new();
+    operations.retain(|id| cited.insert(*id));
     violations.push(Violation { kind, sentence: sentence(), operations, count: 1 });
 }
 
@@ -230,6 +312,25 @@ fn brief(value: impl fmt::Display) -> String {
     shortened(&value.to_string(), VALUE_CHARS)
 }
 
+fn integer(form: &Form) -> Result<i64, String> {
+    form.integer().ok_or_else(|| format!("{} is not an integer", brief(form)))
+}
+
+/// Returns the elements of a collection. `nil` is empty.
+fn elements(form: &Form) -> Result<&[Form], String> {
+    match form {
+        Form::Nil => Ok(&[]),
+        Form::Vector(parts) | Form::Set(parts) => Ok(parts),
+        Form::Tagged(_, form) => elements(form),
+        _ => Err(format!("a read returned {}, expected a list", brief(form))),
+    }
+}
+
+/// Returns a count with its noun, such as `2 sets`.
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 fn no_final_read() -> Analysis {
-    Analysis::new(Verdict::Unknown, "no final read succeeded, so convergence was not checked")
+    Analysis::new(Verdict::Unknown, NO_FINAL_READ)
 }

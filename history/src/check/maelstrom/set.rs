@@ -1,17 +1,22 @@
-//! An eventually consistent grow-only set, checked by the rules of Jepsen's `set-full`.
+//! Sets of unique elements, checked element by element as Jepsen's `set-full` does. Maelstrom's `g-set` and
+//! `broadcast` are the durable case without removals.
 //!
-//! An element is known once it is acknowledged or read. It is lost if a read that began after that lacks it and no
-//! later read has it. The final reads are concurrent, so none of them counts as later than another.
+//! An element is known once its add is acknowledged or a read has it. From then on it must be present until a
+//! remove is invoked, and once it is known to be removed it must stay absent. The promise says who is held to
+//! that: the final reads (durable), each process by its own knowledge (sequential), or every read (linearizable).
+//!
+//! For adds and atomic reads, the linearizable rules are complete. Reads that form a chain sort all operations
+//! into levels, and an order exists unless an operation ends before one of a lower level begins.
 
-use std::collections::HashMap;
-use std::rc::Rc;
+use rustc_hash::FxHashMap;
 
-use super::{Checker, Findings, Witness, brief, function, no_final_read, unexpected};
-use crate::check::Analysis;
-use crate::check::report::Verdict;
+use super::finals::Finals;
+use super::index::{Id, Table};
+use super::keyed::{Coverage, Rules};
+use super::{Findings, Witness, counted, elements, function, unexpected};
+use crate::check::{Analysis, Consistency};
 use crate::display::Status;
-use crate::formats::Form;
-use crate::formats::jepsen::line::Line;
+use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 
 /// The outcomes of the elements of a set.
@@ -29,129 +34,550 @@ pub struct SetStatistics {
     pub stable_latencies_ms: Vec<u64>,
 }
 
+pub(super) struct Sets {
+    promise: Consistency,
+    /// Whether Maelstrom's rules apply, under which only a loss is a violation.
+    is_maelstrom: bool,
+    statistics: Option<SetStatistics>,
+    /// The number of elements that were removed and also added more than once.
+    reused: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Set {
-    positions: HashMap<Form, usize>,
-    elements: Vec<Element>,
-    final_reads: usize,
+    elements: Table<Element>,
+    /// The operations in the order of completion. A `usize` in this module is a position in this list.
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    at: Witness,
+    action: Action,
+}
+
+enum Action {
+    Add(Id, Status),
+    Remove(Id, Status),
+    Read { ids: Box<[Id]>, is_atomic: bool },
 }
 
 #[derive(Default)]
 struct Element {
-    value: Form,
-    add: Option<(Status, Rc<Witness>)>,
+    /// The first invoked add and remove that did not fail.
+    add: Option<usize>,
+    remove: Option<usize>,
+    failed_add: Option<usize>,
+    is_added_twice: bool,
+    /// The first acknowledged remove that began after the add was acknowledged.
+    removed: Option<usize>,
     /// The first completion that proves that it was added.
-    known: Option<Rc<Witness>>,
-    /// The reads with the latest invocations that had it and that lacked it.
-    present: Option<Rc<Witness>>,
-    absent: Option<Rc<Witness>>,
-    /// The id of the last completed read that had it.
-    read_by: Option<u64>,
+    known: Option<usize>,
+    /// The first and the last completed read that had it.
+    first_read: Option<usize>,
+    last_read: Option<usize>,
 }
 
-impl Checker for Set {
-    fn add(&mut self, op: &Op, _: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
-        let at = Rc::new(at);
-        match (function(op), op.ok()) {
-            ("add" | "broadcast", result) => {
-                let element = self.element(&op.argument);
-                element.known = element.known.take().or(result.map(|_| Rc::clone(&at)));
-                element.add = Some((op.status, at));
-            }
-            ("read", Some(Form::Vector(values) | Form::Set(values))) => self.read(values, &at, findings),
-            ("read", Some(Form::Nil)) => self.read(&[], &at, findings),
-            ("read", Some(other)) => {
-                return Err(format!("a read returned {}, expected a list", brief(other)));
-            }
-            ("read", None) => {}
-            _ => return Err(unexpected(op, "add, broadcast or read")),
-        }
-        Ok(())
-    }
-
-    fn finish(&mut self, findings: &mut Findings) -> Analysis {
-        // Without final reads, an element that is only late would look lost.
-        if self.final_reads == 0 {
-            return no_final_read();
-        }
-        let mut statistics = SetStatistics::default();
-        self.elements.iter().for_each(|element| element.classify(&mut statistics, findings));
-        statistics.stable_latencies_ms.sort_unstable();
-        let analysis = match statistics.stable {
-            0 => Analysis::new(Verdict::Unknown, "no element was added and then read"),
-            stable => {
-                Analysis::new(Verdict::Valid, &format!("{stable} elements are stable, and none is lost"))
-            }
-        };
-        Analysis { set: Some(statistics), ..analysis }
-    }
+/// What an observer has learned about each element. The observer is one process, or all of them.
+struct View {
+    /// For each element, the operation that showed it present, and the one that then showed it removed.
+    proofs: Vec<(Option<usize>, Option<usize>)>,
+    /// The elements with a proof.
+    learned: Vec<Id>,
+    /// The known elements, without most of those that may have been removed.
+    live: Vec<Id>,
+    members: Members,
 }
 
-impl Set {
-    fn element(&mut self, value: &Form) -> &mut Element {
-        let position = self.positions.get(value).copied().unwrap_or_else(|| {
-            self.positions.insert(value.clone(), self.elements.len());
-            self.elements.push(Element { value: value.clone(), ..Element::default() });
-            self.elements.len() - 1
-        });
-        &mut self.elements[position]
+/// A read that contradicts what its observer had learned from `proof`.
+struct Miss {
+    read: usize,
+    id: Id,
+    proof: usize,
+    is_present: bool,
+    /// An add that began after `proof` and whose element the read has, if only that dates the read.
+    later_add: Option<usize>,
+}
+
+/// The elements of one read at a time, for tests in constant time.
+struct Members {
+    stamps: Vec<usize>,
+    current: usize,
+}
+
+impl Sets {
+    pub(super) fn new(promise: Option<Consistency>) -> Sets {
+        let promise = promise.unwrap_or(Consistency::Durable);
+        Sets { promise, is_maelstrom: false, statistics: None, reused: 0 }
     }
 
-    fn read(&mut self, values: &[Form], at: &Rc<Witness>, findings: &mut Findings) {
-        self.final_reads += usize::from(at.is_final);
-        for value in values {
-            if self.element(value).read_by.replace(at.id) == Some(at.id) {
-                let sentence = || format!("the read {at} has {} more than once", brief(value));
-                findings.strict("duplicate element", &[at], sentence);
+    pub(super) fn grow_only() -> Sets {
+        Sets { is_maelstrom: true, ..Sets::new(None) }
+    }
+
+    /// Records an element that a read must not have.
+    fn report(
+        &self,
+        findings: &mut Findings,
+        kind: &'static str,
+        operations: &[&Witness],
+        sentence: impl FnOnce() -> String,
+    ) {
+        if self.is_maelstrom {
+            findings.strict(kind, operations, sentence);
+        } else {
+            findings.violation(kind, operations, sentence);
+        }
+    }
+
+    /// Checks that every element that was read has an add that can explain it.
+    fn check_origins(&self, set: &Set, findings: &mut Findings) {
+        for (id, element) in set.elements.iter() {
+            let Some(read) = element.first_read.map(|read| set.at(read)) else { continue };
+            let has = || format!("the read {read} has {}", set.elements.name(id));
+            match [element.add, element.failed_add].map(|add| add.map(|add| set.at(add))) {
+                [Some(add), _] if read.precedes(add) => {
+                    let sentence = || format!("{} before {add} began to add it", has());
+                    self.report(findings, "future element", &[read, add], sentence);
+                }
+                [Some(_), _] => {}
+                [None, Some(add)] => {
+                    let sentence = || format!("{}, although {add} failed to add it", has());
+                    self.report(findings, "failed add visible", &[read, add], sentence);
+                }
+                [None, None] => {
+                    let sentence = || format!("{}, which was never added", has());
+                    self.report(findings, "phantom element", &[read], sentence);
+                }
             }
         }
-        for element in &mut self.elements {
-            let latest = if element.read_by == Some(at.id) {
-                element.known.get_or_insert_with(|| Rc::clone(at));
-                &mut element.present
-            } else {
-                &mut element.absent
+    }
+
+    /// Checks the binding reads, and returns for each element whether one of them wrongly lacks it.
+    fn check_end(
+        &self,
+        set: &Set,
+        binding: &[(&Witness, &[Id])],
+        noun: &str,
+        findings: &mut Findings,
+    ) -> Vec<bool> {
+        // For each element, the last binding read that has it, and the first to lack it after it was known.
+        let mut ends: Vec<[Option<&Witness>; 2]> = vec![[None; 2]; set.elements.len()];
+        let mut members = Members::new(set.elements.len());
+        for (read, ids) in binding {
+            members.select(ids);
+            for ((id, element), [having, lacking]) in set.elements.iter().zip(&mut ends) {
+                if members.contains(id) {
+                    *having = Some(read);
+                } else if element.known.is_some_and(|known| set.at(known).precedes(read))
+                    && lacking.is_none_or(|other| read.returned_ns < other.returned_ns)
+                {
+                    *lacking = Some(read);
+                }
+            }
+        }
+        let mut is_lost = vec![false; set.elements.len()];
+        for ((id, element), [having, lacking]) in set.elements.iter().zip(ends) {
+            let (Some(add), Some(known)) = (element.add.or(element.failed_add), element.known) else {
+                continue;
             };
-            if latest.as_ref().is_none_or(|other| other.invoked_ns < at.invoked_ns) {
-                *latest = Some(Rc::clone(at));
+            let (add, known, name) = (set.at(add), set.at(known), || set.elements.name(id));
+            let removed = element.removed.filter(|_| !element.is_added_twice).map(|remove| set.at(remove));
+            if let Some((read, remove)) = having.zip(removed).filter(|(read, remove)| remove.precedes(read)) {
+                findings.violation("resurrected element", &[read, remove], || {
+                    format!("the {noun} {read} has {}, although {remove} had removed it", name())
+                });
+                continue;
             }
-        }
-    }
-}
-
-impl Element {
-    fn classify(&self, statistics: &mut SetStatistics, findings: &mut Findings) {
-        let Some(known) = &self.known else { return };
-        let value = || brief(&self.value);
-        let Some((status, add)) = &self.add else {
-            let sentence = || format!("the read {known} has {}, which was never added", value());
-            return findings.strict("phantom element", &[known], sentence);
-        };
-        if *status == Status::Failed {
-            let sentence = || format!("the read {known} has {}, although {add} failed to add it", value());
-            findings.strict("failed add visible", &[known, add], sentence);
-        }
-        let missed = self.absent.as_ref().filter(|read| read.invoked_ns > known.returned_ns);
-        let is_last = |read: &Witness| self.present.as_ref().is_none_or(|it| it.invoked_ns < read.invoked_ns);
-        match missed {
-            Some(read) if read.is_final || is_last(read) => {
-                statistics.lost += 1;
-                findings.violation("lost element", &[add, known, read], || {
+            let Some(read) = lacking else { continue };
+            let may_be_removed = set.may_be_removed(id, read);
+            is_lost[id.index()] = !may_be_removed;
+            match having.filter(|_| !self.is_maelstrom) {
+                Some(other) if !may_be_removed || (read.precedes(other) && !element.is_added_twice) => {
+                    findings.violation("divergent replicas", &[read, other, add, known], || {
+                        format!("the {noun} {read} lacks {}, added by {add}, but {other} has it", name())
+                    });
+                }
+                _ if may_be_removed => {}
+                _ => findings.violation("lost element", &[add, known, read], || {
                     let proof = match known.id == add.id {
                         true => "was acknowledged".to_owned(),
                         false => format!("was read by {known}"),
                     };
-                    let read = format!("{} read {read}", if read.is_final { "final" } else { "last" });
-                    format!("{}, added by {add}, {proof}, but the {read} lacks it", value())
+                    format!("{}, added by {add}, {proof}, but the {noun} {read} lacks it", name())
+                }),
+            }
+        }
+        is_lost
+    }
+
+    fn check_order(&self, set: &Set, findings: &mut Findings) {
+        let mut view = View {
+            proofs: vec![(None, None); set.elements.len()],
+            learned: Vec::new(),
+            live: Vec::new(),
+            members: Members::new(set.elements.len()),
+        };
+        set.follow(0..set.entries.len(), true, &mut view, |miss| match self.promise {
+            Consistency::Linearizable => set.report_miss("stale read", &miss, findings),
+            _ => findings.permit("stale read", 1),
+        });
+        if self.promise >= Consistency::Sequential {
+            set.check_chain(&mut view.members, findings);
+        }
+        // Real time implies the rules about processes.
+        if self.promise == Consistency::Sequential {
+            let mut order = Vec::from_iter(0..set.entries.len());
+            order.sort_by_key(|entry| set.at(*entry).client);
+            for session in order.chunk_by(|one, other| set.at(*one).client == set.at(*other).client) {
+                set.follow(session.iter().copied(), false, &mut view, |miss| {
+                    let is_read = matches!(set.entries[miss.proof].action, Action::Read { .. });
+                    let kind = if is_read { "nonmonotonic read" } else { "missed own write" };
+                    set.report_miss(kind, &miss, findings);
                 });
             }
-            _ if self.present.is_some() => {
-                let latency_ms = missed.map_or(0, |read| (read.invoked_ns - known.returned_ns) / 1_000_000);
-                statistics.stable += 1;
-                statistics.stale += usize::from(missed.is_some());
-                statistics.stable_latencies_ms.push(latency_ms);
-            }
-            _ => {}
+            set.check_add_order(&mut view.members, findings);
         }
+    }
+}
+
+impl Rules for Sets {
+    type Object = Set;
+
+    const KINDS: &[&str] = &[
+        "lost element",
+        "resurrected element",
+        "divergent replicas",
+        "phantom element",
+        "failed add visible",
+        "future element",
+        "duplicate element",
+        "missed own write",
+        "nonmonotonic read",
+        "stale read",
+        "incomparable reads",
+        "reordered adds",
+    ];
+
+    const UNOBSERVED: &str = "no element was added and then read";
+
+    fn add(&mut self, set: &mut Set, op: &Op, at: Witness, findings: &mut Findings) -> Result<(), String> {
+        let entry = set.entries.len();
+        let action = match (op.function, function(op)) {
+            (Function::Add, _) | (_, "broadcast") => Action::Add(set.note_add(op, &at), op.status),
+            (Function::Remove, _) if !self.is_maelstrom => {
+                Action::Remove(set.note_remove(op, &at), op.status)
+            }
+            (Function::Read, _) | (_, "list") => {
+                let Some(values) = op.ok().map(elements).transpose()? else { return Ok(()) };
+                let mut ids = Vec::with_capacity(values.len());
+                for value in values {
+                    let id = set.elements.id(value);
+                    let element = &mut set.elements[id];
+                    element.known.get_or_insert(entry);
+                    element.first_read.get_or_insert(entry);
+                    if element.last_read.replace(entry) == Some(entry) {
+                        let sentence =
+                            || format!("the read {at} has {} more than once", set.elements.name(id));
+                        self.report(findings, "duplicate element", &[&at], sentence);
+                    } else {
+                        ids.push(id);
+                    }
+                }
+                Action::Read { ids: ids.into(), is_atomic: op.function == Function::Read }
+            }
+            _ if self.is_maelstrom => return Err(unexpected(op, "add, broadcast or read")),
+            _ => return Err(unexpected(op, "add, remove, read or list")),
+        };
+        set.entries.push(Entry { at, action });
+        Ok(())
+    }
+
+    fn finish(&mut self, set: Set, finals: Finals, findings: &mut Findings) -> Coverage {
+        let binding = finals.binding(set.reads());
+        self.check_origins(&set, findings);
+        let is_lost = self.check_end(&set, &binding, finals.noun(), findings);
+        self.check_order(&set, findings);
+        // Without final reads, an element that is only late would look stable or lost.
+        if !binding.is_empty() {
+            set.measure(&is_lost, self.statistics.get_or_insert_default());
+        }
+        let last_read = set.reads().map(|(read, _)| read).max_by_key(|read| read.invoked_ns);
+        let (mut observed, mut is_written) = (0, false);
+        for (_, element) in set.elements.iter() {
+            let Some(known) = element.known.filter(|_| element.add.or(element.failed_add).is_some()) else {
+                continue;
+            };
+            is_written = true;
+            let is_read_later = last_read.is_some_and(|read| set.at(known).precedes(read));
+            observed += usize::from(is_read_later || element.first_read.is_some());
+            self.reused += usize::from(element.is_added_twice && element.remove.is_some());
+        }
+        Coverage::of(observed).requiring_final_read(is_written && binding.is_empty(), self.promise)
+    }
+
+    fn summary(&self, sets: usize, observed: usize) -> String {
+        if self.is_maelstrom {
+            return format!("{observed} elements are stable, and none is lost");
+        }
+        let (elements, sets) = (counted(observed, "element"), counted(sets, "set"));
+        format!("the history of {elements} in {sets} is {}", self.promise)
+    }
+
+    fn annotate(&mut self, analysis: &mut Analysis) {
+        analysis.set = self.statistics.take();
+        analysis.set.iter_mut().for_each(|statistics| statistics.stable_latencies_ms.sort_unstable());
+        if self.reused > 0 {
+            analysis.warnings.push(format!(
+                "elements that are added more than once are checked only up to their first remove ({} in all)",
+                self.reused
+            ));
+        }
+    }
+}
+
+impl Set {
+    fn at(&self, entry: usize) -> &Witness {
+        &self.entries[entry].at
+    }
+
+    fn reads(&self) -> impl Iterator<Item = (&Witness, &[Id])> {
+        self.entries.iter().filter_map(|entry| match &entry.action {
+            Action::Read { ids, .. } => Some((&entry.at, &**ids)),
+            _ => None,
+        })
+    }
+
+    fn atomic_reads(&self) -> impl Iterator<Item = (&Witness, &[Id])> {
+        self.entries.iter().filter_map(|entry| match &entry.action {
+            Action::Read { ids, is_atomic: true } => Some((&entry.at, &**ids)),
+            _ => None,
+        })
+    }
+
+    /// Returns whichever was invoked first: `other`, or the operation `at` that is being added.
+    fn earlier(&self, other: Option<usize>, at: &Witness) -> Option<usize> {
+        other.filter(|other| self.at(*other).invoked_ns < at.invoked_ns).or(Some(self.entries.len()))
+    }
+
+    fn note_add(&mut self, op: &Op, at: &Witness) -> Id {
+        let (id, entry) = (self.elements.id(&op.argument), self.entries.len());
+        let first = self.earlier(self.elements[id].add, at);
+        let element = &mut self.elements[id];
+        if op.status == Status::Failed {
+            element.failed_add = Some(entry);
+        } else {
+            element.is_added_twice |= element.add.is_some();
+            element.add = first;
+            element.known = element.known.or(op.ok().map(|_| entry));
+        }
+        id
+    }
+
+    fn note_remove(&mut self, op: &Op, at: &Witness) -> Id {
+        let (id, entry) = (self.elements.id(&op.argument), self.entries.len());
+        let first = self.earlier(self.elements[id].remove, at);
+        let is_after_add = self.elements[id].add.is_some_and(|add| self.at(add).precedes(at));
+        let element = &mut self.elements[id];
+        if op.status != Status::Failed {
+            element.remove = first;
+            element.removed = element.removed.or(op.ok().filter(|_| is_after_add).map(|_| entry));
+        }
+        id
+    }
+
+    fn may_be_removed(&self, id: Id, read: &Witness) -> bool {
+        self.elements[id].remove.is_some_and(|remove| !read.precedes(self.at(remove)))
+    }
+
+    /// Replays what one observer learns from `entries`, and reports each read that contradicts it, once.
+    fn follow(
+        &self,
+        entries: impl Iterator<Item = usize>,
+        is_real_time: bool,
+        view: &mut View,
+        mut report: impl FnMut(Miss),
+    ) {
+        for entry in entries {
+            match &self.entries[entry].action {
+                Action::Add(id, Status::Ok) => view.learn_present(*id, entry),
+                Action::Remove(id, Status::Ok) if self.elements[*id].removed == Some(entry) => {
+                    view.learn_removed(*id, entry);
+                }
+                Action::Read { ids, is_atomic } => {
+                    let later_add = (is_real_time && *is_atomic).then(|| self.latest_add(entry, ids));
+                    self.contradiction(entry, ids, later_add.flatten(), view)
+                        .into_iter()
+                        .for_each(&mut report);
+                    let added = ids.iter().filter(|id| self.elements[**id].add.is_some());
+                    added.for_each(|id| view.learn_present(*id, entry));
+                }
+                _ => {}
+            }
+        }
+        view.live.clear();
+        view.learned.drain(..).for_each(|id| view.proofs[id.index()] = (None, None));
+    }
+
+    /// Returns the last add that began during a read that has its element. An atomic read happened after that.
+    fn latest_add(&self, read: usize, ids: &[Id]) -> Option<usize> {
+        let during = self.at(read).invoked_ns..self.at(read).returned_ns;
+        let adds = ids.iter().filter_map(|id| self.elements[*id].add);
+        adds.filter(|add| during.contains(&self.at(*add).invoked_ns))
+            .max_by_key(|add| self.at(*add).invoked_ns)
+    }
+
+    /// Compares a read with the view. Each element that this visits is in the read, was learned during it, or
+    /// leaves `live`, so the cost does not grow with the size of the set.
+    fn contradiction(
+        &self,
+        read: usize,
+        ids: &[Id],
+        later_add: Option<usize>,
+        view: &mut View,
+    ) -> Option<Miss> {
+        let (at, start) = (self.at(read), self.at(later_add.unwrap_or(read)));
+        let miss = |id, proof, is_present| {
+            let later_add = later_add.filter(|_| !self.at(proof).precedes(at));
+            Miss { read, id, proof, is_present, later_add }
+        };
+        view.members.select(ids);
+        let mut position = 0;
+        while let Some(&id) = view.live.get(position) {
+            let proof = view.proofs[id.index()].0.expect("a live element is known");
+            if view.members.contains(id) || !self.at(proof).precedes(start) {
+                position += 1;
+            } else if self.may_be_removed(id, at) {
+                view.learn_removed(id, read);
+                view.live.swap_remove(position);
+            } else {
+                return Some(miss(id, proof, false));
+            }
+        }
+        ids.iter().find_map(|&id| {
+            let proof = view.proofs[id.index()].1?;
+            let is_gone = self.at(proof).precedes(start) && !self.elements[id].is_added_twice;
+            is_gone.then(|| miss(id, proof, true))
+        })
+    }
+
+    fn report_miss(&self, kind: &'static str, miss: &Miss, findings: &mut Findings) {
+        let (read, proof) = (self.at(miss.read), self.at(miss.proof));
+        let later_add = miss.later_add.map(|add| self.at(add));
+        findings.violation(kind, &[read, proof, later_add.unwrap_or(read)], || {
+            let deed = match (&self.entries[miss.proof].action, miss.is_present) {
+                (Action::Add(..), _) => "added",
+                (Action::Remove(..), _) => "removed",
+                (Action::Read { .. }, false) => "read",
+                (Action::Read { .. }, true) => "found removed",
+            };
+            let (verb, name) = (if miss.is_present { "has" } else { "lacks" }, self.elements.name(miss.id));
+            let dated =
+                later_add.map_or_else(String::new, |add| format!(" the add {add} that the read sees"));
+            format!("the read {read} {verb} {name}, which {proof} had {deed} before{dated}")
+        });
+    }
+
+    /// Checks that of any two atomic reads one includes the other, apart from elements that may be removed.
+    fn check_chain(&self, members: &mut Members, findings: &mut Findings) {
+        let is_kept = |id: &&Id| self.elements[**id].remove.is_none() && self.elements[**id].add.is_some();
+        let mut reads = Vec::from_iter(self.atomic_reads());
+        reads.sort_by_cached_key(|(_, ids)| ids.iter().filter(is_kept).count());
+        for ((smaller, smaller_ids), (larger, larger_ids)) in reads.iter().zip(reads.iter().skip(1)) {
+            members.select(larger_ids);
+            let Some(one) = smaller_ids.iter().filter(is_kept).find(|id| !members.contains(**id)) else {
+                continue;
+            };
+            members.select(smaller_ids);
+            let other = larger_ids.iter().filter(is_kept).find(|id| !members.contains(**id));
+            let other = other.expect("the larger read has an element of its own");
+            findings.violation("incomparable reads", &[larger, smaller], || {
+                let (one, other) = (self.elements.name(*one), self.elements.name(*other));
+                format!(
+                    "the read {larger} has {other} without {one}, but {smaller} has {one} without {other}"
+                )
+            });
+        }
+    }
+
+    /// Checks that an atomic read with an element also has those that the same process added before it.
+    fn check_add_order(&self, members: &mut Members, findings: &mut Findings) {
+        let mut latest: FxHashMap<u32, Id> = FxHashMap::default();
+        let mut previous: Vec<Option<Id>> = vec![None; self.elements.len()];
+        for Entry { at, action } in &self.entries {
+            if let Action::Add(id, status @ (Status::Ok | Status::Unknown)) = action
+                && !self.elements[*id].is_added_twice
+            {
+                previous[id.index()] = latest.get(&at.client).copied();
+                if *status == Status::Ok && self.elements[*id].remove.is_none() {
+                    latest.insert(at.client, *id);
+                }
+            }
+        }
+        for (read, ids) in self.atomic_reads() {
+            members.select(ids);
+            let mut pairs = ids.iter().filter_map(|id| Some([previous[id.index()]?, *id]));
+            let Some(pair) = pairs.find(|[earlier, _]| !members.contains(*earlier)) else { continue };
+            let [first, second] = pair.map(|id| self.at(self.elements[id].add.expect("both were added")));
+            findings.violation("reordered adds", &[read, first, second], || {
+                let [earlier, later] = pair.map(|id| self.elements.name(id));
+                format!(
+                    "the read {read} has {later} from {second}, but lacks the earlier {earlier} from {first}"
+                )
+            });
+        }
+    }
+
+    /// Adds the elements that were never removed to the statistics.
+    fn measure(&self, is_lost: &[bool], statistics: &mut SetStatistics) {
+        statistics.lost += is_lost.iter().filter(|is_lost| **is_lost).count();
+        let stable = self.elements.iter().filter(|(id, element)| {
+            let is_added = element.add.or(element.failed_add).is_some();
+            is_added && element.first_read.is_some() && element.remove.is_none() && !is_lost[id.index()]
+        });
+        let mut unmissed = Vec::from_iter(stable.filter_map(|(id, it)| Some((id, self.at(it.known?)))));
+        statistics.stable += unmissed.len();
+        let mut reads = Vec::from_iter(self.reads());
+        reads.sort_by_key(|(read, _)| read.invoked_ns);
+        let mut members = Members::new(self.elements.len());
+        for (read, ids) in reads.into_iter().rev() {
+            members.select(ids);
+            for (_, known) in unmissed.extract_if(.., |(id, _)| !members.contains(*id)) {
+                statistics.stale += usize::from(known.precedes(read));
+                statistics
+                    .stable_latencies_ms
+                    .push(read.invoked_ns.saturating_sub(known.returned_ns) / 1_000_000);
+            }
+        }
+        statistics.stable_latencies_ms.extend(unmissed.iter().map(|_| 0));
+    }
+}
+
+impl View {
+    fn learn_present(&mut self, id: Id, proof: usize) {
+        if let (known @ None, None) = &mut self.proofs[id.index()] {
+            *known = Some(proof);
+            self.learned.push(id);
+            self.live.push(id);
+        }
+    }
+
+    fn learn_removed(&mut self, id: Id, proof: usize) {
+        self.proofs[id.index()].1.get_or_insert(proof);
+        self.learned.push(id);
+    }
+}
+
+impl Members {
+    fn new(elements: usize) -> Members {
+        Members { stamps: vec![0; elements], current: 0 }
+    }
+
+    fn select(&mut self, ids: &[Id]) {
+        self.current += 1;
+        ids.iter().for_each(|id| self.stamps[id.index()] = self.current);
+    }
+
+    fn contains(&self, id: Id) -> bool {
+        self.stamps[id.index()] == self.current
     }
 }

@@ -94,7 +94,7 @@ fn sets() {
             (stale, "valid"),
             ("ok add 1 1; info add 2 2; final read null [1]", "valid"),
             ("ok add 1 1; ok add 2 2; final read null [2]", "invalid: lost element"),
-            ("ok add 1 1; final read null []; final read null [1]", "invalid: lost element"),
+            ("ok add 1 1; final read null [] 'node':'n1'; final read null [1]", "invalid: lost element"),
             ("info add 1 1; ok read null [1]; final read null []", "invalid: lost element"),
             ("ok add 1 1; ok read null []", "unknown"),
             ("info add 1 1; final read null []", "unknown"),
@@ -121,7 +121,10 @@ fn counters() {
             ("ok add 3 3; ok read null 0; final read null 3", "valid"),
             ("ok add 3 3; ok read null 3", "unknown"),
             ("ok read null 3; ok add 3 3; final read null 3", "strict: impossible read"),
-            ("info add 3 3; final read null 3; final read null 0", "strict: divergent final reads"),
+            (
+                "info add 3 3; final read null 3 'node':'n1'; final read null 0",
+                "strict: divergent final reads",
+            ),
         ],
     );
 }

@@ -1,0 +1,194 @@
+//! Append-only logs. An append returns its offset, and a read returns all messages from an offset on.
+//!
+//! Beyond the rules of a [`Sequence`], no known message may be missing from a final read, and the appends of one
+//! process keep their order. A read that only ends early is stale, which the promise may allow.
+
+use rustc_hash::FxHashMap;
+
+use super::finals::Finals;
+use super::keyed::{Coverage, Rules};
+use super::sequence::{Action, Entry, Event, Sequence, Terms};
+use super::{Findings, Witness, counted, integer, unexpected};
+use crate::check::Consistency;
+use crate::formats::jepsen::line::Function;
+use crate::formats::jepsen::operations::Op;
+
+const TERMS: Terms = Terms {
+    position: "offset",
+    read: "read",
+    has_deletes: false,
+    skipped: "skipped message",
+    conflicting: "conflicting offset",
+    duplicate: "duplicate message",
+    phantom: "phantom message",
+    failed: "failed append visible",
+    future: "future message",
+    unordered: "unordered read",
+    reordered: "reordered append",
+};
+
+pub(super) struct Logs {
+    promise: Consistency,
+}
+
+impl Logs {
+    pub(super) fn new(promise: Option<Consistency>) -> Logs {
+        Logs { promise: promise.unwrap_or(Consistency::Durable) }
+    }
+
+    /// Checks each operation against the largest offset that its process has appended or, if the promise is
+    /// sequential, read.
+    fn check_sessions(&self, log: &Sequence, findings: &mut Findings) {
+        let is_sequential = self.promise == Consistency::Sequential;
+        let mut sessions: FxHashMap<u32, (i64, &Entry)> = FxHashMap::default();
+        for entry @ Entry { at, action } in &log.entries {
+            let is_read = matches!(action, Action::Read { .. });
+            if is_read && !is_sequential {
+                continue;
+            }
+            let known = sessions.get(&at.client).copied();
+            match (action, known) {
+                (Action::Write { position: Some(offset), .. }, Some((known, earlier))) if *offset < known => {
+                    findings.violation(TERMS.reordered, &[at, &earlier.at], || {
+                        format!("{at} got offset {offset}, after {} had returned {known}", earlier.at)
+                    });
+                }
+                (Action::Read { from, events }, Some((known, earlier)))
+                    if ends_before(*from, events, known) =>
+                {
+                    let is_own = matches!(earlier.action, Action::Write { .. });
+                    let kind = if is_own { "missed own write" } else { "nonmonotonic read" };
+                    report_short_read(kind, at, known, &earlier.at, findings);
+                }
+                _ => {}
+            }
+            if let Some(offset) =
+                entry.last_position().filter(|it| known.is_none_or(|(known, _)| known < *it))
+            {
+                sessions.insert(at.client, (offset, entry));
+            }
+        }
+    }
+}
+
+impl Rules for Logs {
+    type Object = Sequence;
+
+    const KINDS: &[&str] = &[
+        "lost message",
+        "divergent replicas",
+        TERMS.conflicting,
+        TERMS.duplicate,
+        TERMS.phantom,
+        TERMS.failed,
+        TERMS.future,
+        TERMS.skipped,
+        TERMS.unordered,
+        TERMS.reordered,
+        "missed own write",
+        "nonmonotonic read",
+        "stale read",
+    ];
+
+    const UNOBSERVED: &str = "no message was appended and then read";
+
+    fn add(
+        &mut self,
+        log: &mut Sequence,
+        op: &Op,
+        at: Witness,
+        findings: &mut Findings,
+    ) -> Result<(), String> {
+        match (op.function, op.ok()) {
+            (Function::Append, _) => log.write(&TERMS, op, Some(&op.argument), at, findings),
+            (Function::Read, Some(result)) => {
+                let from = if op.argument.is_nil() { i64::MIN } else { integer(&op.argument)? };
+                log.read(&TERMS, from, result, at, findings)
+            }
+            (Function::Read, None) => Ok(()),
+            _ => Err(unexpected(op, "append or read")),
+        }
+    }
+
+    fn finish(&mut self, log: Sequence, finals: Finals, findings: &mut Findings) -> Coverage {
+        let (binding, horizon) = (finals.binding(log.reads()), log.horizon());
+        check_end(&log, &binding, finals.noun(), findings);
+        log.check_origins(&TERMS, findings);
+        log.check_gaps(&TERMS, findings);
+        if self.promise == Consistency::Linearizable {
+            log.check_write_order(&TERMS, &horizon, findings);
+        } else {
+            self.check_sessions(&log, findings);
+        }
+        let mut is_read = vec![false; log.values.len()];
+        for (read, (from, events)) in log.reads() {
+            events.iter().filter_map(|(_, id)| *id).for_each(|id| is_read[id.index()] = true);
+            match horizon.before(read).filter(|(known, _)| ends_before(from, events, *known)) {
+                Some((known, earlier)) if self.promise == Consistency::Linearizable => {
+                    report_short_read("stale read", read, known, earlier, findings);
+                }
+                Some(_) => findings.permit("stale read", 1),
+                None => {}
+            }
+        }
+        Coverage::of(is_read.into_iter().filter(|is_read| *is_read).count())
+            .requiring_final_read(!log.slots.is_empty() && binding.is_empty(), self.promise)
+    }
+
+    fn summary(&self, logs: usize, observed: usize) -> String {
+        let (messages, logs) = (counted(observed, "message"), counted(logs, "log"));
+        format!("the history of {messages} in {logs} is {}", self.promise)
+    }
+}
+
+/// Checks that a binding read has every message in its range that was known when it began.
+fn check_end(log: &Sequence, binding: &[(&Witness, (i64, &[Event]))], noun: &str, findings: &mut Findings) {
+    // For each message, the last binding read that has it, and the last that wrongly lacks it.
+    let mut ends: Vec<[Option<&Witness>; 2]> = vec![[None; 2]; log.values.len()];
+    for (read, (from, events)) in binding {
+        events.iter().filter_map(|(_, id)| *id).for_each(|id| ends[id.index()][0] = Some(read));
+        for ((_, item), [having, lacking]) in log.values.iter().zip(&mut ends) {
+            let is_due =
+                item.claim.is_some_and(|(offset, claim)| offset >= *from && log.at(claim).precedes(read));
+            if is_due && having.is_none_or(|other| other.id != read.id) {
+                *lacking = Some(read);
+            }
+        }
+    }
+    for ((id, item), [having, lacking]) in log.values.iter().zip(ends) {
+        let (Some(read), Some((offset, claim)), Some((append, _))) = (lacking, item.claim, item.write) else {
+            continue;
+        };
+        let (append, claim) = (log.at(append), log.at(claim));
+        let message = || format!("{} at offset {offset}, appended by {append}", log.values.name(id));
+        match having {
+            Some(other) => findings.violation("divergent replicas", &[read, other, append, claim], || {
+                format!("the {noun} {read} lacks {}, but {other} has it", message())
+            }),
+            None => findings.violation("lost message", &[append, claim, read], || {
+                let proof = match claim.id == append.id {
+                    true => "was acknowledged".to_owned(),
+                    false => format!("was read by {claim}"),
+                };
+                format!("{}, {proof}, but the {noun} {read} lacks it", message())
+            }),
+        }
+    }
+}
+
+/// Whether a read should have reached `offset`, and did not.
+fn ends_before(from: i64, events: &[Event], offset: i64) -> bool {
+    offset >= from && events.last().is_none_or(|(last, _)| *last < offset)
+}
+
+fn report_short_read(
+    kind: &'static str,
+    read: &Witness,
+    known: i64,
+    earlier: &Witness,
+    findings: &mut Findings,
+) {
+    findings.violation(kind, &[read, earlier], || {
+        format!("the read {read} ends before offset {known}, which {earlier} had returned before")
+    });
+}

@@ -1,0 +1,187 @@
+//! Queues that deliver at least once, checked as Jepsen's `total-queue` does: what goes in must come out, and
+//! nothing else may. Equal messages form a multiset. Duplicates and reordering are only counted.
+//!
+//! If no `ack` in the history succeeds, a dequeue removes its message, so one whose reply was lost explains a
+//! missing message. Otherwise the queue must deliver that message again.
+
+use super::finals::Finals;
+use super::index::{Horizon, Id, Table};
+use super::keyed::{Coverage, Rules};
+use super::{Findings, Witness, counted, elements, function, unexpected};
+use crate::display::Status;
+use crate::formats::jepsen::operations::Op;
+
+#[derive(Default)]
+pub(super) struct Queues {
+    has_acks: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    messages: Table<Message>,
+    /// The acknowledged enqueues, in the order of completion.
+    enqueues: Vec<(Id, Witness)>,
+    /// The first arrival of each message, in the order of completion, and whether it was by a dequeue.
+    arrivals: Vec<(Id, Witness, bool)>,
+    /// The successful drain that began last.
+    drain: Option<Witness>,
+    unknown_dequeues: usize,
+    has_unknown_drain: bool,
+}
+
+#[derive(Default)]
+struct Message {
+    /// The first invoked enqueue that did not fail, or else one that did.
+    enqueue: Option<Witness>,
+    /// The enqueues that did not fail.
+    attempts: usize,
+    dequeued: usize,
+    /// Its occurrences in all drains together, and the most in one.
+    drained: usize,
+    drained_max: usize,
+}
+
+impl Rules for Queues {
+    type Object = Queue;
+
+    const KINDS: &[&str] = &["lost message", "phantom message", "failed enqueue visible", "future message"];
+
+    const UNOBSERVED: &str = "no message was enqueued and then received";
+
+    fn add(&mut self, queue: &mut Queue, op: &Op, at: Witness, _: &mut Findings) -> Result<(), String> {
+        match (function(op), op.status) {
+            ("enqueue", status) => queue.enqueue(op, status, at),
+            ("dequeue", Status::Ok) if !op.result.is_nil() => {
+                let id = queue.messages.id(&op.result);
+                queue.arrive(id, &at, true);
+                queue.messages[id].dequeued += 1;
+            }
+            ("dequeue", status) => queue.unknown_dequeues += usize::from(status == Status::Unknown),
+            ("ack", status) => self.has_acks |= status == Status::Ok,
+            ("drain", Status::Ok) => {
+                let mut ids =
+                    Vec::from_iter(elements(&op.result)?.iter().map(|value| queue.messages.id(value)));
+                ids.sort_unstable();
+                for same in ids.chunk_by(Id::eq) {
+                    queue.arrive(same[0], &at, false);
+                    let message = &mut queue.messages[same[0]];
+                    message.drained += same.len();
+                    message.drained_max = message.drained_max.max(same.len());
+                }
+                queue.drain =
+                    queue.drain.take().filter(|other| other.invoked_ns > at.invoked_ns).or(Some(at));
+            }
+            ("drain", status) => queue.has_unknown_drain |= status == Status::Unknown,
+            _ => return Err(unexpected(op, "enqueue, dequeue, ack or drain")),
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, queue: Queue, _: Finals, findings: &mut Findings) -> Coverage {
+        queue.check_arrivals(findings);
+        Coverage { observed: queue.arrivals.len(), doubt: queue.check_losses(self.has_acks, findings) }
+    }
+
+    fn summary(&self, queues: usize, messages: usize) -> String {
+        format!("{} delivered {}, and none is lost", counted(queues, "queue"), counted(messages, "message"))
+    }
+}
+
+impl Queue {
+    fn enqueue(&mut self, op: &Op, status: Status, at: Witness) {
+        let id = self.messages.id(&op.argument);
+        if status == Status::Ok {
+            self.enqueues.push((id, at.clone()));
+        }
+        let (message, is_attempt) = (&mut self.messages[id], status != Status::Failed);
+        let is_first = message.enqueue.as_ref().is_none_or(|other| at.invoked_ns < other.invoked_ns);
+        if message.attempts == 0 || (is_attempt && is_first) {
+            message.enqueue = Some(at);
+        }
+        message.attempts += usize::from(is_attempt);
+    }
+
+    fn arrive(&mut self, id: Id, at: &Witness, is_dequeue: bool) {
+        if self.messages[id].dequeued + self.messages[id].drained == 0 {
+            self.arrivals.push((id, at.clone(), is_dequeue));
+        }
+    }
+
+    fn check_arrivals(&self, findings: &mut Findings) {
+        // The latest start of an enqueue whose message has been dequeued.
+        let mut horizon = Horizon::default();
+        for (id, at, is_dequeue) in &self.arrivals {
+            let message = &self.messages[*id];
+            let got = || format!("{at} received {}", self.messages.name(*id));
+            let Some(enqueue) = &message.enqueue else {
+                findings
+                    .violation("phantom message", &[at], || format!("{}, which was never enqueued", got()));
+                continue;
+            };
+            if message.attempts == 0 {
+                let sentence = || format!("{}, although {enqueue} failed to enqueue it", got());
+                findings.violation("failed enqueue visible", &[at, enqueue], sentence);
+                continue;
+            }
+            if at.precedes(enqueue) {
+                let sentence = || format!("{} before {enqueue} began to enqueue it", got());
+                findings.violation("future message", &[at, enqueue], sentence);
+            }
+            let copies = message.dequeued + message.drained_max;
+            findings.permit("duplicate message", copies.saturating_sub(message.attempts));
+            if message.attempts == 1 {
+                let is_overtaken =
+                    horizon.before(at).is_some_and(|(later_ns, _)| enqueue.returned_ns < later_ns);
+                findings.permit("reordered message", usize::from(is_overtaken));
+                if *is_dequeue {
+                    horizon.raise(enqueue.invoked_ns, at);
+                }
+            }
+        }
+    }
+
+    /// Reports the acknowledged messages that never arrived, or returns why they may still exist.
+    fn check_losses(&self, has_acks: bool, findings: &mut Findings) -> Option<&'static str> {
+        let mut arrived = Vec::from_iter(self.messages.iter().map(|(_, it)| it.dequeued + it.drained));
+        let mut missing = Vec::new();
+        for (id, enqueue) in &self.enqueues {
+            match &mut arrived[id.index()] {
+                0 => missing.push((*id, enqueue)),
+                count => *count -= 1,
+            }
+        }
+        if missing.is_empty() {
+            return None;
+        }
+        let Some(drain) = &self.drain else {
+            return Some("no drain succeeded, so the missing messages may still be queued");
+        };
+        let excuses = if has_acks { 0 } else { self.unknown_dequeues };
+        if missing.len() <= excuses {
+            findings.permit("unanswered dequeue", missing.len());
+            return None;
+        }
+        if self.has_unknown_drain && !has_acks {
+            return Some("a drain with an unknown outcome may have taken the missing messages");
+        }
+        missing.retain(|(_, enqueue)| enqueue.precedes(drain));
+        if missing.len() <= excuses {
+            return Some("the missing messages may have been enqueued after the last drain");
+        }
+        for (id, enqueue) in &missing[excuses..] {
+            findings.violation("lost message", &[enqueue, drain], || {
+                let name = self.messages.name(*id);
+                let lost =
+                    format!("{name}, enqueued by {enqueue}, was neither dequeued nor in the drain {drain}");
+                match excuses {
+                    0 => lost,
+                    _ => format!(
+                        "{lost}; unanswered dequeues explain only {excuses} of {} missing",
+                        missing.len()
+                    ),
+                }
+            });
+        }
+        None
+    }
+}

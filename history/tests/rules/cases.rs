@@ -1,0 +1,418 @@
+//! One small history for each rule, and for each thing that only looks like a violation.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+
+use ordeal_history::check::report::Verdict;
+use ordeal_history::check::{Analysis, CheckError};
+use ordeal_history::models::ModelKind;
+
+use crate::{check, try_check};
+
+/// Turns steps, which `;` separates, into JSON lines that are 1 ms apart.
+///
+/// A step is `[pN] F [ARGUMENT] [-> RESULT | fail | info | ...]`. One with `...` stays pending until a step
+/// without `F` completes it. `@NODE` makes it a final read on that node, and `#KEY` names its object.
+fn lines(script: &str) -> String {
+    let (mut lines, mut pending, mut time_ns) = (String::new(), HashMap::new(), 0);
+    for step in script.replace('\'', "\"").split(';') {
+        let (mut process, mut fields, mut kind, mut result, mut call) =
+            ("0", String::new(), "ok", None, vec![]);
+        let mut words = step.split_whitespace();
+        while let Some(word) = words.next() {
+            match word.split_at(1) {
+                ("p", number) if number.parse::<u8>().is_ok() => process = number,
+                ("@", "") => fields += r#","final?":true"#,
+                ("@", node) => fields += &format!(r#","final?":true,"node":"{node}""#),
+                ("#", key) => fields += &format!(r#","key":"{key}""#),
+                ("-", ">") => result = words.next(),
+                _ if matches!(word, "fail" | "info" | "...") => kind = word,
+                _ => call.push(word),
+            }
+        }
+        if let Some(f) = call.first() {
+            pending.insert(process, (*f, call.get(1).copied().unwrap_or("null"), fields));
+        }
+        let (f, argument, fields) = &pending[process];
+        let invocation = (!call.is_empty()).then_some(("invoke", *argument));
+        let completion = (kind != "...").then_some((kind, result.unwrap_or(argument)));
+        for (kind, value) in invocation.into_iter().chain(completion) {
+            time_ns += 1_000_000;
+            let rest = format!(r#""f":"{f}","value":{value},"time":{time_ns}{fields}"#);
+            writeln!(lines, r#"{{"process":{process},"type":"{kind}",{rest}}}"#).unwrap();
+        }
+    }
+    lines
+}
+
+/// Returns the gravest violation, `unknown`, or `valid` followed by what was permitted.
+fn outcome(analysis: &Analysis) -> String {
+    let permitted = analysis.permitted.iter().map(|(kind, count)| format!(", {count} {kind}"));
+    match analysis.verdict {
+        Verdict::Invalid => analysis.violations[0].kind.to_owned(),
+        Verdict::Unknown => "unknown".to_owned(),
+        Verdict::Valid => format!("valid{}", String::from_iter(permitted)),
+    }
+}
+
+/// Checks each script, after the steps of `prefix`.
+fn expect(model: &str, prefix: &str, cases: &[(&str, &str)]) {
+    for (script, expected) in cases {
+        let analysis = check(model, &lines(&format!("{prefix}{script}")));
+        println!("{model}: {}", analysis.sentence);
+        assert_eq!(outcome(&analysis), *expected, "{model}: {script}: {}", analysis.sentence);
+    }
+}
+
+#[test]
+fn durable_sets() {
+    expect(
+        "set-full",
+        "add 1;",
+        &[
+            ("read -> [1] @a", "valid"),
+            ("read -> []; list 5 -> null; read -> [1] @a", "valid, 2 stale read"),
+            ("remove 1; read -> [1]; read -> [] @a", "valid, 1 stale read"),
+            ("read -> [] @a", "lost element"),
+            ("remove 1 fail; read -> [] @a", "lost element"),
+            ("remove 1 info; read -> [] @a", "valid"),
+            ("add 2 info; read -> [1,2]; read -> [1] @a", "lost element"),
+            ("remove 1; read -> [1] @a", "resurrected element"),
+            ("read -> [] @a; read -> [1] @b", "divergent replicas"),
+            ("add 2 info; read -> [1,2] @a; read -> [1] @b", "divergent replicas"),
+            ("add 2 info; read -> [1] @a; read -> [1,2] @b", "valid"),
+            ("add 2 info; p1 read ... @b; read -> [1,2] @a; p1 -> [1]", "valid"),
+            ("remove 1 info; read -> [] @a; read -> [1] @b", "divergent replicas"),
+            ("remove 1 info; read -> [1] @a; read -> [] @b", "valid"),
+            ("read -> [1,7] @a", "phantom element"),
+            ("add 2 fail; read -> [1,2] @a", "failed add visible"),
+            ("add 2 fail; add 2; read -> [1,2] @a", "valid"),
+            ("read -> [1,2]; add 2; read -> [1,2] @a", "future element"),
+            ("list 1 -> [1,1] @a", "duplicate element"),
+            ("read -> [7,7] @a", "lost element"),
+            ("remove 1; add 1; read -> [1] @a", "valid"),
+            ("add {'a':1,'b':2}; read -> [1,{'b':2,'a':1}] @a", "valid"),
+        ],
+    );
+}
+
+#[test]
+fn the_last_final_read_of_each_node_is_binding() {
+    expect(
+        "set-full",
+        "add 1;",
+        &[
+            ("read -> [] @a; p1 read -> [1] @a", "valid, 1 stale read"),
+            ("read -> [1] @a; read -> [] @a", "lost element"),
+            ("read -> [] @a; read info @a", "lost element"),
+            ("read -> [] @; p1 read -> [1] @", "valid, 1 stale read"),
+            ("read ... @; p1 read -> [1] @; -> []", "divergent replicas"),
+            ("read -> [1]; read info @a", "unknown"),
+            ("read -> [1] @a; add 2 #other", "unknown"),
+            ("read -> []", "lost element"),
+            ("read -> []; read -> [1]; add 2", "valid, 1 stale read"),
+            ("read info", "unknown"),
+        ],
+    );
+    let script = lines("add 1; read -> []; read -> [1]");
+    for (from_ns, expected) in [(0, "valid, 1 stale read"), (u64::MAX, "unknown")] {
+        let analysis = try_check("set-full", &script, |pipeline| pipeline.final_from_ns = Some(from_ns));
+        assert_eq!(outcome(&analysis.unwrap()), expected);
+    }
+}
+
+#[test]
+fn sequential_and_linearizable_sets() {
+    let both = "p1 add 1 ...; p2 add 2 ...; p3 read ...; p4 read -> [2]";
+    // Each script with its outcome under the sequential and the linearizable promise.
+    let cases = [
+        ("add 1; add 2; p1 read -> []", "valid, 1 stale read", "stale read"),
+        ("add 1; add 2; read -> [1]", "missed own write", "stale read"),
+        ("add 1; add 2; add 3; remove 3; read -> [1,2,3]", "missed own write", "stale read"),
+        ("add 1; add 2 info; p1 read -> [1,2]; p1 read -> [1]", "nonmonotonic read", "stale read"),
+        (
+            "add 1; add 2; add 3; remove 3 info; read -> [1,2]; read -> [1,2,3]",
+            "nonmonotonic read",
+            "stale read",
+        ),
+        (&format!("{both}; p3 -> [1]"), "incomparable reads", "incomparable reads"),
+        ("p1 read ...; add 1; add 2; p1 -> [2]", "reordered adds", "stale read"),
+        ("p1 read ...; add 1; p2 add 2; p1 -> [2]", "valid, 1 stale read", "stale read"),
+        ("p1 list 1 ...; add 1; add 2; p1 -> [2]", "valid", "valid"),
+        ("p1 read ...; add 1 info; add 2; p1 -> [2]", "valid", "valid"),
+    ];
+    for (script, sequential, linearizable) in cases {
+        let script = format!("{script}; p9 read -> [1,2] @a");
+        expect("set-full sequential", "", &[(&script, sequential)]);
+        expect("set-full linearizable", "", &[(&script, linearizable)]);
+        assert_eq!(check("set-full durable", &lines(&script)).verdict, Verdict::Valid, "{script}");
+    }
+}
+
+#[test]
+fn maelstrom_histories_without_marks_or_with_repeated_final_reads() {
+    expect(
+        "g-set",
+        "add 8; p1 add 9;",
+        &[
+            ("read -> [8,9]; p1 read -> [9]", "lost element"),
+            ("read -> [9]; p1 read -> [8,9]", "valid, 1 stale read"),
+            ("read -> [9] @; p1 read -> [8,9] @", "lost element"),
+            ("read -> [9] @a; p1 read -> [8,9] @a", "valid, 1 stale read"),
+            ("read fail", "unknown"),
+        ],
+    );
+    expect(
+        "pn-counter",
+        "add 3;",
+        &[
+            ("read -> 0; read -> 3", "valid"),
+            ("read -> 2", "wrong final value"),
+            ("read -> 0; add 1", "unknown"),
+            ("read -> 0 @a; read -> 3 @a", "valid"),
+            ("read -> 0 @a; read -> 3 @b", "wrong final value"),
+            ("read fail", "unknown"),
+        ],
+    );
+}
+
+#[test]
+fn logs() {
+    let appends = "append 1 -> {'offset':0}; append 2 -> {'offset':5};";
+    let all = "p9 read 0 -> [[0,1],[5,2]] @a";
+    expect(
+        "log",
+        appends,
+        &[
+            (all, "valid"),
+            (&format!("read 0 -> [[0,1]]; read 1 -> [[5,2]]; read 6 -> []; {all}"), "valid, 1 stale read"),
+            ("read 0 -> [[0,1]] @a", "lost message"),
+            (&format!("append 3 info; read 6 -> [[7,3]]; {all}"), "lost message"),
+            (&format!("read 0 -> [[0,1]] @b; {all}"), "divergent replicas"),
+            (&format!("append 3 info; {all}; read 0 -> [[0,1],[5,2],[6,3]] @b"), "valid"),
+            (&format!("read 0 -> [[5,2]]; {all}"), "skipped message"),
+            (&format!("append 3 info; {all}; read 3 -> [[3,3],[5,2]]"), "skipped message"),
+            (&format!("{all}; p1 append 3 -> {{'offset':5}}"), "conflicting offset"),
+            ("read 0 -> [[0,1],[5,2],[6,2]] @a", "duplicate message"),
+            ("read 0 -> [[0,1],[5,2],[6,9]] @a", "phantom message"),
+            ("append 3 fail; read 0 -> [[0,1],[5,2],[6,3]] @a", "failed append visible"),
+            ("read 0 -> [[0,1],[5,2],[6,3]] @a; append 3 info", "future message"),
+            ("read 0 -> [[5,2],[0,1]] @a", "unordered read"),
+            ("read 1 -> [[0,1],[5,2]] @a", "unordered read"),
+            ("append 3 -> {'offset':4}; read 0 -> [[0,1],[4,3],[5,2]] @a", "reordered append"),
+            ("read 0 -> [[0,1],[5,2]]; read 0 fail @a", "unknown"),
+            ("read 0 info", "unknown"),
+        ],
+    );
+    let late = "p1 append 3 -> {'offset':4}; read 0 -> [[0,1],[4,3],[5,2]] @a";
+    let cases = [
+        (format!("p1 read 0 -> []; {all}"), "valid, 1 stale read", "stale read"),
+        (format!("read 0 -> [[0,1]]; {all}"), "missed own write", "stale read"),
+        (format!("p1 read 1 -> [[5,2]]; p1 read 0 -> [[0,1]]; {all}"), "nonmonotonic read", "stale read"),
+        (late.to_owned(), "valid", "reordered append"),
+    ];
+    for (script, sequential, linearizable) in cases {
+        expect("log sequential", appends, &[(&script, sequential)]);
+        expect("log linearizable", appends, &[(&script, linearizable)]);
+    }
+}
+
+#[test]
+fn queues() {
+    expect(
+        "total-queue",
+        "enqueue 1; enqueue 2;",
+        &[
+            ("dequeue -> 1; drain -> [2] @a; drain -> [2] @b", "valid"),
+            ("dequeue -> 2; dequeue -> 1; dequeue -> null", "valid, 1 reordered message"),
+            ("dequeue -> 1; dequeue -> 1; drain -> [1,2]", "valid, 2 duplicate message"),
+            ("enqueue 3 info; drain -> [1]; drain -> [2]", "valid"),
+            ("drain -> [1]", "lost message"),
+            ("enqueue 2; drain -> [1,2]", "lost message"),
+            ("enqueue 2; drain -> [2,1,2]", "valid"),
+            ("dequeue -> 1; drain fail", "unknown"),
+            ("drain -> [1,2]; enqueue 3", "unknown"),
+            ("dequeue info; drain -> [2]", "valid, 1 unanswered dequeue"),
+            ("dequeue info; drain -> []", "lost message"),
+            ("dequeue info #other; drain -> [2]", "lost message"),
+            ("dequeue info; dequeue -> 2; ack 2; drain -> []", "lost message"),
+            ("drain info; drain -> [2]", "unknown"),
+            ("dequeue -> 2; ack 2; drain info; drain -> []", "lost message"),
+            ("drain -> [1,2,3]", "phantom message"),
+            ("enqueue 3 fail; drain -> [1,2,3]", "failed enqueue visible"),
+            ("dequeue -> 3; enqueue 3; drain -> [1,2]", "future message"),
+        ],
+    );
+    expect("total-queue", "", &[("enqueue 1 info; dequeue fail; drain -> []", "unknown")]);
+}
+
+#[test]
+fn counters() {
+    for value in 0..=8 {
+        let expected = match value {
+            0 => "stale read",
+            8 => "impossible read",
+            _ => "valid",
+        };
+        let adds = "add 3; add 4 info; add -2 info; add 1 fail;";
+        expect("counter-bounds", adds, &[(&format!("read -> {value}"), expected)]);
+    }
+    expect(
+        "counter-bounds",
+        "",
+        &[
+            ("read -> null; add 1 ...; p1 read -> 1; p1 read -> 0", "valid"),
+            ("read -> 1; add 1", "impossible read"),
+            ("add 1; read info", "unknown"),
+        ],
+    );
+    expect(
+        "counter-bounds durable",
+        "add 3;",
+        &[
+            ("read -> 0; read -> 0 @a; read -> 3 @a", "valid, 2 stale read"),
+            ("read -> 2 @a", "lost add"),
+            ("read -> 2", "lost add"),
+            ("read -> 4; read -> 3 @a", "impossible read"),
+            ("read -> 3 @a; read -> 0 @b", "divergent replicas"),
+            ("add 1 info; read -> 4 @a; read -> 3 @b", "divergent replicas"),
+            ("add 1 info; read -> 3 @a; read -> 4 @b", "valid"),
+            ("read -> 3; read fail @a", "unknown"),
+        ],
+    );
+    expect(
+        "counter-bounds sequential",
+        "add 3;",
+        &[
+            ("p1 read -> 0; read -> 3 @a", "valid, 1 stale read"),
+            ("read -> 0; read -> 3 @a", "missed own write"),
+            ("p1 read -> 3; p1 add 1; p1 read -> 3; read -> 4 @a", "missed own write"),
+            ("p1 read -> 3; p1 read -> 0; read -> 3 @a", "nonmonotonic read"),
+        ],
+    );
+    let script = "add 1 info; p1 read -> 1; p2 read -> 0";
+    expect("counter-bounds linearizable", "", &[(script, "nonmonotonic read")]);
+}
+
+#[test]
+fn locks() {
+    expect(
+        "fenced-lock",
+        "acquire 100 -> 5;",
+        &[
+            ("p1 acquire 100 -> null; write 5 -> true; write 5 -> true; release 5", "valid"),
+            ("p1 acquire 100 -> 7; write 5 -> true; p1 write 7 -> true", "valid, 1 overlapping holder"),
+            ("p1 acquire 100 -> 7; p1 write 7 -> true; write 5 -> false", "valid, 1 overlapping holder"),
+            ("write 5 ...; p1 acquire 100 -> 7; p1 write 7 -> true; -> true", "valid"),
+            ("p1 acquire 100 -> 7; p1 write 7 -> true; write 5 -> true", "unfenced write"),
+            ("acquire 100 -> 5", "duplicate token"),
+            ("acquire 100 -> 4", "nonmonotonic token"),
+            ("acquire 100 ...; p1 acquire 100 -> 7; -> 6", "valid"),
+            ("acquire 100 -> 5 #other", "valid"),
+        ],
+    );
+    expect("fenced-lock", "", &[("acquire 100 -> null; acquire 100 info", "unknown")]);
+}
+
+#[test]
+fn watches() {
+    let large = 1_i64 << 62;
+    expect(
+        "watch",
+        "put 1 -> {'revision':3}; delete -> {'revision':5};",
+        &[
+            ("watch 0 -> [[3,1],[5,null]]; watch 0 -> [[3,1]]; watch 3 -> []; watch 0 fail", "valid"),
+            (&format!("put 2 -> {{'revision':{large}}}; watch 5 -> [[{large},2]]"), "valid"),
+            ("delete -> null; delete info; watch 5 -> [[6,null],[7,null]]", "valid"),
+            ("watch 0 -> []", "unknown"),
+            ("watch 0 -> [[5,null]]", "skipped event"),
+            ("put 2 info; put 3 info; watch 5 -> [[7,3]]; watch 5 -> [[6,2]]", "skipped event"),
+            ("watch 0 -> [[3,1],[3,1]]", "unordered events"),
+            ("watch 0 -> [[5,null],[3,1]]", "unordered events"),
+            ("watch 3 -> [[3,1]]", "unordered events"),
+            ("put 2 info; watch 3 -> [[5,2]]", "conflicting revision"),
+            ("delete -> {'revision':5}", "conflicting revision"),
+            ("watch 5 -> [[6,1]]", "duplicate event"),
+            ("watch 5 -> [[6,9]]", "phantom value"),
+            ("put 2 fail; watch 5 -> [[6,2]]", "failed put visible"),
+            ("watch 5 -> [[6,2]]; put 2 info", "future value"),
+            ("delete fail; watch 5 -> [[6,null]]", "phantom delete"),
+            ("delete info; watch 5 -> [[6,null],[7,null]]", "phantom delete"),
+            ("watch 5 -> [[6,null]]; delete info", "phantom delete"),
+            ("p1 put 2 -> {'revision':4}", "nonmonotonic revision"),
+        ],
+    );
+}
+
+#[test]
+fn banks() {
+    let open = "open {'a':10,'b':0};";
+    expect(
+        "bank-total",
+        open,
+        &[
+            ("transfer {'from':'a','to':'b','amount':3}; read -> {'b':3,'a':7}", "valid"),
+            ("read -> {'a':7,'b':0}", "wrong total"),
+            ("read -> {'a':12,'b':-2}", "negative balance"),
+            ("read -> {'a':10,'b':null}", "missing balance"),
+            ("read -> {'a':10,'b':0}; read -> {'a':10}", "missing balance"),
+            ("read -> {}; read -> {'a':10,'b':0}", "missing balance"),
+            ("read -> {'a':10,'b':0,'c':0}", "unexpected account"),
+            ("read info", "unknown"),
+        ],
+    );
+    expect(
+        "bank-total durable",
+        open,
+        &[
+            ("read -> null; read -> {'a':10,'b':0} @a", "valid, 1 stale read"),
+            ("read -> {} @a", "missing balance"),
+        ],
+    );
+    expect(
+        "bank-total",
+        "",
+        &[
+            ("p1 read ...; open [10,0]; p1 -> null; read -> {'0':4,'1':6}", "valid"),
+            ("read -> [4,6]; read -> [5,5]", "valid"),
+            ("read -> [4,6]; read -> [5,6]", "wrong total"),
+            ("read -> [4,6]", "unknown"),
+        ],
+    );
+    let cases = [("read -> [4,6]", "valid"), ("read -> [4,7]", "wrong total"), ("read -> {}", "wrong total")];
+    expect("bank-total=10", "", &cases);
+    let extra = lines("read -> [4,6,0]");
+    let analysis = try_check("bank-total", &extra, |it| it.model = ModelKind::bank_total(&[10, 0]));
+    assert_eq!(outcome(&analysis.unwrap()), "unexpected account");
+}
+
+#[test]
+fn objects_are_independent_and_can_be_selected() {
+    let script = lines("add 1 #s; add 1 #t; read -> [1] #s @a; read -> [] #t @a");
+    let analysis = check("set-full", &script);
+    assert_eq!((analysis.keys, &analysis.counterexample[..]), (2, &[1, 3][..]));
+    let select = |key: &str| try_check("set-full", &script, |pipeline| pipeline.keys = vec![key.to_owned()]);
+    assert_eq!(outcome(&select("s").unwrap()), "valid");
+    assert!(matches!(select("u"), Err(CheckError::NoSuchKey { .. })));
+    let tuples = lines("add [0,1]; add [1,1]; read [0,null] -> [0,[1]]; read [1,null] -> [1,[]]");
+    let analysis = try_check("set-full", &tuples, |pipeline| pipeline.input.independent = Some(true));
+    assert_eq!(outcome(&analysis.unwrap()), "lost element");
+}
+
+#[test]
+fn operations_that_do_not_fit_are_errors() {
+    let cases = [
+        ("set-full", "read -> 3"),
+        ("log", "append 1 -> 1"),
+        ("log", "append 1 info; append 1 info"),
+        ("log", "read 0 -> [1]"),
+        ("total-queue", "peek"),
+        ("counter-bounds", "add 'one'"),
+        ("fenced-lock", "write 1"),
+        ("watch", "put null -> {'revision':1}"),
+        ("bank-total", "open [1]; open [2]"),
+    ];
+    for (model, script) in cases {
+        assert!(try_check(model, &lines(script), |_| {}).is_err(), "{model}: {script}");
+    }
+}

@@ -1,0 +1,33 @@
+//! The models of docs/models.md: one small history for each rule, and random histories of correct systems.
+
+mod agreement;
+mod cases;
+mod simulation;
+
+use std::io::Write;
+
+use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline};
+use ordeal_history::formats::Input;
+
+/// Checks JSON lines. `model` is a name, optionally followed by a promise.
+fn try_check(
+    model: &str,
+    lines: &str,
+    configure: impl FnOnce(&mut Pipeline),
+) -> Result<Analysis, CheckError> {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(lines.as_bytes()).unwrap();
+    let mut words = model.split_whitespace();
+    let model = words.next().map(|name| name.parse().unwrap());
+    let mut pipeline = Pipeline::new(Input::new(file.path(), None), model)?;
+    pipeline.consistency_models = words.map(|name| name.parse().unwrap()).collect();
+    configure(&mut pipeline);
+    match pipeline.run(&|_| {})? {
+        Checked::Other(analysis) => Ok(*analysis),
+        Checked::Keys(..) => panic!("not a key-value model"),
+    }
+}
+
+fn check(model: &str, lines: &str) -> Analysis {
+    try_check(model, lines, |_| {}).unwrap_or_else(|error| panic!("{error}\n{lines}"))
+}
