@@ -18,6 +18,7 @@ pub mod online;
 mod pipeline;
 mod problem;
 mod program_order;
+mod promises;
 pub mod report;
 mod search;
 pub mod spill;
@@ -40,6 +41,7 @@ pub use consistency::Consistency;
 pub use explain::proof::Proof;
 pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};
+pub use promises::check_durability;
 
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
 use crate::check::problem::at_the_end;

@@ -9,13 +9,14 @@ use std::time::Instant;
 
 use super::isolation::ConsistencyModel;
 use super::objects::Objects;
+use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Progress, Strictness, maelstrom, transactions};
 use crate::display::{self, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
 use crate::models::ModelKind;
-use crate::operation::{Call, OpId, Operation, Value};
+use crate::operation::{Call, ClientId, OpId, Operation, Value};
 
 /// The most candidates for an initial value that are tried. Each costs a check.
 const CANDIDATES_MAX: usize = 3;
@@ -34,6 +35,8 @@ pub struct Pipeline {
     pub consistency_models: Vec<ConsistencyModel>,
     /// When the final reads began, for a history that does not mark them.
     pub final_from_ns: Option<u64>,
+    /// Whether a bank may overdraw accounts. Its reads are then checked only for their total.
+    pub negative_balances: bool,
     /// The limits of the search.
     pub budget: Budget,
     /// The treatment of anomalies that Maelstrom does not look for.
@@ -43,9 +46,9 @@ pub struct Pipeline {
 /// The result of a [`Pipeline`].
 #[derive(Debug)]
 pub enum Checked {
-    /// The result for a key-value model, which names anomalies key by key.
+    /// The result of checking a key-value model for linearizability, which names anomalies key by key.
     Keys(Box<Imported>, Caveats, Report),
-    /// The result for any other model.
+    /// The result for any other model or promise.
     Other(Box<Analysis>),
 }
 
@@ -95,6 +98,7 @@ impl Pipeline {
             keys: Vec::new(),
             consistency_models: Vec::new(),
             final_from_ns: None,
+            negative_balances: false,
             budget: Budget::default(),
             strictness: Strictness::default(),
         })
@@ -106,14 +110,26 @@ impl Pipeline {
     /// See [`CheckError`].
     pub fn run(&self, progress: &(dyn Fn(Progress) + Sync)) -> Result<Checked, CheckError> {
         if !self.model.is_key_value() {
-            return Ok(Checked::Other(Box::new(self.analyze()?)));
+            let pipeline = Pipeline { model: self.checked_model()?, ..self.clone() };
+            return Ok(Checked::Other(Box::new(pipeline.analyze()?)));
         }
         let (mut imported, caveats) = self.load()?;
         let history = &imported.loaded.history;
         if caveats.omitted.is_empty()
             && let Some(analysis) = transactions::check_lists(history, self)
+            && (analysis.verdict != Verdict::Unknown || !self.is_strict())
         {
+            self.refuse_durable_transactions()?;
             return Ok(Checked::Other(Box::new(Analysis { warnings: imported.loaded.warnings, ..analysis })));
+        }
+        self.refuse_isolation_levels()?;
+        if let Some(promise) = self.weaker_promise() {
+            let mut analysis = self.check_promise(promise, history, &caveats);
+            if analysis.verdict == Verdict::Invalid {
+                analysis.warnings.extend(self.initial_hint(unwritten_value(history, &analysis)));
+            }
+            analysis.warnings.splice(..0, imported.loaded.warnings);
+            return Ok(Checked::Other(Box::new(analysis)));
         }
         let mut report = super::check(history, &self.budget, progress);
         caveats.apply(history, &mut report);
@@ -151,6 +167,13 @@ impl Pipeline {
         self.consistency_models.iter().filter_map(|model| model.consistency()).max()
     }
 
+    /// Returns the promise if it is weaker than linearizability. The keys of such a history cannot be checked
+    /// in parts.
+    #[must_use]
+    pub fn weaker_promise(&self) -> Option<Consistency> {
+        self.consistency().filter(|promise| *promise < Consistency::Linearizable)
+    }
+
     /// Whether `key` is to be checked.
     #[must_use]
     pub fn selects(&self, key: &str) -> bool {
@@ -186,8 +209,7 @@ impl Pipeline {
         let started = Instant::now();
         let by_graph = self.model.is_transactional().then(|| transactions::check(self));
         // The search also handles guards and repeated values, but knows only strict serializability.
-        let is_strict = self.consistency_models.iter().all(|model| *model == ConsistencyModel::default());
-        let may_search = self.model == ModelKind::Txn && is_strict;
+        let may_search = self.model == ModelKind::Txn && self.is_strict();
         let is_final = |result: &Result<(Analysis, _, _), _>| {
             !may_search || result.as_ref().is_ok_and(|(analysis, ..)| analysis.verdict != Verdict::Unknown)
         };
@@ -224,6 +246,70 @@ impl Pipeline {
         Ok(analysis)
     }
 
+    /// Whether only the default is promised, which is linearizability or strict serializability.
+    fn is_strict(&self) -> bool {
+        let strict = [ConsistencyModel::default(), Consistency::Linearizable.into()];
+        self.consistency_models.iter().all(|model| strict.contains(model))
+    }
+
+    /// Returns the model that checks the promise, for a history that is not one of keys.
+    fn checked_model(&self) -> Result<ModelKind, CheckError> {
+        if self.model.is_transactional() {
+            self.refuse_durable_transactions()?;
+            return Ok(self.model.clone());
+        }
+        self.refuse_isolation_levels()?;
+        match self.weaker_promise() {
+            Some(promise) => Err(CheckError::Options(format!(
+                "this model cannot be checked as {promise}\nhint: leave out --consistency-models"
+            ))),
+            None => Ok(self.model.clone()),
+        }
+    }
+
+    fn refuse_durable_transactions(&self) -> Result<(), CheckError> {
+        let message = "durable does not apply to transactions\nhint: name an isolation level, such as --consistency-models read-committed";
+        match self.consistency_models.contains(&Consistency::Durable.into()) {
+            true => Err(CheckError::Options(message.to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn refuse_isolation_levels(&self) -> Result<(), CheckError> {
+        self.consistency_models.iter().find(|model| model.consistency().is_none()).map_or(Ok(()), |level| {
+            Err(CheckError::Options(format!(
+                "the isolation level {level} does not apply to this model\nhint: use --model list-append or rw-register, or promise linearizable, sequential or durable"
+            )))
+        })
+    }
+
+    /// Checks a key-value history against a promise below linearizability.
+    fn check_promise(&self, promise: Consistency, history: &History, caveats: &Caveats) -> Analysis {
+        let final_reads = match self.final_from_ns {
+            // The writes of initial values move all operations by a nanosecond.
+            Some(from_ns) => FinalReads::From(from_ns.saturating_add(u64::from(caveats.has_initial_writes))),
+            None if caveats.final_times.is_empty() => FinalReads::Last,
+            None => FinalReads::Marked(&caveats.final_times),
+        };
+        let mut analysis = promises::check(history, promise, final_reads, Some(&self.budget));
+        if let (Verdict::Valid, Some(reason)) = (analysis.verdict, caveats.incompleteness()) {
+            (analysis.verdict, analysis.sentence) = (Verdict::Unknown, format!("unknown: {reason}"));
+        }
+        if caveats.has_initial_writes {
+            // Those writes also shift the ids. Keys that were not selected have them too.
+            let whole = (!self.keys.is_empty()).then(|| self.input.load().ok()).flatten();
+            let whole = whole.as_ref().map_or(history, |(imported, _)| &imported.loaded.history);
+            let initial = whole.operations.iter().filter(|operation| operation.client == ClientId::INITIAL);
+            let initial: Vec<u64> = initial.map(|operation| operation.id.0).collect();
+            let cited = analysis.violations.iter_mut().map(|violation| &mut violation.operations);
+            for ids in cited.chain([&mut analysis.counterexample]) {
+                *ids =
+                    ids.iter().filter_map(|id| Some(id - initial.binary_search(id).err()? as u64)).collect();
+            }
+        }
+        analysis
+    }
+
     /// Returns a warning if a strict check rejects a key-value history.
     fn strict_warning(&self, mut history: History) -> Option<String> {
         let budget =
@@ -239,7 +325,10 @@ impl Pipeline {
         let found = candidates.into_iter().take(CANDIDATES_MAX).find(|candidate| {
             trial.input.initial = Some(candidate.clone());
             let verdict = if trial.model.is_key_value() {
-                trial.load().map(|(imported, _)| super::verdict(&imported.loaded.history, &trial.budget))
+                trial.load().map(|(Imported { loaded, .. }, caveats)| match trial.weaker_promise() {
+                    Some(promise) => trial.check_promise(promise, &loaded.history, &caveats).verdict,
+                    None => super::verdict(&loaded.history, &trial.budget),
+                })
             } else {
                 trial.analyze().map(|analysis| analysis.verdict)
             };
@@ -284,6 +373,13 @@ fn initial_candidates(history: &History, report: &Report) -> Vec<String> {
         }
     }
     values.into_iter().filter(|_| is_involved).map(Value::to_string).collect()
+}
+
+/// Returns the first value that nobody wrote, as the candidate for an initial value.
+fn unwritten_value(history: &History, analysis: &Analysis) -> Vec<String> {
+    let phantom = analysis.violations.iter().find(|violation| violation.kind == "phantom");
+    let culprit = phantom.and_then(|phantom| history.operation(OpId(phantom.operations[0])));
+    Vec::from_iter(culprit.and_then(display::observed).flatten().map(Value::to_string))
 }
 
 impl Caveats {

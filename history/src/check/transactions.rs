@@ -53,7 +53,7 @@ pub(super) fn check_lists(history: &History, pipeline: &Pipeline) -> Option<Anal
         has_append |= txn.then.iter().any(|op| matches!(op, TxnOp::Append(..)));
     }
     let txns = has_append.then(|| Transactions::from_history(history).ok())??;
-    analyze(&txns, pipeline).ok().filter(|analysis| analysis.verdict != Verdict::Unknown)
+    analyze(&txns, pipeline).ok()
 }
 
 impl From<InputError> for CheckError {

@@ -70,6 +70,8 @@ pub struct Caveats {
     pub(crate) written_times: Vec<(u64, u64)>,
     /// Whether each key starts with a write of its initial value that is not in the file.
     pub(crate) has_initial_writes: bool,
+    /// The invocation times of the operations that the file marks as final, in ascending order.
+    pub(crate) final_times: Vec<u64>,
 }
 
 impl Caveats {

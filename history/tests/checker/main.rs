@@ -10,6 +10,7 @@ mod guarantees;
 mod isolation;
 mod online;
 mod oracles;
+mod promises;
 mod proofs;
 mod script;
 mod scripted;

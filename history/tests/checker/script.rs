@@ -5,6 +5,7 @@
 //! c2 20-30 read a @1.5 n3      saw version 1.5, answered by n3; `read -` read nothing
 //! c1 40-50 cas a b             succeeded; `cas a b found c`, `cas a b found -`, `cas a b failed`
 //! c1 60-70 delete failed       definitely had no effect
+//! c1 72-75 y: read a           on the key `y` instead of `k17`
 //! c1 80- append w1,            never returned; `80-90 … unknown` returned an unknown outcome
 //! ```
 
@@ -15,7 +16,7 @@ use ordeal_history::{
     Value, Verdict, Version, check,
 };
 
-/// Parses a script into a history of the key `k17`.
+/// Parses a script into a history.
 pub fn history(script: &str) -> History {
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let mut operations: Vec<Operation> = lines.map(operation).collect();
@@ -31,6 +32,7 @@ fn operation(line: &str) -> Operation {
     let ns = |ms: &str| ms.parse::<u64>().expect("milliseconds") * 1_000_000;
     let node = words.pop_if(|word| word.starts_with('n') && word.len() == 2).map(str::to_owned);
     let versions = words.pop_if(|word| word.starts_with('@'));
+    let key = if words[0].ends_with(':') { words.remove(0).trim_end_matches(':') } else { "k17" };
     let (call, answer) = call_and_answer(&words);
     let outcome = match *words.last().expect("a call") {
         "failed" if words[0] != "cas" => Outcome::Failed("busy".to_owned()),
@@ -40,7 +42,7 @@ fn operation(line: &str) -> Operation {
     Operation {
         id: OpId(0),
         client: ClientId(client),
-        key: Arc::from("k17"),
+        key: Arc::from(key),
         call,
         invoked_ns: ns(invoked),
         returned: (!returned.is_empty()).then(|| (ns(returned), outcome)),

@@ -193,6 +193,11 @@ impl Line {
         self.others.iter().find(|(other, form)| other == name && !form.is_nil()).map(|(_, form)| form)
     }
 
+    /// Whether the line belongs to a read that ran after the system had healed.
+    pub(super) fn is_final(&self) -> bool {
+        self.other("final?") == Some(&Form::Bool(true)) || self.f.name() == Some("final-read")
+    }
+
     pub(crate) fn with(mut self, name: &str, form: Form) -> Line {
         self.others.push((name.to_owned(), form));
         self

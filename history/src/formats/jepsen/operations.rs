@@ -3,7 +3,7 @@
 //! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing
 //! or do not increase are adjusted to follow it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
@@ -121,6 +121,8 @@ pub(crate) struct Matcher {
     /// Whether a pair has been interpreted, so that it is too late to change the layout.
     has_seen_pair: bool,
     clock: Clock,
+    /// The invocation times of the operations that are marked as final.
+    final_times: BTreeSet<u64>,
     overridden: Occurrences,
     moved: Occurrences,
     ignored: Occurrences,
@@ -139,6 +141,7 @@ impl Matcher {
             next_id: 0,
             has_seen_pair: false,
             clock: Clock::default(),
+            final_times: BTreeSet::new(),
             overridden: Occurrences::default(),
             moved: Occurrences::default(),
             ignored: Occurrences::default(),
@@ -185,7 +188,12 @@ impl Matcher {
     }
 
     pub(crate) fn caveats(&self) -> Caveats {
-        Caveats { omitted: self.omitted(), written_times: self.clock.adjusted.clone(), ..Caveats::default() }
+        Caveats {
+            omitted: self.omitted(),
+            written_times: self.clock.adjusted.clone(),
+            final_times: self.final_times.iter().copied().collect(),
+            ..Caveats::default()
+        }
     }
 
     fn omitted(&self) -> Vec<String> {
@@ -220,6 +228,9 @@ impl Matcher {
             }
         }
         let pending = self.pending.remove(&process);
+        if self.line.is_final() {
+            self.final_times.insert(pending.as_ref().and_then(|op| op.invoked_ns).unwrap_or(time_ns));
+        }
         let Line { process: name, f, kind, place, .. } = &self.line;
         let mut op = match (pending, kind) {
             (Some(_), Kind::Invoke) if name.is_nil() => {

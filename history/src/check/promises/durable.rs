@@ -1,0 +1,380 @@
+//! The rules of the promise `durable` for one key.
+//!
+//! An observation *misses* an update if the update had taken effect before the observation began, and came
+//! after every update that can have left the observed base. A read that misses an update is stale, which is
+//! permitted. A final read or a successful compare-and-set that misses one proves that the update was lost.
+//! Where values repeat, a rule is broken only if every choice of their writers breaks it.
+
+use std::collections::BTreeMap;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::findings::{Findings, Kind, shown, sight};
+use super::key::{Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
+use crate::display::{deed, from_node, moment};
+use crate::operation::{ClientId, Operation};
+
+/// Which reads show the state of the system after it has healed.
+#[derive(Clone, Copy)]
+pub(crate) enum FinalReads<'a> {
+    /// Those invoked at or after this time.
+    From(u64),
+    /// Those invoked at these times, which ascend.
+    Marked(&'a [u64]),
+    /// The last read of each key, if it began after the key's acknowledged updates had ended.
+    Last,
+}
+
+/// The result for one key.
+pub(super) struct Checked {
+    pub(super) findings: Findings,
+    pub(super) has_final_read: bool,
+    /// Whether a value had too many parses to be checked.
+    pub(super) is_ambiguous: bool,
+}
+
+pub(super) fn check(key: &Key<'_>, final_reads: FinalReads<'_>) -> Checked {
+    let mut checker = Checker::new(key);
+    let replicas = replicas(key, final_reads);
+    checker.check_final_reads(&replicas);
+    checker.check_replacements();
+    key.observations.iter().for_each(|seen| checker.check_observation(seen));
+    Checked {
+        findings: checker.findings,
+        has_final_read: !replicas.is_empty(),
+        is_ambiguous: key.texts.iter().any(|text| matches!(text.origin, Origin::Ambiguous)),
+    }
+}
+
+/// The last final read from one node.
+struct Replica<'a> {
+    read: &'a Observation<'a>,
+    /// The time since which the node's final reads have returned this value.
+    since_ns: u64,
+}
+
+/// Returns the final state of each node, in the order of the reads.
+fn replicas<'a>(key: &'a Key<'a>, final_reads: FinalReads<'_>) -> Vec<Replica<'a>> {
+    let mut reads = key.observations.iter().filter(|seen| seen.role == Role::Read);
+    let reads: Vec<&Observation<'_>> = match final_reads {
+        FinalReads::From(from_ns) => reads.filter(|read| read.invoked_ns >= shifted(from_ns)).collect(),
+        FinalReads::Marked(times) => {
+            reads.filter(|read| times.binary_search(&read.operation.invoked_ns).is_ok()).collect()
+        }
+        FinalReads::Last => {
+            let acknowledged = key.updates.iter().map(|update| update.acknowledged_ns);
+            let ended_ns = acknowledged.filter(|&time_ns| time_ns != NEVER).max();
+            Vec::from_iter(reads.next_back().filter(|read| Some(read.invoked_ns) > ended_ns))
+        }
+    };
+    let mut replicas: BTreeMap<(Option<&str>, Option<ClientId>), Replica<'_>> = BTreeMap::new();
+    for read in reads {
+        let Operation { node, client, .. } = read.operation;
+        // Jepsen does not record nodes, but binds each process to one.
+        let client = (node.is_none() && matches!(final_reads, FinalReads::Marked(_))).then_some(*client);
+        let since_ns = read.returned_ns;
+        let replica = replicas.entry((node.as_deref(), client)).or_insert(Replica { read, since_ns });
+        let is_unchanged = replica.read.text == read.text;
+        *replica = Replica { read, since_ns: if is_unchanged { replica.since_ns } else { since_ns } };
+    }
+    let mut replicas: Vec<Replica<'_>> = replicas.into_values().collect();
+    replicas.sort_by_key(|replica| replica.read.invoked_ns);
+    replicas
+}
+
+struct Checker<'a> {
+    key: &'a Key<'a>,
+    /// For each writer, the latest time at which it or an earlier writer of the same base took effect.
+    latest_ns: Vec<u64>,
+    /// The acknowledgements of writers in ascending order, each with the last invoked writer so far.
+    acknowledgements: Vec<(u64, UpdateId)>,
+    /// The appends that are known to have taken effect, in that order.
+    appends: Vec<UpdateId>,
+    /// How often each piece occurs in the parse at hand.
+    uses: Vec<usize>,
+    /// The updates that have been reported as lost.
+    lost: FxHashSet<UpdateId>,
+    findings: Findings,
+}
+
+impl<'a> Checker<'a> {
+    fn new(key: &'a Key<'a>) -> Self {
+        let mut latest_ns = vec![0; key.updates.len()];
+        for text in &key.texts {
+            let mut time_ns = 0;
+            for &writer in &text.writers {
+                time_ns = key.updates[writer].effective_ns.max(time_ns);
+                latest_ns[writer] = time_ns;
+            }
+        }
+        let (mut acknowledgements, mut appends) = (Vec::new(), Vec::new());
+        for (id, update) in key.updates.iter().enumerate() {
+            if update.is_append && update.effective_ns != NEVER {
+                appends.push(id);
+            } else if !update.is_append && update.acknowledged_ns != NEVER {
+                acknowledgements.push((update.acknowledged_ns, id));
+            }
+        }
+        appends.sort_by_key(|&id| key.updates[id].effective_ns);
+        acknowledgements.sort_unstable();
+        for index in 1..acknowledgements.len() {
+            acknowledgements[index].1 = acknowledgements[index].1.max(acknowledgements[index - 1].1);
+        }
+        let (uses, lost, findings) = (vec![0; key.texts.len()], FxHashSet::default(), Findings::default());
+        Checker { key, latest_ns, acknowledgements, appends, uses, lost, findings }
+    }
+
+    fn check_observation(&mut self, seen: &'a Observation<'a>) {
+        let (key, culprit) = (self.key, seen.operation);
+        let what = || format!("on {}, {}", key.name, sight(key, seen));
+        match &key.texts[seen.text].origin {
+            Origin::Unobserved | Origin::Ambiguous => {}
+            Origin::Invented => {
+                self.findings
+                    .violation(Kind::Phantom, [culprit], || format!("{}, which nobody wrote", what()));
+            }
+            Origin::Refused(refused) => {
+                self.findings.violation(Kind::FailedWriteVisible, [culprit, *refused], || {
+                    format!("{}, although {} was refused", what(), deed(refused))
+                })
+            }
+            Origin::Doubled(piece) => {
+                let text = &key.texts[*piece];
+                let appends = text.appenders.iter().filter_map(|&id| key.updates[id].operation);
+                self.findings.violation(Kind::DuplicateAppend, [culprit].into_iter().chain(appends), || {
+                    format!("{}, which holds {} more often than it was appended", what(), shown(text.text))
+                });
+            }
+            Origin::Parses(parses) if possible_parses(key, seen).next().is_none() => {
+                let source = self.operation(parses[0].newest);
+                self.findings.violation(Kind::FutureRead, [culprit, source], || {
+                    format!("{}, before {} began at {}", what(), deed(source), moment(source.invoked_ns))
+                });
+            }
+            Origin::Parses(_) => match (self.missed(seen), seen.role) {
+                (None, _) => {}
+                (Some(_), Role::Read) => self.findings.permit("stale read"),
+                (Some(_), Role::Comparison) => self.findings.permit("stale comparison"),
+                (Some(update), Role::Replaced) => self.report_lost(update, seen, || {
+                    format!("but afterwards {}, as if it had never happened", sight(key, seen))
+                }),
+            },
+        }
+    }
+
+    /// Checks that no value was replaced more often than it was written.
+    fn check_replacements(&mut self) {
+        let key = self.key;
+        let mut replacements: FxHashMap<TextId, (usize, &Observation<'_>)> = FxHashMap::default();
+        for seen in key.observations.iter().filter(|seen| seen.role == Role::Replaced) {
+            let Some(parse) = key.sole_parse(seen.text) else { continue };
+            let writes = key.texts[parse.base].writers.len();
+            let (count, last) = replacements.entry(seen.text).or_insert((0, seen));
+            let (earlier, later) = (std::mem::replace(last, seen).operation, seen.operation);
+            *count += 1;
+            if *count <= writes {
+                continue;
+            }
+            let is_earlier = |id: &UpdateId| key.updates[*id].operation.is_some_and(|it| it.id == earlier.id);
+            let first = key.updates.partition_point(|update| update.invoked_ns < shifted(earlier.invoked_ns));
+            if (first..key.updates.len()).find(is_earlier).is_none_or(|update| self.lost.insert(update)) {
+                self.findings.violation(Kind::LostWrite, [later, earlier], || {
+                    let (one, other) = (deed(earlier), deed(later));
+                    format!("on {}, {one} and {other} both succeeded, so one of them was lost", key.name)
+                });
+            }
+        }
+    }
+
+    fn check_final_reads(&mut self, replicas: &[Replica<'a>]) {
+        let key = self.key;
+        let Some(last) = replicas.last().map(|replica| replica.read) else { return };
+        let missing: Vec<Vec<UpdateId>> = replicas.iter().map(|replica| self.missing(replica.read)).collect();
+        let lacks = |index: usize, update: &UpdateId| missing[index].binary_search(update).is_ok();
+        let differing = || (0..replicas.len()).filter(|&index| replicas[index].read.text != last.text);
+        for update in &missing[replicas.len() - 1] {
+            if differing().all(|index| lacks(index, update)) {
+                self.report_lost(*update, last, || {
+                    let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
+                    match key.updates[*update].is_append {
+                        true => format!("but is missing from the final read{node} at {time}"),
+                        false => {
+                            let value = shown(key.texts[last.text].text);
+                            format!("but the final read{node} at {time} found the older state: {value}")
+                        }
+                    }
+                });
+            }
+        }
+        let pairs = (0..replicas.len()).flat_map(|one| (0..replicas.len()).map(move |other| (one, other)));
+        let pairs: Vec<(usize, usize)> =
+            pairs.filter(|&(one, other)| replicas[one].read.text != replicas[other].read.text).collect();
+        let behind = pairs.iter().find_map(|&(one, other)| {
+            Some((one, other, Some(*missing[one].iter().find(|update| !lacks(other, update))?)))
+        });
+        let unexplained = pairs.iter().find(|&&(one, other)| {
+            !self.may_follow(&replicas[one], &replicas[other])
+                && !self.may_follow(&replicas[other], &replicas[one])
+        });
+        let Some((one, other, update)) = behind.or(unexplained.map(|&(one, other)| (one, other, None)))
+        else {
+            return;
+        };
+        let (one, other, update) =
+            (replicas[one].read, replicas[other].read, update.map(|id| self.operation(id)));
+        self.findings.violation(
+            Kind::DivergentReplicas,
+            [one.operation, other.operation].into_iter().chain(update),
+            || {
+                let lack =
+                    update.map_or_else(String::new, |update| format!(", which lacks {}", deed(update)));
+                format!(
+                    "the final reads of {} disagree: {}, but {}{lack}",
+                    key.name,
+                    sight(key, other),
+                    sight(key, one)
+                )
+            },
+        );
+    }
+
+    fn report_lost(&mut self, id: UpdateId, seen: &Observation<'_>, consequence: impl FnOnce() -> String) {
+        if !self.lost.insert(id) {
+            return;
+        }
+        let (key, lost) = (self.key, self.operation(id));
+        // The read that proves that an update without an acknowledgement took effect.
+        let is_proof = |other: &&Observation<'_>| {
+            lost.answer().is_none() && other.returned_ns == key.updates[id].effective_ns
+        };
+        let proof = std::iter::once_with(|| key.observations.iter().find(is_proof)).flatten();
+        let operations = [seen.operation, lost].into_iter().chain(proof.map(|proof| proof.operation));
+        self.findings.violation(Kind::LostWrite, operations, || {
+            let when = match lost.answered_ns() {
+                Some(time_ns) => format!("was acknowledged at {}", moment(time_ns)),
+                None => format!("was read at {}", moment(key.updates[id].effective_ns - 1)),
+            };
+            format!("on {}, {} {when}, {}", key.name, deed(lost), consequence())
+        });
+    }
+
+    /// Returns an update that an observation misses.
+    fn missed(&mut self, seen: &'a Observation<'a>) -> Option<UpdateId> {
+        let before = self.acknowledgements.partition_point(|&(time_ns, _)| time_ns < seen.invoked_ns);
+        let (_, newest) = self.acknowledgements[before - 1];
+        let mut missed = None;
+        for parse in possible_parses(self.key, seen) {
+            let written_ns = self.written_ns(parse.base, seen);
+            missed = Some(match self.key.updates[newest].invoked_ns > written_ns {
+                true => newest,
+                false => self.missing_appends(parse, written_ns, None, seen, 1).pop()?,
+            });
+        }
+        missed
+    }
+
+    /// Returns all updates that a read misses, in ascending order. Unlike [`Checker::missed`], this follows
+    /// chains of compare-and-sets, between whose links no other write fits.
+    fn missing(&mut self, read: &'a Observation<'a>) -> Vec<UpdateId> {
+        let key = self.key;
+        let of_parse = |parse: &Parse| {
+            let (writer, written_ns) = (key.sole_writer(parse.base), self.written_ns(parse.base, read));
+            let (mut ancestors, mut chain_ns, mut link) = (FxHashSet::default(), written_ns, writer);
+            while let Some(id) = link.filter(|&id| ancestors.insert(id)) {
+                (chain_ns, link) = (chain_ns.min(key.updates[id].effective_ns), key.updates[id].parent);
+            }
+            let descendants = self.descendants(writer);
+            let mut missing = self.missing_appends(parse, written_ns, writer, read, usize::MAX);
+            missing.extend((0..key.updates.len()).filter(|id| {
+                let update = &key.updates[*id];
+                let is_later = update.invoked_ns > chain_ns || descendants.contains(id);
+                is_later
+                    && !update.is_append
+                    && update.acknowledged_ns < read.invoked_ns
+                    && !ancestors.contains(id)
+            }));
+            missing.sort_unstable();
+            missing
+        };
+        possible_parses(key, read).map(of_parse).min_by_key(Vec::len).unwrap_or_default()
+    }
+
+    /// Returns the compare-and-sets that replaced the value of `writer`, directly or not.
+    fn descendants(&self, writer: Option<UpdateId>) -> FxHashSet<UpdateId> {
+        let links = self.key.updates.iter().enumerate().filter(|(_, update)| !update.is_append);
+        let mut links: Vec<_> = links.filter_map(|(id, update)| Some((update.parent?, id))).collect();
+        links.sort_unstable();
+        let (mut descendants, mut pending) = (FxHashSet::default(), Vec::from_iter(writer));
+        while let Some(parent) = pending.pop() {
+            let rest = &links[links.partition_point(|link| link.0 < parent)..];
+            let children = rest.iter().take_while(|link| link.0 == parent).map(|link| link.1);
+            pending.extend(children.filter(|&child| descendants.insert(child)));
+        }
+        descendants
+    }
+
+    /// Returns up to `limit` appends that a parse lacks, although they took effect before the observation, and
+    /// either began after `written_ns` or were seen on the value of `writer`.
+    fn missing_appends(
+        &mut self,
+        parse: &Parse,
+        written_ns: u64,
+        writer: Option<UpdateId>,
+        seen: &Observation<'_>,
+        limit: usize,
+    ) -> Vec<UpdateId> {
+        let updates = &self.key.updates;
+        parse.pieces.iter().for_each(|&piece| self.uses[piece] += 1);
+        let start = self.appends.partition_point(|&id| updates[id].effective_ns < written_ns);
+        let mut missing = Vec::new();
+        for &id in &self.appends[start..] {
+            let update = &updates[id];
+            if update.effective_ns >= seen.invoked_ns || missing.len() == limit {
+                break;
+            }
+            if update.invoked_ns > written_ns || (writer.is_some() && update.parent == writer) {
+                match &mut self.uses[update.text] {
+                    0 => missing.push(id),
+                    uses => *uses -= 1,
+                }
+            }
+        }
+        parse.pieces.iter().for_each(|&piece| self.uses[piece] = 0);
+        missing
+    }
+
+    /// Whether updates that took effect after one final read began explain the value of another.
+    fn may_follow(&self, earlier: &Replica<'a>, later: &Replica<'a>) -> bool {
+        let (key, start_ns) = (self.key, earlier.read.invoked_ns);
+        let is_late = |piece: &TextId| {
+            key.texts[*piece].appenders.iter().any(|&id| key.updates[id].effective_ns >= start_ns)
+        };
+        let follows = |old: &Parse, new: &Parse| {
+            let is_rewritten = (new.base != old.base || key.sole_writer(new.base).is_none())
+                && self.written_ns(new.base, later.read) >= start_ns;
+            let added = new.pieces.strip_prefix(old.pieces.as_slice()).filter(|_| new.base == old.base);
+            is_rewritten || added.is_some_and(|added| added.iter().all(is_late))
+        };
+        let (old, new) = (key.parses(earlier.read.text), key.parses(later.read.text));
+        // A value without a parse is reported for that reason.
+        old.is_empty()
+            || new.is_empty()
+            || (start_ns <= later.since_ns && old.iter().any(|old| new.iter().any(|new| follows(old, new))))
+    }
+
+    /// Returns the latest time at which an observed base can have been written.
+    fn written_ns(&self, base: TextId, seen: &Observation<'_>) -> u64 {
+        let writers = &self.key.texts[base].writers;
+        let invoked = writers.partition_point(|&id| self.key.updates[id].invoked_ns <= seen.returned_ns);
+        self.latest_ns[writers[invoked.saturating_sub(1)]]
+    }
+
+    fn operation(&self, id: UpdateId) -> &'a Operation {
+        self.key.updates[id].operation.expect("the initial state precedes every operation")
+    }
+}
+
+/// Returns the parses whose updates were all invoked before the observation returned.
+fn possible_parses<'a>(key: &'a Key<'a>, seen: &'a Observation<'a>) -> impl Iterator<Item = &'a Parse> {
+    key.parses(seen.text).iter().filter(|parse| key.updates[parse.newest].invoked_ns <= seen.returned_ns)
+}

@@ -1,0 +1,132 @@
+//! The anomalies that the checks of a promise find, and the phrases that describe them.
+
+use std::collections::BTreeMap;
+
+use super::key::{Key, Observation, Role};
+use crate::check::report::Verdict;
+use crate::check::{Analysis, Violation};
+use crate::display::{from_node, moment, printable, quoted};
+use crate::operation::Operation;
+
+/// The kinds of violations, the gravest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    LostWrite,
+    DivergentReplicas,
+    Phantom,
+    FailedWriteVisible,
+    DuplicateAppend,
+    FutureRead,
+    NotSequential,
+}
+
+/// The violations with one example of each kind, and the counts of what is permitted.
+#[derive(Default)]
+pub(super) struct Findings {
+    violations: BTreeMap<Kind, Violation>,
+    permitted: BTreeMap<&'static str, usize>,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Kind::LostWrite => "lost write",
+            Kind::DivergentReplicas => "divergent replicas",
+            Kind::Phantom => "phantom",
+            Kind::FailedWriteVisible => "failed write visible",
+            Kind::DuplicateAppend => "duplicate append",
+            Kind::FutureRead => "read from the future",
+            Kind::NotSequential => "not sequential",
+        }
+    }
+}
+
+impl Findings {
+    /// Records a violation. The culprit is the first of `operations`.
+    pub(super) fn violation<'a>(
+        &mut self,
+        kind: Kind,
+        operations: impl IntoIterator<Item = &'a Operation>,
+        sentence: impl FnOnce() -> String,
+    ) {
+        let first = || {
+            let mut ids = Vec::new();
+            for operation in operations {
+                if !ids.contains(&operation.id.0) {
+                    ids.push(operation.id.0);
+                }
+            }
+            Violation { kind: kind.name(), sentence: printable(&sentence()), operations: ids, count: 0 }
+        };
+        self.violations.entry(kind).or_insert_with(first).count += 1;
+    }
+
+    pub(super) fn permit(&mut self, kind: &'static str) {
+        *self.permitted.entry(kind).or_default() += 1;
+    }
+
+    pub(super) fn has_violations(&self) -> bool {
+        !self.violations.is_empty()
+    }
+
+    pub(super) fn has_permitted(&self) -> bool {
+        !self.permitted.is_empty()
+    }
+
+    pub(super) fn merge(&mut self, other: Findings) {
+        for (kind, violation) in other.violations {
+            self.violations
+                .entry(kind)
+                .and_modify(|known| known.count += violation.count)
+                .or_insert(violation);
+        }
+        for (kind, count) in other.permitted {
+            *self.permitted.entry(kind).or_default() += count;
+        }
+    }
+
+    /// Returns the result. Without violations, it is valid with the `Ok` text or unknown with the `Err` text.
+    pub(super) fn conclude(self, otherwise: Result<String, String>) -> Analysis {
+        let mut violations: Vec<Violation> = self.violations.into_values().collect();
+        for violation in violations.iter_mut().filter(|violation| violation.count > 1) {
+            violation.sentence += &format!(" (and {} more)", violation.count - 1);
+        }
+        let explanation: Vec<String> = violations
+            .iter()
+            .map(|violation| format!("{}: {}", violation.kind, violation.sentence))
+            .collect();
+        let permitted: Vec<String> =
+            self.permitted.iter().map(|(kind, count)| counted(*count, kind)).collect();
+        let analysis = match (explanation.first(), otherwise) {
+            (Some(first), _) => Analysis::new(Verdict::Invalid, first),
+            (None, Err(reason)) => Analysis::new(Verdict::Unknown, &reason),
+            (None, Ok(claim)) if permitted.is_empty() => Analysis::new(Verdict::Valid, &claim),
+            (None, Ok(claim)) => {
+                Analysis::new(Verdict::Valid, &format!("{claim} (permitted: {})", permitted.join(", ")))
+            }
+        };
+        let counterexample = violations.first().map(|first| first.operations.clone()).unwrap_or_default();
+        Analysis { counterexample, explanation, violations, permitted: self.permitted, ..analysis }
+    }
+}
+
+/// Returns `1 key` or `2 keys`.
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Quotes a value, or returns `nothing` for an absent key.
+pub(super) fn shown(value: Option<&str>) -> String {
+    value.map_or_else(|| "nothing".to_owned(), quoted)
+}
+
+/// Describes an observation: `c4 read "a" from n2 at 12.550 s`.
+pub(super) fn sight(key: &Key<'_>, seen: &Observation<'_>) -> String {
+    let (operation, value) = (seen.operation, shown(key.texts[seen.text].text));
+    let verb = match seen.role {
+        Role::Read => "read",
+        Role::Comparison => "found",
+        Role::Replaced => "replaced",
+    };
+    format!("{} {verb} {value}{} at {}", operation.client, from_node(operation), moment(operation.invoked_ns))
+}

@@ -1,0 +1,118 @@
+//! Checks key-value histories against the promises below linearizability: `durable` and `sequential`.
+//!
+//! [`key`] extracts the updates and observations of each key, and [`durable`] applies its rules to them without
+//! a search. [`sequential`] then looks for one order of all operations. Every violation is proven, and a
+//! history that can be neither proven nor refuted is unknown.
+
+mod durable;
+mod exhaustive;
+mod findings;
+mod key;
+mod schedule;
+mod sequential;
+
+use std::time::Instant;
+
+use rayon::prelude::*;
+
+use super::report::{Counts, Verdict};
+use super::{Analysis, Budget, Consistency};
+use crate::display::printable;
+use crate::history::History;
+use crate::linear::Model;
+use crate::models::tagged::TxnModel;
+use crate::operation::{Call, ClientId, Operation};
+pub(super) use durable::FinalReads;
+use findings::{Findings, counted};
+
+/// Checks that a key-value history is [`Consistency::Durable`], without a search.
+///
+/// The final reads are the last successful read of each key from each node that was invoked at or after
+/// `final_from_ns`. With `None`, the last read of a key is final if it began after the key's acknowledged
+/// writes had ended. The verdict is unknown if there is no final read, or if the history has transactions and
+/// no violation.
+///
+/// The kinds of violations are, from the gravest: `lost write`, `divergent replicas`, `phantom`,
+/// `failed write visible`, `duplicate append` and `read from the future`.
+#[must_use]
+pub fn check_durability(history: &History, final_from_ns: Option<u64>) -> Analysis {
+    check(history, Consistency::Durable, final_from_ns.map_or(FinalReads::Last, FinalReads::From), None)
+}
+
+/// Checks a promise. Without a budget there is no search.
+pub(super) fn check(
+    history: &History,
+    promise: Consistency,
+    final_reads: FinalReads<'_>,
+    budget: Option<&Budget>,
+) -> Analysis {
+    let started = Instant::now();
+    let keys = key::keys(history);
+    let checked: Vec<_> = keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
+    let (mut findings, mut unread, mut doubt) = (Findings::default(), Vec::new(), None);
+    if !checked.iter().any(|checked| checked.has_final_read) {
+        doubt = Some("no key has a final read, so lost writes would go unnoticed".to_owned());
+    }
+    for (key, checked) in keys.iter().zip(checked) {
+        findings.merge(checked.findings);
+        unread.extend((!checked.has_final_read && key.updates.len() > 1).then_some(&key.name));
+        if checked.is_ambiguous && doubt.is_none() {
+            doubt =
+                Some(format!("the values of {} split into appends in too many ways", printable(&key.name)));
+        }
+    }
+    let is_observed = keys.iter().any(|key| !key.observations.is_empty());
+    match budget {
+        _ if findings.has_violations() || !is_observed => {}
+        Some(budget) if promise == Consistency::Sequential => {
+            let half = Budget { time: budget.time / 2, ..*budget };
+            if !findings.has_permitted() && super::verdict(history, &half) == Verdict::Valid {
+                doubt = None;
+            } else {
+                let rest = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
+                doubt = sequential::check(history, &keys, &rest, &mut findings).err().or(doubt);
+            }
+        }
+        _ => doubt = doubt.or_else(|| doubt_about_transactions(history, budget)),
+    }
+    let counts = counts(history);
+    let adjective = if promise == Consistency::Sequential { "sequentially consistent" } else { "durable" };
+    let claim = format!("{} operations on {} are {adjective}", counts.operations, counted(keys.len(), "key"));
+    let warning = unread.first().map(|first| {
+        let (count, first) = (counted(unread.len(), "key"), printable(first));
+        format!("no final read of {count}, such as {first}, so lost writes may go unnoticed there")
+    });
+    Analysis {
+        counts,
+        keys: keys.len(),
+        warnings: Vec::from_iter(warning),
+        elapsed_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        ..findings.conclude(doubt.map_or(Ok(claim), Err))
+    }
+}
+
+/// The rules treat the keys of a transaction separately and ignore most guards. So transactions are durable
+/// only if those that write are also linearizable. Returns the reason if that cannot be shown.
+fn doubt_about_transactions(history: &History, budget: Option<&Budget>) -> Option<String> {
+    let txns = || history.operations.iter().filter(|operation| matches!(operation.call, Call::Txn(_)));
+    txns().next()?;
+    let Some(budget) = budget else {
+        return Some("transactions cannot be decided without a search".to_owned());
+    };
+    let half = Budget { time: budget.time / 2, ..*budget };
+    let is_valid =
+        |operations: Vec<Operation>| super::verdict(&History { operations }, &half) == Verdict::Valid;
+    let writes = txns().filter(|operation| !TxnModel::is_pure(&operation.call, operation.answer()));
+    // A guard on a version needs the read that returned it.
+    (!is_valid(txns().cloned().collect()) && !is_valid(writes.cloned().collect())).then(|| {
+        "no write is provably lost, but the transactions that write could not be shown to be linearizable"
+            .to_owned()
+    })
+}
+
+/// Counts the operations without the writes of initial values.
+fn counts(history: &History) -> Counts {
+    let initial = history.operations.iter().filter(|operation| operation.client == ClientId::INITIAL).count();
+    let counts = super::counts(history);
+    Counts { operations: counts.operations - initial, ok: counts.ok.saturating_sub(initial), ..counts }
+}
