@@ -109,6 +109,11 @@ impl Pipeline {
     /// # Errors
     /// See [`CheckError`].
     pub fn run(&self, progress: &(dyn Fn(Progress) + Sync)) -> Result<Checked, CheckError> {
+        if self.negative_balances && !matches!(self.model, ModelKind::Bank(_) | ModelKind::BankTotal { .. }) {
+            let message =
+                "--negative-balances applies only to banks\nhint: leave it out, or use --model bank-total";
+            return Err(CheckError::Options(message.to_owned()));
+        }
         if !self.model.is_key_value() {
             let pipeline = Pipeline { model: self.checked_model()?, ..self.clone() };
             return Ok(Checked::Other(Box::new(pipeline.analyze()?)));
@@ -259,11 +264,23 @@ impl Pipeline {
             return Ok(self.model.clone());
         }
         self.refuse_isolation_levels()?;
-        match self.weaker_promise() {
-            Some(promise) => Err(CheckError::Options(format!(
-                "this model cannot be checked as {promise}\nhint: leave out --consistency-models"
-            ))),
-            None => Ok(self.model.clone()),
+        let refusal = |promise, hint| {
+            Err(CheckError::Options(format!("this model cannot be checked as {promise}\nhint: {hint}")))
+        };
+        match (&self.model, self.consistency()) {
+            (ModelKind::Bank(balances), _) if self.negative_balances => Ok(ModelKind::bank_total(balances)),
+            (model, Some(promise)) if model.is_maelstrom() => {
+                refusal(promise, "its rules are fixed, so leave out --consistency-models")
+            }
+            (model, Some(promise)) if promise < Consistency::Linearizable && !model.has_rules() => {
+                let hint = match model {
+                    ModelKind::Bank(_) => "--model bank-total checks only the total of the balances",
+                    ModelKind::VersionedRegister => "it can only be checked as linearizable",
+                    _ => "weaker promises apply to key-value, set, counter, queue and log histories",
+                };
+                model.weakened().map_or_else(|| refusal(promise, hint), Ok)
+            }
+            (model, _) => Ok(model.clone()),
         }
     }
 

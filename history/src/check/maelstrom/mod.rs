@@ -70,6 +70,14 @@ pub struct Violation {
     pub count: usize,
 }
 
+impl Violation {
+    /// Returns a violation that occurred once. The culprit is the first of `operations`.
+    #[must_use]
+    pub fn new(kind: &'static str, sentence: String, operations: Vec<u64>) -> Violation {
+        Violation { kind, sentence, operations, count: 1 }
+    }
+}
+
 /// The longest search for anomalies that will only be warnings.
 const WARNING_TIME_MAX: Duration = Duration::from_secs(2);
 /// The characters of a value that a sentence shows.
@@ -171,7 +179,7 @@ fn checker(pipeline: &Pipeline) -> Box<dyn Checker> {
         ModelKind::FencedLock => Keyed::boxed(lock::Locks, pipeline),
         ModelKind::Watch => Keyed::boxed(watch::Watches, pipeline),
         ModelKind::BankTotal { total, accounts } => {
-            Keyed::boxed(bank::Banks::new(*total, accounts, promise, false), pipeline)
+            Keyed::boxed(bank::Banks::new(*total, accounts, promise, pipeline.negative_balances), pipeline)
         }
         _ => Box::<log::Logs>::default(),
     }

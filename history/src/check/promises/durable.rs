@@ -325,7 +325,8 @@ impl<'a> Checker<'a> {
     ) -> Vec<UpdateId> {
         let updates = &self.key.updates;
         parse.pieces.iter().for_each(|&piece| self.uses[piece] += 1);
-        let start = self.appends.partition_point(|&id| updates[id].effective_ns < written_ns);
+        let from_ns = if writer.is_some() { 0 } else { written_ns };
+        let start = self.appends.partition_point(|&id| updates[id].effective_ns < from_ns);
         let mut missing = Vec::new();
         for &id in &self.appends[start..] {
             let update = &updates[id];

@@ -62,7 +62,7 @@ pub(super) enum Need {
 }
 
 pub(super) struct Version {
-    /// `None` for an initial state, and for an update that is assumed not to have happened.
+    /// `None` for an initial state.
     pub(super) writer: Option<Node>,
     /// Identifies the value within its key. `None` if no operation mentions it.
     pub(super) value: Option<usize>,

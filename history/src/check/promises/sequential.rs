@@ -217,13 +217,13 @@ impl<'a> Builder<'a> {
         let (index, first) = (self.problem.keys.len(), self.problem.versions.len());
         self.problem.keys.push(first..first + key.updates.len());
         for update in &key.updates {
-            // An unobserved update with an unknown outcome may still have left a value that has other writers.
-            let is_kept = update.effective_ns != NEVER || (!update.is_append && update.expected.is_none());
-            let writer = update.operation.filter(|_| is_kept).map(|operation| self.nodes[&operation.id]);
+            let writer = update.operation.map(|operation| self.nodes[&operation.id]);
             if let Some(writer) = writer {
                 let step = &mut self.problem.steps[writer];
                 (step.key, step.makes) = (index, Some(self.problem.versions.len()));
+                // An update that may never have happened is scheduled only if a guess asks for it.
                 step.effective_ns = update.effective_ns;
+                step.need = update.expected.map_or(Need::Nothing, Need::Value);
             }
             self.problem.versions.push(Version { writer, value: (!update.is_append).then_some(update.text) });
         }
@@ -240,7 +240,7 @@ impl<'a> Builder<'a> {
             let mut need = needs[seen.text].unwrap_or_else(|| of_base(parse.base));
             for &piece in parse.pieces.iter().filter(|_| needs[seen.text].is_none()) {
                 let version = first + key.texts[piece].appenders[0];
-                let append = self.problem.versions[version].writer.expect("an observed append took effect");
+                let append = self.problem.versions[version].writer.expect("an append has an operation");
                 let witness = *witnesses.entry(version).or_insert(node);
                 if witness != node && self.problem.steps[append].need != need {
                     return Err(vec![node, witness, append]);
