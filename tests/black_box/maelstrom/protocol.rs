@@ -140,3 +140,29 @@ fn nodes_have_the_names_that_they_are_given() {
         assert!(fixture.latest("nodes/n1/log").contains(first));
     }
 }
+
+#[test]
+fn messages_from_peers_wait_for_init_ok_after_a_restart_too() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.python(&format!(
+        "ready = []\n@node.handler\nasync def init(request):\n    await asyncio.sleep(0.3)\n    \
+         await node._init(request)\n    ready.append(1)\n\
+         @node.handler\nasync def ping(_):\n    ready or __import__('os')._exit(7)\n\
+         node.every(0.02, lambda: [node.send(peer, {{'type': 'ping'}}) for peer in node.peers])\n{}",
+        echo("return {'echo': request['echo']}")
+    ));
+    fixture.test("-w echo --node-count 3 --nemesis kill --time-limit 3 --rate 50").exits(0);
+}
+
+#[test]
+fn nodes_may_call_each_other_before_they_answer_init() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.python(&format!(
+        "@node.handler\nasync def init(request):\n    await node._init(request)\n    \
+         for peer in node.peers: await node.call(peer, {{'type': 'ping'}}, timeout=60)\n    \
+         await node.read('lin-kv', 'a', 0)\n\
+         @node.handler\nasync def ping(_):\n    pass\n{}",
+        echo("return {'echo': request['echo']}")
+    ));
+    fixture.test("-w echo --node-count 3").exits(0);
+}

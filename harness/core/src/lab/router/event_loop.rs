@@ -2,6 +2,9 @@
 //!
 //! A turn reads at most one chunk from each stream, so a busy node cannot starve the others. Every queued message
 //! is charged to the node that caused it until it is written to a pipe or dropped.
+//!
+//! Messages from peers wait until their recipient has answered `init`. Many nodes handle each message on a thread
+//! of its own, and would otherwise reply to a peer before they know their own name.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -38,6 +41,9 @@ const UNSOLICITED_PER_REQUEST: u64 = 1_000;
 /// The intervals at which processes are checked for an exit: all of them, and those that have closed stdout.
 const REAP_ALL_INTERVAL: Duration = Duration::from_millis(100);
 const REAP_CLOSED_INTERVAL: Duration = Duration::from_millis(1);
+/// How long messages are withheld from a starting node that has itself written to a peer. Nodes that wait for
+/// each other before they answer `init` would otherwise deadlock.
+const MUTUAL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The messages in one write.
 const BATCH_MAX: usize = 256;
 
@@ -71,6 +77,10 @@ struct Node {
     state: State,
     pipes: Option<Pipes>,
     has_run: bool,
+    /// Whether it has ever answered a request of the workload.
+    has_answered: bool,
+    /// Present until messages from peers may reach it.
+    gate: Option<Gate>,
     inbox: VecDeque<Message>,
     /// The bytes of the first message in the inbox that are already written.
     written: usize,
@@ -81,12 +91,21 @@ struct Node {
     unfinished_bytes: usize,
 }
 
+/// Withholds messages from a starting node, except the replies to its own requests.
+#[derive(Default)]
+struct Gate {
+    waiting: Vec<Message>,
+    has_called_service: bool,
+    /// The time of its first message to a peer.
+    called_peer_at: Option<Instant>,
+}
+
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum State {
     #[default]
     Down,
     Starting,
-    /// Like `Starting`, among running peers. Their requests must not overtake its initialization.
+    /// Like `Starting`, among running peers. Their messages must not overtake `topology` either.
     Restarting,
     Ready,
 }
@@ -146,7 +165,7 @@ impl EventLoop {
         self.close(index);
         let node = &mut self.nodes[index];
         (node.state, node.lines) = (if node.has_run { State::Restarting } else { State::Starting }, 0);
-        node.has_run = true;
+        (node.has_run, node.gate) = (true, Some(Gate::default()));
     }
 
     pub(super) fn attach(&mut self, node: NodeId, mut pipes: Pipes) {
@@ -161,6 +180,7 @@ impl EventLoop {
         let index = self.index(node);
         if self.nodes[index].state != State::Down {
             self.nodes[index].state = State::Ready;
+            self.open_gate(index);
         }
     }
 
@@ -228,6 +248,9 @@ impl EventLoop {
             while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
                 let message = entry.remove();
                 self.arrive(message);
+            }
+            if self.now >= reap_all_at {
+                self.end_mutual_waits();
             }
             std::mem::take(&mut self.writable).into_iter().for_each(|index| self.write(index));
             closed.retain(|&index| !self.reap(index, &mut buffer));
@@ -313,7 +336,9 @@ impl EventLoop {
         let node = &mut self.nodes[index];
         (node.state, node.written) = (State::Down, 0);
         self.queued_bytes -= std::mem::take(&mut node.unfinished_bytes);
+        let waiting = node.gate.take().unwrap_or_default().waiting;
         std::mem::take(&mut node.inbox).iter().for_each(|message| self.release(message));
+        waiting.iter().for_each(|message| self.discard(message, "down"));
     }
 }
 
@@ -327,6 +352,13 @@ impl EventLoop {
         let (src, to) = (self.address("src", &src)?, self.address("dest", &dest)?);
         let message = self.compose([Address::Node(index), src, to], Some(index), body);
         let Address::Client(client) = to else {
+            match (&mut self.nodes[index].gate, to) {
+                (Some(gate), Address::Service(_)) => gate.has_called_service = true,
+                (Some(gate), Address::Node(peer)) if peer != index => {
+                    _ = gate.called_peer_at.get_or_insert(self.now)
+                }
+                _ => {}
+            }
             self.send(message);
             return Ok(());
         };
@@ -337,9 +369,16 @@ impl EventLoop {
         let Some((request, has_stray)) = self.calls.remove(&client) else { return self.count_unsolicited() };
         if in_reply_to == Some(request.msg_id) {
             let _ = request.replies.send((client, Reply::Answer(body.to_owned(), self.origin(index, line))));
+            self.nodes[index].has_answered |= !request.is_handshake;
+            if request.is_handshake && self.nodes[index].state == State::Starting {
+                self.open_gate(index);
+            }
             return Ok(());
         }
-        let is_stray = !in_reply_to.is_some_and(|id| (1..request.msg_id).contains(&id));
+        // A client skips unrelated messages. Only a node that seems unable to address any reply is reported.
+        let is_stray = !in_reply_to.is_some_and(|id| (1..request.msg_id).contains(&id))
+            && (request.is_handshake
+                || (!self.nodes[index].has_answered && has_reply_type(body, &request.body)));
         if is_stray && !has_stray {
             let _ = request.replies.send((client, Reply::Stray(self.origin(index, line))));
         }
@@ -419,12 +458,15 @@ impl EventLoop {
         }
         let fate = if message.is_copy { DUPLICATED } else { DELIVERED };
         match message.to {
-            Address::Node(index) if self.accepts(index, &message) => {
+            Address::Node(index) if self.nodes[index].state == State::Down => self.discard(&message, "down"),
+            Address::Node(index) => {
+                if let Some(gate) = self.nodes[index].gate.as_mut().filter(|gate| gate.withholds(&message)) {
+                    return gate.waiting.push(message);
+                }
                 self.record(&message, fate);
                 self.nodes[index].inbox.push_back(message);
                 self.writable.insert(index);
             }
-            Address::Node(_) => self.discard(&message, "down"),
             Address::Service(service) => {
                 self.discard(&message, fate);
                 if let (Address::Node(caller), Ok(body)) = (message.from, Fields::parse(message.body())) {
@@ -447,13 +489,17 @@ impl EventLoop {
         }
     }
 
-    fn accepts(&self, index: usize, message: &Message) -> bool {
-        match (self.nodes[index].state, message.from) {
-            (State::Down, _) => false,
-            (State::Restarting, Address::Node(from)) if from != index => {
-                Fields::parse(message.body()).is_ok_and(|body| body.integer("in_reply_to").is_some())
+    fn open_gate(&mut self, index: usize) {
+        let waiting = self.nodes[index].gate.take().unwrap_or_default().waiting;
+        waiting.into_iter().for_each(|message| self.arrive(message));
+    }
+
+    fn end_mutual_waits(&mut self) {
+        for index in 0..self.nodes.len() {
+            let since = self.nodes[index].gate.as_ref().and_then(|gate| gate.called_peer_at);
+            if since.is_some_and(|since| self.now >= since + MUTUAL_WAIT_MAX) {
+                self.open_gate(index);
             }
-            _ => true,
         }
     }
 
@@ -523,6 +569,18 @@ impl EventLoop {
     }
 }
 
+impl Gate {
+    fn withholds(&self, message: &Message) -> bool {
+        let is_reply =
+            || Fields::parse(message.body()).is_ok_and(|body| body.integer("in_reply_to").is_some());
+        match message.from {
+            Address::Client(_) => false,
+            Address::Service(_) => !self.has_called_service,
+            Address::Node(_) => message.from != message.to && !(self.called_peer_at.is_some() && is_reply()),
+        }
+    }
+}
+
 impl Address {
     fn name(self, config: &RouterConfig) -> Cow<'_, str> {
         match self {
@@ -541,6 +599,12 @@ impl Message {
     fn cost(&self) -> usize {
         self.line.len() + OVERHEAD_BYTES
     }
+}
+
+/// Returns whether the type of a body is that of a successful reply to a request.
+fn has_reply_type(body: &str, request: &str) -> bool {
+    let kind = |json| Fields::parse(json).ok()?.text("type");
+    kind(body).zip(kind(request)).is_some_and(|(reply, request)| reply.strip_suffix("_ok") == Some(&request))
 }
 
 /// Prints a line on the harness's stderr, which may be closed.

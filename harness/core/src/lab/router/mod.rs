@@ -81,7 +81,7 @@ pub(crate) struct Request {
 pub(crate) enum Reply {
     /// The body of the reply to its request.
     Answer(String, Origin),
-    /// The first message to it whose `in_reply_to` names no request. The request stays open.
+    /// The first message that looks like that reply but names no request. The request stays open.
     Stray(Origin),
     /// The request was not sent, because the node is down.
     Refused,
