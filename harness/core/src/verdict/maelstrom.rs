@@ -93,9 +93,11 @@ pub(super) fn check(
         }
         None => of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans),
     };
-    // Maelstrom counts a poll and the commit that follows it as one operation.
+    // Maelstrom counts a poll and the commit that follows it as one operation, which needs both to succeed.
     let counted = || rows.iter().filter(|row| row.function != "commit_offsets");
-    let (count, ok_count) = (counted().count(), counted().filter(|row| row.status == Status::Ok).count());
+    let refused = rows.iter().filter(|row| row.function == "commit_offsets" && row.status != Status::Ok);
+    let count = counted().count();
+    let ok_count = counted().filter(|row| row.status == Status::Ok).count().saturating_sub(refused.count());
     let ok_fraction = ok_count as f64 / count.max(1) as f64;
     if let Some(required) = Parameters::of(&dir.read_options()?)?.availability.filter(|it| ok_fraction < *it)
     {
