@@ -1,18 +1,18 @@
 //! `ordeal maelstrom test`: Maelstrom's command line, translated into that of `ordeal run`.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
-use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_history::display::shell_word;
 
 use super::run::{self, RunArgs};
 use super::{Done, Failure, StoreArgs};
 use crate::exit::Cause;
-use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, number};
+use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use crate::plan::{FaultKind, KEYS_MAX, WorkloadKind};
 use crate::run::progress::say;
 use crate::system::maelstrom::check_executable;
@@ -57,6 +57,9 @@ struct TestArgs {
     /// Number of nodes, named from n0; overrides --nodes
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     node_count: Option<u32>,
+    /// File with the names of nodes, one per line; they precede those of --nodes
+    #[arg(long, value_name = "FILE")]
+    nodes_file: Option<PathBuf>,
     /// Number of clients; 2n means two for each node
     #[arg(long, value_name = "N", default_value = "1n", value_parser = concurrency)]
     concurrency: (u32, bool),
@@ -66,14 +69,16 @@ struct TestArgs {
     /// Number of tests; stops after the first failure
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     test_count: u64,
-    /// Isolation levels that transactions must satisfy [default: strict-serializable]
+    /// Isolation levels that transactions must satisfy, by Elle's names; other workloads ignore them [default: strict-serializable]
     #[arg(long, value_name = "MODELS", value_delimiter = ',')]
-    consistency_models: Vec<ConsistencyModel>,
+    consistency_models: Vec<String>,
     /// Active keys of a transactional or kafka workload [default: 10]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(KEYS_MAX)))]
     key_count: Option<u32>,
     #[command(flatten)]
     parameters: Parameters,
+    #[command(flatten)]
+    _ignored: JepsenFlags,
     /// Seed of every random choice [default: random, and printed]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -91,6 +96,25 @@ struct TestArgs {
     /// Arguments for every node; put -- before any that start with a dash
     #[arg(value_name = "ARG", help_heading = "Arguments")]
     args: Vec<String>,
+}
+
+/// Flags that Maelstrom inherits from Jepsen. They have no effect on local nodes.
+#[derive(Debug, Args)]
+struct JepsenFlags {
+    #[arg(long, hide = true)]
+    username: Option<String>,
+    #[arg(long, hide = true)]
+    password: Option<String>,
+    #[arg(long, hide = true)]
+    ssh_private_key: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    strict_host_key_checking: bool,
+    #[arg(long, hide = true)]
+    no_ssh: bool,
+    #[arg(long, hide = true)]
+    leave_db_running: bool,
+    #[arg(long, hide = true)]
+    logging_json: bool,
 }
 
 #[derive(Parser)]
@@ -119,6 +143,8 @@ impl TestArgs {
         let mut parameters = self.parameters.clone();
         if self.node_count.is_some() {
             parameters.nodes.clear();
+        } else if let Some(path) = &self.nodes_file {
+            parameters.nodes.splice(..0, read_nodes(path).map_err(Failure::of(Cause::Usage))?);
         } else if parameters.nodes.is_empty() {
             parameters.nodes = (1..=5).map(|id| format!("n{id}")).collect();
         }
@@ -150,13 +176,28 @@ impl TestArgs {
             .extend(parameters.rate.take_if(|rate| rate.fract() == 0.0).map(|rate| format!("--rate={rate}")));
         flags.extend(self.key_count.map(|count| format!("--keys={count}")));
         let models = self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels());
-        flags.extend(models.map(|model| format!("--consistency-models={model}")));
+        flags.extend(models.map(|model| format!("--consistency-models={}", model.trim())));
         flags.extend(parameters.assignments().iter().map(|assignment| format!("--set={assignment}")));
         flags.extend(self.args.iter().map(|arg| format!("--node-arg={arg}")));
         let switches = [("--dry-run", self.dry_run), ("--json", self.json), ("--verbose", self.verbose)];
         flags.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned()));
         Ok(flags)
     }
+}
+
+/// Reads the names in a `--nodes-file`.
+fn read_nodes(path: &Path) -> anyhow::Result<Vec<String>> {
+    const HINT: &str = "hint: --nodes-file takes a file with one name on each line";
+    let file = shell_word(&path.to_string_lossy());
+    let text = std::fs::read_to_string(path).map_err(|error| anyhow!("read {file}: {error}\n{HINT}"))?;
+    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
+    let names = lines
+        .map(|(number, line)| {
+            node_name(line).map_err(|error| anyhow!("line {number} of {file}: {error}\n{HINT}"))
+        })
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    ensure!(!names.is_empty(), "{file} names no nodes\n{HINT}");
+    Ok(names)
 }
 
 /// Returns the value of `--faults`.

@@ -55,3 +55,23 @@ fn the_report_draws_the_messages_around_a_violation_and_links_the_logs() {
     fixture.run("report latest --again --around 1.5s").exits(0);
     assert!(browser.inspect(&page).contains("Messages around 1.5"));
 }
+
+#[test]
+fn maelstroms_spellings_are_accepted() {
+    let Some(fixture) = Fixture::new() else { return };
+    let dry_run = "maelstrom test --bin examples/echo.py --dry-run --json";
+    let ssh = "--username a --password b --ssh-private-key c --strict-host-key-checking";
+    fixture.run(&format!("{dry_run} {ssh} --availability 9/10 --nemesis-interval 1/2")).exits(0);
+    crate::done(fixture.command(dry_run).args(["--nemesis", "partition, kill"])).exits(0);
+    fixture
+        .run(&format!("{dry_run} -w txn-list-append --consistency-models wishful"))
+        .exits(2)
+        .says("wishful");
+
+    let with_file = format!("{dry_run} --nodes-file nodes --node c");
+    fixture.run(&with_file).exits(2).explains("nodes");
+    std::fs::write(fixture.path("nodes"), "a\r\n\n b \n").unwrap();
+    assert_eq!(json(&fixture.run(&with_file).exits(0).stdout)["settings"]["nodes"], 3);
+    std::fs::write(fixture.path("nodes"), "a\nlin-kv\n").unwrap();
+    fixture.run(&with_file).exits(2).explains("line 2");
+}

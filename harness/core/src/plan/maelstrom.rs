@@ -3,9 +3,11 @@
 //! Parameters are `--set KEY=VALUE` assignments, which is how they reach `replay`, `shrink` and `nightly`.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::{Args, Parser, ValueEnum};
+use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
+use clap::{Arg, Args, Command, Parser, ValueEnum};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
@@ -31,7 +33,7 @@ pub const CLIENTS_MAX: u32 = 10_000;
 #[doc(hidden)]
 pub struct Parameters {
     /// Names of the nodes [default: n1,n2,n3,n4,n5]
-    #[arg(long, short, visible_alias = "node", value_name = "NAMES", value_delimiter = ',', value_parser = name)]
+    #[arg(long, short, visible_alias = "node", value_name = "NAMES", value_delimiter = ',', value_parser = node_name)]
     #[doc(hidden)]
     pub nodes: Vec<String>,
     /// Requests per second over all clients [default: 5]
@@ -45,7 +47,7 @@ pub struct Parameters {
     #[arg(long, value_name = "NAME", value_enum, default_value_t)]
     latency_dist: Distribution,
     /// Faults to inject, separated by commas [default: none]
-    #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',')]
+    #[arg(long, value_name = "FAULTS", value_parser = NemesisParser, value_delimiter = ',')]
     #[doc(hidden)]
     pub nemesis: Vec<Nemesis>,
     /// Mean time between the start of a fault and its end, and between faults, in seconds
@@ -54,7 +56,7 @@ pub struct Parameters {
     /// Neighbours that the broadcast workload suggests
     #[arg(long, value_name = "NAME", value_enum, default_value_t)]
     pub(crate) topology: Topology,
-    /// Exit with code 15 unless this share of the operations succeeds: total, or 0 to 1
+    /// Exit with code 15 unless this share of the operations succeeds: total, or 0 to 1, such as 0.9 or 9/10
     #[arg(long, value_name = "SHARE", value_parser = share)]
     pub(crate) availability: Option<f64>,
     /// Most reads and writes in a transaction
@@ -116,6 +118,22 @@ pub(crate) enum Topology {
     Tree,
     Tree3,
     Tree4,
+}
+
+/// Allows spaces around the commas of `--nemesis`, as Maelstrom does.
+#[derive(Clone)]
+struct NemesisParser;
+
+impl TypedValueParser for NemesisParser {
+    type Value = Nemesis;
+
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Nemesis, clap::Error> {
+        EnumValueParser::new().parse_ref(command, arg, value.to_string_lossy().trim().as_ref())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(Nemesis::value_variants().iter().filter_map(ValueEnum::to_possible_value)))
+    }
 }
 
 #[derive(Parser)]
@@ -206,7 +224,9 @@ impl Parameters {
             let mut at_ms = rng.random_range(mean_ms / 4..=mean_ms);
             for nemesis in track.iter().cycle() {
                 let [for_ms, quiet_ms] = [(); 2].map(|()| rng.random_range(mean_ms / 2..=mean_ms * 3 / 2));
-                let Some(left_ms @ 1..) = settings.time_ms.checked_sub(at_ms) else { break };
+                // Clients need time to reach the process that replaces a killed one.
+                let end_ms = settings.time_ms - if *nemesis == Kill { mean_ms / 2 } else { 0 };
+                let Some(left_ms @ 1..) = end_ms.checked_sub(at_ms) else { break };
                 let fault = nemesis.draw(nodes, &mut rng);
                 faults.push(PlannedFault { at_ms, for_ms: for_ms.min(left_ms), anchor: None, fault });
                 at_ms += for_ms + quiet_ms;
@@ -308,10 +328,18 @@ impl Fault {
     }
 }
 
-/// Parses a number within limits.
+/// Parses a number within limits. As in Clojure, it may be a ratio such as `9/10`.
 #[doc(hidden)]
 pub fn number(text: &str, low: f64, high: f64) -> Result<f64, String> {
-    let number = text.parse().ok().filter(|number| (low..=high).contains(number));
+    let number = match text.split_once('/') {
+        Some((above, below)) => above
+            .parse::<u32>()
+            .ok()
+            .zip(below.parse::<u32>().ok())
+            .map(|(above, below)| f64::from(above) / f64::from(below)),
+        None => text.parse().ok(),
+    };
+    let number = number.filter(|number| (low..=high).contains(number));
     number.ok_or_else(|| format!("expected a number from {low} to {high}"))
 }
 
@@ -319,7 +347,9 @@ fn share(text: &str) -> Result<f64, String> {
     if text == "total" { Ok(1.0) } else { number(text, 0.0, 1.0).map_err(|error| error + ", or total") }
 }
 
-fn name(text: &str) -> Result<String, String> {
+/// Parses the name of a node.
+#[doc(hidden)]
+pub fn node_name(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_plain = (1..=32).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -353,6 +383,8 @@ mod tests {
         assert!(
             ["latency=-1", "rate=nan", "nodes=c1", "wings=2"].iter().all(|text| parameters(text).is_err())
         );
+        assert_eq!(parameters("availability=9/10").unwrap().availability, Some(0.9));
+        assert!(["1/0", "0/0", "3/2", "1/"].iter().all(|text| share(text).is_err()));
         assert!(parameters("nodes=a,a").unwrap().nodes(2).is_err());
     }
 
@@ -364,7 +396,8 @@ mod tests {
             let settings = Settings { time_ms: 3_000, ..Overrides::default().settings(seed, kinds) };
             let faults =
                 parameters("nemesis=one-way,loss,reorder,pause,kill").unwrap().draw(&settings, &nodes);
-            assert!(faults.iter().all(|planned| planned.until_ms() <= 3_000));
+            let end_ms = |fault: &Fault| if matches!(fault, Fault::Kill { .. }) { 2_700 } else { 3_000 };
+            assert!(faults.iter().all(|planned| planned.until_ms() <= end_ms(&planned.fault)));
             let text = Script { faults, ..Script::default() }.to_string();
             assert!(["loss", "reorder", "pause", "kill"].iter().all(|word| text.contains(word)), "{text}");
             assert!(
