@@ -5,10 +5,14 @@ use std::sync::atomic::Ordering;
 use crate::check::fast::{self, Fast};
 use crate::check::problem::{View, entries};
 use crate::check::program_order;
+use crate::linear::register::{self, Attempt};
 use crate::linear::{self, Limit, Limits};
 use crate::models::key::KeyModel;
 use crate::models::tagged::TxnModel;
 use crate::operation::{Answer, Call, Operation};
+
+/// On a register, the general search gets this many times fewer steps than the one for registers.
+const GENERAL_SHARE: u64 = 8;
 
 /// The result for one key. Operations are positions among those of the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,10 +72,26 @@ fn search(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64) {
     let is_tied = views.iter().any(|view| matches!(view.operation.call, Call::Txn(_)));
     let (decision, steps) = match is_tied {
         true => linear::decide(&TxnModel::default(), &entries, limits),
-        false => linear::decide(&KeyModel::default(), &entries, limits),
+        false => search_key(&entries, limits),
     };
     let required = entries.iter().filter(|entry| entry.returned.is_some()).count();
     (map_positions(decision, &positions, required), steps)
+}
+
+/// Runs the search for registers, and the general one where that does not apply or is stuck.
+fn search_key(trace: &linear::Trace<KeyModel>, limits: &Limits<'_>) -> (linear::Decision, u64) {
+    let general = |limits| linear::decide(&KeyModel::default(), trace, limits);
+    let Some(Attempt { decision, steps, is_stalled }) = register::decide(trace, limits) else {
+        return general(limits);
+    };
+    let share = Limits { steps: limits.steps / GENERAL_SHARE, ..*limits };
+    match decision {
+        linear::Decision::GaveUp(Limit::Steps | Limit::Memory, _) if is_stalled => match general(&share) {
+            (linear::Decision::GaveUp(..), more) => (decision, steps + more),
+            (decided, more) => (decided, steps + more),
+        },
+        _ => (decision, steps),
+    }
 }
 
 /// Maps a search result to positions in the key. `required` is the number of operations that must take

@@ -3,6 +3,9 @@
 //!
 //! Keys are checked in parallel, in rounds with a growing step limit, so that one hard key cannot starve the
 //! others. A key that exceeds the budget, or whose check panics, is unknown and never valid.
+//!
+//! Once a violation is known the verdict is final, so the remaining keys and the explanations get only a
+//! short time.
 
 mod analysis;
 mod consistency;
@@ -30,8 +33,8 @@ pub(crate) mod witness;
 use std::any::Any;
 use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rayon::prelude::*;
@@ -97,6 +100,7 @@ pub fn check_until(
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     checker.has_claims = counts.claims > 0;
     checker.search(&mut keys);
+    checker.limit_explanations(&keys);
     let judged: Vec<(KeyReport, Vec<Anomaly>)> =
         keys.par_iter().map(|key| guarded(key, || checker.conclude(key))).collect();
     let (keys, anomalies): (Vec<KeyReport>, Vec<Vec<Anomaly>>) = judged.into_iter().unzip();
@@ -115,8 +119,11 @@ pub fn verdict(history: &History, budget: &Budget) -> Verdict {
     let stop = AtomicBool::new(false);
     let checker = Checker::new(budget, &|_| {}, &stop, keys.len());
     checker.search(&mut keys);
+    if keys.iter().any(|key| key.found.is_violation()) {
+        return Verdict::Invalid;
+    }
     let of_key = |key: &Key<'_>| match &key.found {
-        Found::NoOrder(_) => Verdict::Invalid,
+        Found::NoOrder(_) | Found::Anomalous(_) => Verdict::Invalid,
         Found::Order(_) | Found::GaveUp(_) | Found::Nothing => {
             guarded(key, || checker.conclude(key)).0.verdict
         }
@@ -150,8 +157,17 @@ enum Found {
     Nothing,
     Order(Vec<OpId>),
     NoOrder(Evidence),
+    /// The search was cut short, because a known pattern or the reported versions show a violation. This is
+    /// the anomaly in the first case.
+    Anomalous(Option<Anomaly>),
     /// The key stays undecided, for this reason.
     GaveUp(String),
+}
+
+impl Found {
+    fn is_violation(&self) -> bool {
+        matches!(self, Found::NoOrder(_) | Found::Anomalous(_))
+    }
 }
 
 impl<'a> Key<'a> {
@@ -166,11 +182,25 @@ const FIRST_ROUND_STEPS: u64 = 1 << 18;
 /// The growth of the step limit per round. All earlier rounds together cost a fraction of the next one.
 const ROUND_FACTOR: u64 = 16;
 
+/// How long hard keys are still searched after a violation was found on another key.
+const AFTER_VIOLATION: Duration = Duration::from_millis(500);
+
+/// The time for explaining one key, and the time that each further key adds to the total.
+const EXPLAIN_TIME: Duration = Duration::from_millis(500);
+const EXPLAIN_TIME_PER_KEY: Duration = Duration::from_millis(20);
+
+/// How far explanations may overrun the budget, because a verdict without one is of little use.
+const OVERRUN_MAX: Duration = Duration::from_millis(250);
+
+/// Matching one result against the known patterns visits about this many operations in the time of a step.
+const VISITS_PER_STEP: u64 = 4;
+
 struct Checker<'a> {
     start: Instant,
     deadline: Instant,
-    /// A later deadline for explanations, because a verdict without one is of little use.
     explain_deadline: Instant,
+    /// When the first violation was found.
+    violated_at: OnceLock<Instant>,
     memory_bytes: usize,
     progress: &'a (dyn Fn(Progress) + Sync),
     stop: &'a AtomicBool,
@@ -193,7 +223,8 @@ impl<'a> Checker<'a> {
         Checker {
             start,
             deadline: start + time,
-            explain_deadline: start + time + time / 2,
+            explain_deadline: start + time + OVERRUN_MAX.min(time / 2),
+            violated_at: OnceLock::new(),
             // With fewer keys than threads, each key gets more memory.
             memory_bytes: budget.memory_bytes / rayon::current_num_threads().min(keys).max(1),
             progress,
@@ -210,10 +241,21 @@ impl<'a> Checker<'a> {
             keys.par_iter_mut().filter(|key| matches!(key.found, Found::Nothing)).for_each(|key| {
                 let found = catch_unwind(AssertUnwindSafe(|| self.decide(key, steps)));
                 let (found, steps) = found.unwrap_or_else(|panic| (Found::GaveUp(panicked(&*panic)), 0));
+                if found.is_violation() {
+                    self.violated_at.get_or_init(Instant::now);
+                }
                 key.found = found;
                 key.steps += steps;
             });
             steps = steps.saturating_mul(ROUND_FACTOR);
+        }
+    }
+
+    fn limit_explanations(&mut self, keys: &[Key<'_>]) {
+        let unexplained = keys.iter().filter(|key| !matches!(key.found, Found::Order(_))).count();
+        let time = EXPLAIN_TIME + EXPLAIN_TIME_PER_KEY * u32::try_from(unexplained).unwrap_or(u32::MAX);
+        if self.violated_at.get().is_some() {
+            self.explain_deadline = self.explain_deadline.min(Instant::now() + time);
         }
     }
 
@@ -225,7 +267,11 @@ impl<'a> Checker<'a> {
         if let Some(why) = explain::txn::undecidable(&key.operations) {
             return (Found::GaveUp(why), 0);
         }
-        let (decision, steps) = decide(&at_the_end(&key.operations), &self.limits(steps, self.deadline));
+        // The first round always runs in full, so that the report on easy keys does not depend on timing.
+        let cutoff = self.violated_at.get().filter(|_| steps > FIRST_ROUND_STEPS);
+        let deadline = cutoff.map_or(self.deadline, |&at| self.deadline.min(at + AFTER_VIOLATION));
+        let limits = self.limits(steps, deadline);
+        let (decision, steps) = decide(&at_the_end(&key.operations), &limits);
         let found = match decision {
             Decision::Order(order) => match key.confirmed(order) {
                 Ok(order) => Found::Order(order),
@@ -234,9 +280,10 @@ impl<'a> Checker<'a> {
                 }
             },
             Decision::NoOrder(evidence) => Found::NoOrder(evidence),
-            Decision::GaveUp(Limit::Steps, ..) => Found::Nothing,
+            Decision::GaveUp(Limit::Steps, ..) => self.evident(key, &limits),
             Decision::GaveUp(limit, placed, of) => {
                 let why = match limit {
+                    Limit::Time if deadline < self.deadline => "was stopped by a violation on another key",
                     Limit::Time | Limit::Steps => "ran out of time",
                     Limit::Memory => "ran out of memory",
                     Limit::Stopped => "was cancelled",
@@ -253,39 +300,59 @@ impl<'a> Checker<'a> {
         (found, steps)
     }
 
-    fn conclude(&self, key: &Key<'_>) -> (KeyReport, Vec<Anomaly>) {
-        let limits = self.limits(u64::MAX, self.explain_deadline);
-        let mut anomalies: Vec<Anomaly> = match &key.found {
-            Found::Order(_) => Vec::new(),
-            Found::NoOrder(evidence) => vec![explain::explain(&key.operations, evidence, &limits)],
-            Found::GaveUp(_) | Found::Nothing => {
-                explain::scan(&key.operations, &limits).into_iter().collect()
-            }
-        };
-        let named = anomalies.first().map(|anomaly| anomaly.operations[0]);
-        let broken = if is_tied(&key.operations) {
+    /// Looks for a violation that needs no search, for about as long as the last round took.
+    fn evident(&self, key: &Key<'_>, limits: &Limits<'_>) -> Found {
+        let results = limits.steps.saturating_mul(VISITS_PER_STEP) / key.operations.len().max(1) as u64;
+        match explain::scan(&key.operations, usize::try_from(results).unwrap_or(usize::MAX), limits) {
+            None if self.broken_claims(key).is_empty() => Found::Nothing,
+            anomaly => Found::Anomalous(anomaly),
+        }
+    }
+
+    /// Returns the anomalies that do not depend on an order of the values.
+    fn broken_claims(&self, key: &Key<'_>) -> Vec<Anomaly> {
+        if is_tied(&key.operations) {
             explain::broken_txns(&key.operations)
         } else if self.has_claims {
             versions::broken(&key.operations)
         } else {
             Vec::new()
+        }
+    }
+
+    fn conclude(&self, key: &Key<'_>) -> (KeyReport, Vec<Anomaly>) {
+        let limits = self.limits(u64::MAX, self.explain_deadline.min(Instant::now() + EXPLAIN_TIME));
+        let mut anomalies: Vec<Anomaly> = match &key.found {
+            Found::Order(_) => Vec::new(),
+            Found::Anomalous(anomaly) => anomaly.iter().cloned().collect(),
+            Found::NoOrder(evidence) => vec![explain::explain(&key.operations, evidence, &limits)],
+            Found::GaveUp(_) | Found::Nothing => {
+                // Unless another key is invalid, the scan can change the verdict and may use the whole budget.
+                let limits = match self.violated_at.get() {
+                    Some(_) => limits,
+                    None => self.limits(u64::MAX, self.explain_deadline),
+                };
+                explain::scan(&key.operations, usize::MAX, &limits).into_iter().collect()
+            }
         };
+        let named = anomalies.first().map(|anomaly| anomaly.operations[0]);
+        let broken = self.broken_claims(key);
         anomalies.extend(broken.into_iter().filter(|anomaly| Some(anomaly.operations[0]) != named));
         anomalies.iter_mut().for_each(|anomaly| explain::cite_source(&key.operations, anomaly));
         let verdict = match &key.found {
             _ if !anomalies.is_empty() => Verdict::Invalid,
             Found::Order(_) => Verdict::Valid,
-            Found::NoOrder(_) => Verdict::Invalid,
+            Found::NoOrder(_) | Found::Anomalous(_) => Verdict::Invalid,
             Found::GaveUp(_) | Found::Nothing => Verdict::Unknown,
         };
         let certificate = match &key.found {
             Found::Order(order) => Certificate::Order(order.clone()),
             Found::NoOrder(evidence) => core_of(&key.operations, evidence, &limits),
-            Found::GaveUp(_) | Found::Nothing => Certificate::None,
+            Found::Anomalous(_) | Found::GaveUp(_) | Found::Nothing => Certificate::None,
         };
         let note = match &key.found {
             Found::GaveUp(why) => Some(why.clone()),
-            Found::Order(_) | Found::NoOrder(_) | Found::Nothing => None,
+            Found::Order(_) | Found::NoOrder(_) | Found::Anomalous(_) | Found::Nothing => None,
         };
         (KeyReport { certificate, ..key.report(verdict, note) }, anomalies)
     }
@@ -321,10 +388,7 @@ impl Key<'_> {
 /// Runs `conclude`. If it panics, the key is invalid if the search found no order, and unknown otherwise.
 fn guarded(key: &Key<'_>, conclude: impl FnOnce() -> (KeyReport, Vec<Anomaly>)) -> (KeyReport, Vec<Anomaly>) {
     catch_unwind(AssertUnwindSafe(conclude)).unwrap_or_else(|panic| {
-        let verdict = match &key.found {
-            Found::NoOrder(_) => Verdict::Invalid,
-            Found::Order(_) | Found::GaveUp(_) | Found::Nothing => Verdict::Unknown,
-        };
+        let verdict = if key.found.is_violation() { Verdict::Invalid } else { Verdict::Unknown };
         (key.report(verdict, Some(panicked(&*panic))), Vec::new())
     })
 }

@@ -10,8 +10,11 @@ use crate::formats::Caveats;
 use crate::formats::jepsen::operations::Op;
 use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, minimize, replay};
 
-/// The steps of all searches that minimize one counterexample: a few seconds.
+/// The steps of all searches that minimize one counterexample.
 const MINIMIZE_STEPS_MAX: u64 = 5_000_000;
+
+/// The time for those searches, which matters if the states are large.
+const MINIMIZE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The most operations of a counterexample that are described.
 const DESCRIBED_MAX: usize = 20;
@@ -46,7 +49,8 @@ pub(super) fn search<M: Model>(
     may_minimize: bool,
 ) -> Found {
     confirmed(initial, trace, decide(initial, trace, limits).0, |stuck| {
-        let limits = Limits { steps: MINIMIZE_STEPS_MAX, ..*limits };
+        let deadline = limits.deadline.min(Instant::now() + MINIMIZE_TIME_MAX);
+        let limits = Limits { steps: MINIMIZE_STEPS_MAX, deadline, ..*limits };
         let mut core = may_minimize.then(|| minimize(initial, trace, &limits)).flatten().unwrap_or_default();
         // The completion that makes the minimized history fail is its last one.
         core.answered

@@ -4,6 +4,7 @@
 //!   nondeterministic one.
 //! * [`Entry`] is an operation with its times.
 //! * [`decide`] searches by just-in-time linearization (Lowe, "Testing for linearizability", 2017).
+//! * `register` is a second search, for registers with many clients and timeouts.
 //! * [`replay`] verifies an order, [`all_orders`] is brute force, and [`minimize()`] minimizes a
 //!   counterexample.
 
@@ -15,6 +16,7 @@ mod minimize;
 mod pair;
 mod parts;
 mod plan;
+pub(crate) mod register;
 mod search;
 mod states;
 mod tester;

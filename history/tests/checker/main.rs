@@ -4,6 +4,7 @@
 mod agreement;
 mod budgets;
 mod counterexamples;
+mod dense;
 mod files;
 mod generator;
 mod guarantees;

@@ -26,7 +26,7 @@ pub use self::{Frontier as Impasse, frontier as impasse};
 pub(super) const CORE_MAX: usize = 10;
 
 /// The time spent on improving one explanation.
-const TIME_MAX: Duration = Duration::from_secs(2);
+const TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The steps of each search within that time.
 const STEPS_MAX: u64 = 500_000;

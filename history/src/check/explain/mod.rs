@@ -26,18 +26,21 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
         let named = blamed().find_map(|operation| classify(operations, operation));
         return named.unwrap_or_else(|| unclassified(operations, blamed().next()));
     }
-    let culprit = first_unexplained(operations, evidence.stuck_at, limits);
+    let stuck = evidence.stuck_at.map(|at| operations[at]).filter(|stuck| stuck.answer().is_some());
+    let first = || first_unexplained(operations, evidence.stuck_at, limits);
+    let named = evidence.operations.iter().map(|&at| operations[at]).find(|named| named.answer().is_some());
+    let culprit = stuck.filter(|_| operations.len() > SEARCHED_MAX).or_else(first).or(stuck).or(named);
     culprit
         .and_then(|culprit| classify(operations, culprit))
-        .or_else(|| scan(operations, limits))
+        .or_else(|| scan(operations, usize::MAX, limits))
         .unwrap_or_else(|| unclassified(operations, culprit))
 }
 
-/// Returns the earliest result that matches a known anomaly. This takes quadratic time, so it stops at the
-/// deadline.
-pub(crate) fn scan(operations: &[&Operation], limits: &Limits<'_>) -> Option<Anomaly> {
+/// Returns the earliest of the first `results` that matches a known anomaly. This takes quadratic time, so it
+/// stops at the deadline.
+pub(crate) fn scan(operations: &[&Operation], results: usize, limits: &Limits<'_>) -> Option<Anomaly> {
     let in_time = || Instant::now() < limits.deadline && !limits.stop.load(Ordering::Relaxed);
-    let answered = in_order_of_return(operations).into_iter().take_while(|_| in_time());
+    let answered = in_order_of_return(operations).into_iter().take(results).take_while(|_| in_time());
     answered.into_iter().find_map(|operation| classify(operations, operation))
 }
 
@@ -81,6 +84,10 @@ pub(crate) fn first_unexplained<'a>(
     while bad > good + 1 {
         let guess = guesses.find(|&guess| good < guess && guess < bad);
         let middle = guess.unwrap_or(usize::midpoint(good, bad));
+        // A fast path ignores the deadline, and is quick enough on a short key.
+        if answered.len() > SEARCHED_MAX && Instant::now() >= limits.deadline {
+            return None;
+        }
         let last = answered[middle - 1];
         let views = prefix_views(operations, last.answered_ns()?, last.id);
         match decide(&views, limits).0 {
