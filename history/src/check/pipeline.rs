@@ -21,6 +21,9 @@ use crate::operation::{Call, ClientId, OpId, Operation, Value};
 /// The most candidates for an initial value that are tried. Each costs a check.
 const CANDIDATES_MAX: usize = 3;
 
+/// The longest search for each of them. The verdict is already known, and should not wait.
+const HINT_TIME_MAX: std::time::Duration = std::time::Duration::from_millis(300);
+
 /// A history file and the options of its check.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -338,7 +341,7 @@ impl Pipeline {
     /// Returns a hint if one of the candidates, as the initial value, makes the history valid.
     fn initial_hint(&self, candidates: Vec<String>) -> Option<String> {
         let mut trial = self.input.initial.is_none().then(|| self.clone())?;
-        trial.budget.time /= 10;
+        trial.budget.time = HINT_TIME_MAX.min(trial.budget.time / 10);
         let found = candidates.into_iter().take(CANDIDATES_MAX).find(|candidate| {
             trial.input.initial = Some(candidate.clone());
             let verdict = if trial.model.is_key_value() {

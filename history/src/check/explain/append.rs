@@ -1,7 +1,7 @@
 //! Classifies wrong reads on keys that have only reads and appends of unique words such as `c3-17,`. Each
 //! classification is a proof that the key is not linearizable.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
@@ -20,6 +20,44 @@ pub(crate) fn classify<'a>(
         .or_else(|| missing(operations, culprit, &words))
         .or_else(|| contradicts_real_time(culprit, &words, &appends))
         .or_else(|| contradicts_another_read(operations, culprit, &words))
+}
+
+/// Finds that a read is not a written value, or nothing, followed by appended texts. This applies to every key
+/// with appends, even if it has other writes or repeated texts.
+pub(super) fn uncomposable<'a>(
+    operations: &[&'a Operation],
+    culprit: &'a Operation,
+) -> Option<Classification<'a>> {
+    let Answer::Value(Some(value)) = culprit.answer()? else { return None };
+    let seen = value.as_bytes();
+    let mut is_reached = vec![false; seen.len() + 1];
+    is_reached[0] = true;
+    let (mut texts, mut lengths) = (HashSet::new(), BTreeSet::new());
+    for operation in operations {
+        match &operation.call {
+            Call::Write(start) | Call::Cas { new: start, .. } if seen.starts_with(start.as_bytes()) => {
+                is_reached[start.len()] = true;
+            }
+            Call::Append(text) => {
+                texts.insert(text.as_bytes());
+                lengths.insert(text.len());
+            }
+            _ => {}
+        }
+    }
+    for begin in 0..seen.len() {
+        if is_reached[begin] {
+            for end in lengths.range(..=seen.len() - begin).map(|length| begin + length) {
+                is_reached[end] = is_reached[end] || texts.contains(&seen[begin..end]);
+            }
+        }
+    }
+    (!is_reached[seen.len()]).then(|| {
+        let (key, reader, shown) = (&culprit.key, reader(culprit), quoted(value));
+        let sentence =
+            format!("phantom on {key}: {reader} read {shown}, which no writes and appends can produce");
+        (AnomalyKind::Phantom, sentence, Vec::new())
+    })
 }
 
 /// Returns the append of the last word that `read` saw.

@@ -106,7 +106,7 @@ fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
     }
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
     let (kind, sentence, others) = if has_appends {
-        append::classify(operations, culprit)?
+        append::classify(operations, culprit).or_else(|| append::uncomposable(operations, culprit))?
     } else {
         register::classify(operations, culprit)?
     };
