@@ -221,7 +221,7 @@ impl Input {
                         .into_iter(),
                 )
             }
-            format => jepsen::lines(detected.stream, format),
+            format => super::ahead::lines(detected.stream, format),
         };
         Ok(Matcher::new(lines, rules))
     }

@@ -4,6 +4,7 @@
 //! [`load`] collects them, and [`Writer`] writes them. Any input yields records or an error with a position,
 //! never a panic.
 
+mod ahead;
 mod binary;
 mod convert;
 mod detect;
