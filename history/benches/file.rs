@@ -29,9 +29,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     let model = args.next().map(|name| name.parse()).transpose()?;
     match Pipeline::new(Input::new(Path::new(&path), None), model)?.run(&|_| {})? {
         Checked::Keys(imported, _, report) => {
+            let (checked_ms, search_ms) = (started.elapsed().as_millis(), u128::from(report.elapsed_ms));
             // `ordeal check` also reports the weaker guarantees.
             std::hint::black_box(ordeal_history::promises(&imported.loaded.history, &report));
+            let guarantees_ms = started.elapsed().as_millis() - checked_ms;
             println!("{}", report.sentence());
+            println!(
+                "reading {} ms, verdict {search_ms} ms, guarantees {guarantees_ms} ms",
+                checked_ms - search_ms
+            );
         }
         Checked::Other(analysis) => println!("{}", analysis.sentence),
     }

@@ -94,9 +94,9 @@ pub fn check_until(
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
 ) -> Report {
+    let (keys, counts) = rayon::join(|| history.by_key(), || counts(history));
     let mut keys: Vec<Key<'_>> =
-        history.by_key().into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
-    let counts = counts(history);
+        keys.into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     checker.has_claims = counts.claims > 0;
     checker.search(&mut keys);
@@ -322,6 +322,29 @@ impl<'a> Checker<'a> {
 
     fn conclude(&self, key: &Key<'_>) -> (KeyReport, Vec<Anomaly>) {
         let limits = self.limits(u64::MAX, self.explain_deadline.min(Instant::now() + EXPLAIN_TIME));
+        let explained = || self.anomalies(key, limits);
+        let certified = || match &key.found {
+            Found::Order(order) => Certificate::Order(order.clone()),
+            Found::NoOrder(evidence) => core_of(&key.operations, evidence, &limits),
+            Found::Anomalous(_) | Found::GaveUp(_) | Found::Nothing => Certificate::None,
+        };
+        // With several keys the other threads are busy, and waiting for them would use up the time.
+        let (anomalies, certificate) =
+            if self.keys == 1 { rayon::join(explained, certified) } else { (explained(), certified()) };
+        let verdict = match &key.found {
+            _ if !anomalies.is_empty() => Verdict::Invalid,
+            Found::Order(_) => Verdict::Valid,
+            Found::NoOrder(_) | Found::Anomalous(_) => Verdict::Invalid,
+            Found::GaveUp(_) | Found::Nothing => Verdict::Unknown,
+        };
+        let note = match &key.found {
+            Found::GaveUp(why) => Some(why.clone()),
+            Found::Order(_) | Found::NoOrder(_) | Found::Anomalous(_) | Found::Nothing => None,
+        };
+        (KeyReport { certificate, ..key.report(verdict, note) }, anomalies)
+    }
+
+    fn anomalies(&self, key: &Key<'_>, limits: Limits<'_>) -> Vec<Anomaly> {
         let mut anomalies: Vec<Anomaly> = match &key.found {
             Found::Order(_) => Vec::new(),
             Found::Anomalous(anomaly) => anomaly.iter().cloned().collect(),
@@ -339,22 +362,7 @@ impl<'a> Checker<'a> {
         let broken = self.broken_claims(key);
         anomalies.extend(broken.into_iter().filter(|anomaly| Some(anomaly.operations[0]) != named));
         anomalies.iter_mut().for_each(|anomaly| explain::cite_source(&key.operations, anomaly));
-        let verdict = match &key.found {
-            _ if !anomalies.is_empty() => Verdict::Invalid,
-            Found::Order(_) => Verdict::Valid,
-            Found::NoOrder(_) | Found::Anomalous(_) => Verdict::Invalid,
-            Found::GaveUp(_) | Found::Nothing => Verdict::Unknown,
-        };
-        let certificate = match &key.found {
-            Found::Order(order) => Certificate::Order(order.clone()),
-            Found::NoOrder(evidence) => core_of(&key.operations, evidence, &limits),
-            Found::Anomalous(_) | Found::GaveUp(_) | Found::Nothing => Certificate::None,
-        };
-        let note = match &key.found {
-            Found::GaveUp(why) => Some(why.clone()),
-            Found::Order(_) | Found::NoOrder(_) | Found::Anomalous(_) | Found::Nothing => None,
-        };
-        (KeyReport { certificate, ..key.report(verdict, note) }, anomalies)
+        anomalies
     }
 }
 

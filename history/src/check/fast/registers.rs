@@ -8,6 +8,7 @@
 //! * A compare-and-set that failed without reporting a value is inserted afterwards, at a point where the key
 //!   held another value than expected. If that fails, the search decides.
 
+use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use super::Fast;
@@ -20,6 +21,9 @@ const NONE: u32 = u32::MAX;
 
 /// The cluster of the initial state, in which the key is absent.
 const ABSENT: u32 = 0;
+
+/// A key with fewer batches of lookups is not worth a second thread.
+const BATCHES_PER_TASK: usize = 1024;
 
 /// A value with its writer and its readers.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +102,20 @@ fn cluster_of(values: &Values<'_>, value: &str) -> Option<u32> {
     values.number(value).map(|number| number + 1)
 }
 
+/// Returns for each operation the cluster of the value that it observed: [`ABSENT`] if it observed no value,
+/// and [`NONE`] if that was never written. The lookups mostly wait for memory, so they run on all cores.
+fn seen_clusters(views: &[View<'_>], values: &Values<'_>) -> Vec<u32> {
+    let mut clusters = vec![ABSENT; views.len()];
+    let batches = clusters.par_chunks_mut(PREFETCH).zip(views.par_chunks(PREFETCH));
+    batches.with_min_len(BATCHES_PER_TASK).for_each(|(clusters, views)| {
+        values.prefetch(views.iter().filter_map(seen));
+        for (cluster, view) in clusters.iter_mut().zip(views) {
+            *cluster = seen(view).map_or(ABSENT, |value| cluster_of(values, value).unwrap_or(NONE));
+        }
+    });
+    clusters
+}
+
 impl<'a> Key<'a> {
     /// Creates a cluster for each written value. Returns `None` if a value is written twice, or if there are
     /// deletes, appends or transactions.
@@ -143,21 +161,15 @@ impl<'a> Key<'a> {
     /// Assigns each result to the cluster that it observed.
     fn assign_readers(&mut self, values: &Values<'_>) -> Option<Fast> {
         let mut expectations: Vec<(u32, u32)> = Vec::new();
-        for (at, view) in self.views.iter().enumerate() {
-            if at % PREFETCH == 0 {
-                values.prefetch(self.views[at..].iter().take(PREFETCH).filter_map(seen));
-            }
-            let at = index(at);
+        for ((at, view), cluster) in (0..).zip(self.views).zip(seen_clusters(self.views, values)) {
             let find = |value: Option<&str>| value.map_or(Some(ABSENT), |value| cluster_of(values, value));
             let call = &view.operation.call;
             let expected = match call {
                 Call::Cas { expected, .. } => find(expected.as_deref()),
                 Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete | Call::Txn(_) => None,
             };
-            let seen = match view.answer().map(|(_, answer)| answer) {
-                Some(Answer::Value(value)) => value.as_deref(),
-                Some(Answer::CasFailed(Some(value))) => Some(value.as_str()),
-                Some(Answer::CasFailedAbsent) => None,
+            match view.answer().map(|(_, answer)| answer) {
+                Some(Answer::Value(_) | Answer::CasFailed(Some(_)) | Answer::CasFailedAbsent) => {}
                 Some(Answer::CasFailed(None)) => {
                     self.valueless_failures.extend(expected.map(|expected| (at, expected)));
                     // The key never held a value that was never written, so the failure is valid anywhere.
@@ -175,10 +187,8 @@ impl<'a> Key<'a> {
                     continue;
                 }
                 Some(Answer::Done | Answer::Txn(_)) => continue,
-            };
-            let Some(cluster) = find(seen) else { return Some(Fast::NoOrder(vec![at])) };
-            let is_wrong = matches!(call, Call::Cas { .. }) && expected == Some(cluster);
-            if is_wrong {
+            }
+            if cluster == NONE || expected == Some(cluster) {
                 return Some(Fast::NoOrder(vec![at]));
             }
             self.add_reader(at, cluster);

@@ -208,8 +208,11 @@ impl Tally {
         let Some(order) = write_order_of(operations) else {
             return Guarantee::ALL.iter().for_each(|&guarantee| self.mark_unknown(guarantee));
         };
-        self.staleness(key, &order);
-        match order.sequential() {
+        let (sequential, (sessions, ())) = rayon::join(
+            || order.sequential(),
+            || rayon::join(|| order.sessions(), || self.staleness(key, &order)),
+        );
+        match sequential {
             GuaranteeStatus::Kept => {}
             GuaranteeStatus::Unknown => self.mark_unknown(Guarantee::SequentialConsistency),
             GuaranteeStatus::Broken => {
@@ -219,7 +222,7 @@ impl Tally {
                 self.add_violation(Guarantee::SequentialConsistency, key, description);
             }
         }
-        for (_, guarantee, description) in order.sessions() {
+        for (_, guarantee, description) in sessions {
             self.add_violation(guarantee, key, description);
         }
     }

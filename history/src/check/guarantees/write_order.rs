@@ -1,13 +1,17 @@
 //! The order of writes on a key where each result identifies a write: unique values, or lists of words.
 
+use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use crate::check::guarantees::{Guarantee, GuaranteeStatus};
 use crate::display::{deed, moment, observed, sight, span};
-use crate::operation::{Answer, Call, ClientId, Operation};
+use crate::operation::{Answer, Call, ClientId, Operation, Value};
 
 /// The most newer writes that are counted for one stale read.
 const NEWER_MAX: usize = 10_000;
+
+/// The fewest operations that are worth a second thread.
+const PARALLEL_MIN: usize = 1 << 15;
 
 /// A stale read.
 pub(crate) struct Stale {
@@ -102,15 +106,11 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<WriteOrder<'a>> {
     let mut is_broken = false;
     let mut is_inconclusive = false;
     let mut next_write = 1;
-    let accesses = operations.iter().enumerate().map(|(at, operation)| {
-        let mut accesses = Accesses::default();
-        if let Some(seen) = observed(operation) {
-            match seen.map(|value| numbers.get(value.as_str())) {
-                None => accesses.push(0),
-                Some(Some(&number)) => accesses.push(number),
-                Some(None) => is_broken = true,
-            }
-        }
+    let number = |seen: Option<&Value>| seen.map_or(Some(0), |value| numbers.get(value.as_str()).copied());
+    let reads = operations.par_iter().with_min_len(PARALLEL_MIN);
+    let mut accesses: Vec<Accesses> = reads.map(|op| Accesses::of(observed(op).and_then(number))).collect();
+    for (at, (operation, accesses)) in operations.iter().zip(&mut accesses).enumerate() {
+        is_broken |= accesses.is_empty() && observed(operation).is_some();
         if writes.get(next_write).is_some_and(|write| write.at == Some(at)) {
             if operation.answer().is_some() {
                 accesses.push(next_write);
@@ -118,9 +118,7 @@ fn register_of<'a>(operations: &'a [&'a Operation]) -> Option<WriteOrder<'a>> {
             next_write += 1;
         }
         is_inconclusive |= matches!(operation.call, Call::Cas { .. });
-        accesses
-    });
-    let accesses = accesses.collect();
+    }
     Some(WriteOrder { operations, writes, accesses, is_ordered: false, is_broken, is_inconclusive })
 }
 
