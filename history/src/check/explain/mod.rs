@@ -32,16 +32,21 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
     let culprit = stuck.filter(|_| operations.len() > SEARCHED_MAX).or_else(first).or(stuck).or(named);
     culprit
         .and_then(|culprit| classify(operations, culprit))
-        .or_else(|| scan(operations, usize::MAX, limits))
+        .or_else(|| results_in_time(operations, limits).find_map(|other| classify(operations, other)))
         .unwrap_or_else(|| unclassified(operations, culprit))
 }
 
-/// Returns the earliest of the first `results` that matches a known anomaly. This takes quadratic time, so it
-/// stops at the deadline.
+/// Returns the earliest of the first `results` that shows a violation without a search. This takes quadratic
+/// time, so it stops at the deadline.
 pub(crate) fn scan(operations: &[&Operation], results: usize, limits: &Limits<'_>) -> Option<Anomaly> {
-    let in_time = || Instant::now() < limits.deadline && !limits.stop.load(Ordering::Relaxed);
-    let answered = in_order_of_return(operations).into_iter().take(results).take_while(|_| in_time());
-    answered.into_iter().find_map(|operation| classify(operations, operation))
+    let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
+    results_in_time(operations, limits).take(results).find_map(|culprit| {
+        classify(operations, culprit).or_else(|| {
+            let (kind, sentence, others) =
+                has_appends.then(|| append::uncomposable(operations, culprit))??;
+            Some(anomaly(kind, sentence, culprit, &others))
+        })
+    })
 }
 
 /// Adds the write of the outdated value to an anomaly that is about one.
@@ -58,6 +63,15 @@ pub(crate) fn cite_source(operations: &[&Operation], anomaly: &mut Anomaly) {
         .or_else(|| register::possible_sources(operations, culprit, &[]).first().copied())
         .or_else(|| append::source(operations, culprit));
     anomaly.operations.extend(source.map(|source| source.id).filter(|id| !anomaly.operations.contains(id)));
+}
+
+/// Returns the completed operations in order, until the deadline.
+fn results_in_time<'a>(
+    operations: &[&'a Operation],
+    limits: &Limits<'_>,
+) -> impl Iterator<Item = &'a Operation> {
+    let in_time = || Instant::now() < limits.deadline && !limits.stop.load(Ordering::Relaxed);
+    in_order_of_return(operations).into_iter().take_while(move |_| in_time())
 }
 
 fn in_order_of_return<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
@@ -106,7 +120,7 @@ fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
     }
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
     let (kind, sentence, others) = if has_appends {
-        append::classify(operations, culprit).or_else(|| append::uncomposable(operations, culprit))?
+        append::classify(operations, culprit)?
     } else {
         register::classify(operations, culprit)?
     };
