@@ -137,7 +137,7 @@ fn a_late_violation_is_refuted_without_searching_the_whole_history() {
 fn a_known_pattern_ends_the_search_of_any_key() {
     let mut text = String::from("c0 0-1 write a,\nc0 2-3 write a,\n");
     (1..40).for_each(|client| {
-        writeln!(text, "c{client} 10-20 cas v{} v{}", client % 6, client / 6 % 6).unwrap()
+        writeln!(text, "c{client} 10-20 cas v{} v{}", client % 6, client / 6 % 6).unwrap();
     });
     text += "c0 4-5 append b,\nc0 6-7 write v0\nc0 30-40 read ghost,";
     assert_eq!(check_quickly(&script::history(&text)).verdict, Verdict::Invalid);
