@@ -19,6 +19,7 @@ pub mod lab;
 pub mod latch;
 #[doc(hidden)]
 pub mod node_id;
+pub mod op;
 pub mod plan;
 pub mod report;
 pub mod rng;

@@ -66,7 +66,7 @@ fn check_cluster(
     for workload in system.summary().workloads {
         let (key, script) = (format!("check-{workload}"), script(&workload));
         let result = script.iter().try_for_each(|(call, answer)| expect(&mut *client, &key, call, answer));
-        system.check_clients()?;
+        system.check_protocol()?;
         if let Err(error) = result {
             bail!(
                 "workload {workload}: {error}{}\n\

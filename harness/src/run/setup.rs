@@ -82,7 +82,7 @@ fn maelstrom_system(order: &RunConfig, parameters: &Parameters) -> anyhow::Resul
         log_received: parameters.log_net_recv,
         log_stderr: parameters.log_stderr,
     };
-    MaelstromSystem::new(order.node_bin.clone(), order.node_args.clone(), topology, router)
+    MaelstromSystem::new(order.node_bin.clone(), order.node_args.clone(), topology, parameters.recovery_time(), router)
 }
 
 /// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.

@@ -9,15 +9,18 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::process::Command;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
 use super::Cluster;
+use super::lifecycle::Lifecycle;
 use super::process::{Process, describe};
 use crate::lab::disk::Disk;
 use crate::node_id::NodeId;
-use crate::system::ExternalSystem;
+use crate::system::{ExternalSystem, System};
 
 /// A restarted node counts as started after this long even with no port open: it may be waiting for peers.
 const LISTEN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -26,16 +29,15 @@ const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
 const MARKER: &str = "initialized";
 
-impl Cluster {
-    /// Fills the data directories of new nodes. The disks must not be mounted yet.
-    pub(super) fn prepare_external(&self, system: &ExternalSystem) -> anyhow::Result<()> {
-        system.check_installed()?;
-        for &node in self.nodes() {
-            let place = self.place(node);
-            system.attach(&place, &self.config.dir)?;
+impl Lifecycle for ExternalSystem {
+    fn prepare(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        self.check_installed()?;
+        for &node in cluster.nodes() {
+            let place = cluster.place(node);
+            self.attach(&place, &cluster.config.dir)?;
             let marker = place.dir.with_file_name(MARKER);
             if !marker.exists() {
-                system.prepare(&place).with_context(|| format!("prepare {node}"))?;
+                self.fill_data_dir(&place).with_context(|| format!("prepare {node}"))?;
                 fs::write(marker, "")?;
             }
         }
@@ -43,55 +45,68 @@ impl Cluster {
     }
 
     /// Starts all nodes and waits until the cluster accepts a write.
-    pub(super) fn boot_external(
+    fn boot(
         &self,
-        system: &ExternalSystem,
+        cluster: &Cluster,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
-        for &node in self.nodes() {
-            self.spawn_node(node, false).with_context(|| format!("start {node}"))?;
+        for &node in cluster.nodes() {
+            cluster.spawn_node(node, false).with_context(|| format!("start {node}"))?;
         }
-        let timeout = system.start_timeout();
-        for &node in self.nodes() {
-            let process = &self.seat(node)?.process;
+        let timeout = self.start_timeout();
+        for &node in cluster.nodes() {
+            let process = &cluster.seat(node)?.process;
             if let Err(error) =
-                self.retry(system, give_up, || system.check_ready(node, || process.output()))?
+                cluster.retry(self, give_up, || self.check_ready(node, || process.output()))?
             {
                 bail!(
                     "{node} was not ready within {timeout:?}: {error:#}{}\n\
                      hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}",
                     process.log_tail(),
-                    self.log_file(node).display()
+                    cluster.log_file(node).display()
                 );
             }
         }
-        let marker = self.config.dir.join(MARKER);
-        if let Some(&first) = self.nodes().first().filter(|_| !marker.exists()) {
-            system.set_up(&self.place(first))?;
+        let marker = cluster.config.dir.join(MARKER);
+        if let Some(&first) = cluster.nodes().first().filter(|_| !marker.exists()) {
+            self.set_up(&cluster.place(first))?;
             fs::write(marker, "")?;
         }
-        if let Err(error) = self.retry(system, give_up, || system.check_serves())? {
+        if let Err(error) = cluster.retry(self, give_up, || self.check_serves())? {
             bail!(
                 "no write succeeded within {timeout:?}: {error:#}\n\
                  hint: check [client]; a client process must flush each reply; the logs are in {}",
-                self.config.dir.display()
+                cluster.config.dir.display()
             );
         }
         // Servers assume that their installation reached the disk long before the first power loss.
-        self.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::sync_all);
+        cluster.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::sync_all);
         Ok(())
     }
 
     /// Waits briefly for a restarted node to open a port, and returns its client address.
-    pub(super) fn await_port(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<SocketAddr> {
-        let address = self.address(node).context("the node has no address")?;
-        let (process, deadline) = (&self.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
-        while !system.is_listening(address.ip()) && Instant::now() < deadline {
+    fn await_address(&self, cluster: &Cluster, node: NodeId, _: &mpsc::Receiver<String>) -> anyhow::Result<SocketAddr> {
+        let address = cluster.address(node).context("the node has no address")?;
+        let (process, deadline) = (&cluster.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
+        while !self.is_listening(address.ip()) && Instant::now() < deadline {
             stays_alive(process, LISTEN_INTERVAL)?;
         }
         Ok(address)
     }
 
+    fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
+        self.node_commands(&cluster.place(node))
+    }
+
+    fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
+        Ok(match cluster.start_node(node, false)? {
+            (pid, address) if self.is_listening(address.ip()) => format!("pid {pid} listens on {address}"),
+            (pid, _) => format!("pid {pid} is running, and has no port open yet"),
+        })
+    }
+}
+
+impl Cluster {
     /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The
     /// outer error means that further attempts are pointless.
     fn retry(
@@ -104,7 +119,7 @@ impl Cluster {
         loop {
             let result = attempt();
             ensure!(!give_up(), "interrupted during start-up");
-            system.check_clients()?;
+            system.check_protocol()?;
             for (&node, seat) in &self.seats {
                 if let Err(error) = stays_alive(&seat.process, Duration::ZERO) {
                     bail!(

@@ -1,12 +1,13 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
-//! [`running`] starts, queries and stops the cluster; `external` does the start-up for system files, and
-//! `routed` for Maelstrom nodes. `faults` performs each [`Action`]. `process` supervises one node, using
+//! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
+//! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log` and the `/proc` readers in `proof`. `freeze` stops all nodes for inspection.
 
 mod external;
 mod faults;
 mod freeze;
+mod lifecycle;
 mod log;
 mod process;
 mod proof;

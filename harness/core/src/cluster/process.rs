@@ -398,7 +398,7 @@ impl Process {
     }
 
     fn check_crash_patterns(&self, line: &str) {
-        if !self.system.external().is_some_and(|system| system.is_crash_line(line)) {
+        if !self.system.is_crash_line(line) {
             return;
         }
         let mut life = self.life();

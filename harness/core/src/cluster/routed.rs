@@ -8,14 +8,34 @@ use anyhow::{bail, ensure};
 use nix::sys::signal::Signal;
 
 use super::Cluster;
+use super::faults::in_words;
+use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use crate::node_id::NodeId;
 use crate::system::MaelstromSystem;
 
+impl Lifecycle for MaelstromSystem {
+    fn boot(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        cluster.start_routed(self, cluster.nodes(), give_up)
+    }
+
+    fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
+        cluster.start_routed(self, &[node], &|| false)?;
+        Ok(format!("{}, and has answered `init`", in_words(&cluster.state(node))))
+    }
+
+    /// Kills all nodes at once, as Maelstrom does.
+    fn stop(&self, cluster: &Cluster) {
+        for timeout in [Duration::ZERO, KILL_TIME_MAX] {
+            cluster.seats.values().for_each(|seat| _ = seat.process.end(Signal::SIGKILL, timeout));
+        }
+    }
+}
+
 impl Cluster {
     /// Starts nodes, and waits until each has answered `init`.
-    pub(super) fn start_routed(
+    fn start_routed(
         &self,
         system: &MaelstromSystem,
         nodes: &[NodeId],
@@ -24,14 +44,14 @@ impl Cluster {
         let spawn = |node| {
             let command = self.system.command(&self.place(node));
             let spawn = || self.spawner.start(&command, Stdio::piped(), None, false, None);
-            self.seat(node)?.process.start_routed(spawn, system.router())
+            self.seat(node)?.process.start_routed(spawn, &system.router)
         };
         system.start(nodes, spawn, &|node| {
             ensure!(!give_up(), "interrupted during start-up");
             let process = &self.seat(node)?.process;
             let Some(status) = process.wait_for_end(Duration::ZERO) else { return Ok(()) };
             // The node's last output may explain the failure better.
-            system.router().check()?;
+            system.router.check()?;
             bail!(
                 "{node} exited during start-up: {}{}\n\
                  hint: a node reads stdin until it is killed, and a script starts with a #! line that names an \
@@ -43,10 +63,4 @@ impl Cluster {
         })
     }
 
-    /// Kills all nodes at once, as Maelstrom does.
-    pub(super) fn stop_routed(&self) {
-        for timeout in [Duration::ZERO, KILL_TIME_MAX] {
-            self.seats.values().for_each(|seat| _ = seat.process.end(Signal::SIGKILL, timeout));
-        }
-    }
 }

@@ -17,19 +17,15 @@ use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
 use crate::lab::Lab;
 use crate::lab::clocks::Page;
-use crate::lab::disk::{Disk, DiskModel, Disks, reference};
+use crate::lab::disk::{Disk, Disks, reference};
 use crate::node_id::NodeId;
-use crate::system::{ExternalSystem, NodeView, Place, System, leaders};
+use crate::system::{Capabilities, NodeView, Place, System, leaders};
 
 /// Nanoseconds since the run began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The timeout of a status request.
 const VIEW_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a node may take to exit after SIGTERM.
-const TERM_TIME_MAX: Duration = Duration::from_secs(5);
-/// The same for external systems, whose leaders often wait to hand over to peers that are stopping too.
-const EXTERNAL_TERM_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a node may take to exit after SIGKILL.
 pub(super) const KILL_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -38,6 +34,7 @@ pub struct Cluster {
     pub(super) config: ClusterConfig,
     pub(super) lab: Arc<dyn Lab>,
     pub(super) system: Arc<dyn System>,
+    pub(super) capabilities: Capabilities,
     pub(super) clock: Clock,
     pub(super) spawner: Spawner,
     pub(super) seats: BTreeMap<NodeId, Seat>,
@@ -98,11 +95,11 @@ impl Cluster {
         if config.disks == Disks::Forgetting {
             reference::prove(&config.dir.join("self-test"))?;
         }
-        let mut seats = BTreeMap::new();
+        let (mut seats, capabilities) = (BTreeMap::new(), system.capabilities());
         for &node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
             std::fs::create_dir_all(dir.join("data")).with_context(|| format!("create {}", dir.display()))?;
-            let tree = system.external().map(|_| {
+            let tree = capabilities.forks.then(|| {
                 ProcessTree::new(
                     &lab.namespace(node).context("a system file needs the kernel network backend")?,
                 )
@@ -111,41 +108,19 @@ impl Cluster {
             seats.insert(node, Seat::new(process));
         }
         let spawner = Spawner::new()?;
-        let mut cluster = Cluster { config, lab, system, clock, spawner, seats, network: Mutex::new(()) };
-        if let Some(system) = cluster.system.external() {
-            cluster.prepare_external(system)?;
-        }
+        let network = Mutex::new(());
+        let mut cluster = Cluster { config, lab, system, capabilities, clock, spawner, seats, network };
+        cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
             cluster.mount_disks()?;
         }
-        if let Some(system) = cluster.system.external() {
-            cluster.boot_external(system, give_up)?;
-            return Ok(cluster);
-        }
-        if let Some(system) = cluster.system.maelstrom() {
-            cluster.start_routed(system, cluster.nodes(), give_up)?;
-            return Ok(cluster);
-        }
-        let started: Vec<_> = std::thread::scope(|scope| {
-            let start = |&node: &NodeId| {
-                scope.spawn({
-                    let cluster = &cluster;
-                    move || cluster.start_node(node, false).with_context(|| format!("start {node}"))
-                })
-            };
-            let threads: Vec<_> = cluster.config.nodes.iter().map(start).collect();
-            threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
-        });
-        for result in started {
-            result.map_err(|_| anyhow::anyhow!("a thread that starts a node panicked"))??;
-        }
+        cluster.lifecycle().boot(&cluster, give_up)?;
         Ok(cluster)
     }
 
     fn mount_disks(&mut self) -> anyhow::Result<()> {
-        let model = self.system.external().map_or(DiskModel::Strict, ExternalSystem::disk_model);
         for node in self.all_nodes() {
-            let disk = Disk::with_model(&self.data_dir(node), model)?;
+            let disk = Disk::with_model(&self.data_dir(node), self.capabilities.disk_model)?;
             self.seats.entry(node).and_modify(|seat| seat.disk = Some(disk));
         }
         Ok(())
@@ -154,10 +129,7 @@ impl Cluster {
     /// Starts a node and waits until it listens. With `may_refuse`, an error exit before that is not a crash.
     pub(super) fn start_node(&self, node: NodeId, may_refuse: bool) -> anyhow::Result<(i32, SocketAddr)> {
         let (pid, stdout) = self.spawn_node(node, may_refuse)?;
-        let address = match self.system.external() {
-            Some(system) => self.await_port(system, node)?,
-            None => self.seat(node)?.process.await_ready_line(&stdout, self.config.ready_timeout)?,
-        };
+        let address = self.lifecycle().await_address(self, node, &stdout)?;
         self.lab.listening(node, address);
         Ok((pid, address))
     }
@@ -169,12 +141,9 @@ impl Cluster {
         node: NodeId,
         may_refuse: bool,
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
-        let (seat, place) = (self.seat(node)?, self.place(node));
+        let seat = self.seat(node)?;
         seat.disk.iter().for_each(Disk::mend);
-        let (commands, non_root) = match self.system.external() {
-            Some(system) => (system.commands(&place)?, system.is_non_root()),
-            None => (vec![self.system.command(&place)], false),
-        };
+        let (commands, non_root) = (self.lifecycle().commands(self, node)?, self.capabilities.non_root);
         let pages = commands.iter().filter(|_| self.config.clocks).map(|_| Page::new().map(Arc::new));
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
         let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));
@@ -303,7 +272,7 @@ impl Cluster {
     #[must_use]
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         let address: SocketAddr = self.lab.reached().get(&node)?.parse().ok()?;
-        Some(self.system.external().map_or(address, |system| system.client_address(address.ip())))
+        Some(self.system.client_address(address))
     }
 
     /// Returns the status of each running node that answers promptly, including spares.
@@ -336,11 +305,12 @@ impl Cluster {
     /// Like [`shutdown`](Self::shutdown), but states, logs and crashes remain readable. No node can start
     /// afterwards.
     pub fn stop(&self) {
-        if self.system.maelstrom().is_some() {
-            self.stop_routed();
-            return self.spawner.end();
-        }
-        let patience = if self.system.external().is_some() { EXTERNAL_TERM_TIME_MAX } else { TERM_TIME_MAX };
+        self.lifecycle().stop(self);
+        self.spawner.end();
+    }
+
+    /// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit.
+    pub(super) fn terminate(&self) {
         std::thread::scope(|scope| {
             for seat in self.seats.values() {
                 scope.spawn(|| {
@@ -349,13 +319,12 @@ impl Cluster {
                     let process = &seat.process;
                     // A paused node cannot handle SIGTERM. This fails harmlessly if the node is down.
                     let _ = process.signal(Signal::SIGCONT);
-                    if process.end(Signal::SIGTERM, patience).is_none() {
+                    if process.end(Signal::SIGTERM, self.capabilities.stop_timeout).is_none() {
                         let _ = process.end(Signal::SIGKILL, KILL_TIME_MAX);
                     }
                 });
             }
         });
-        self.spawner.end();
     }
 }
 

@@ -182,7 +182,8 @@ impl Parameters {
         Latency { mean: Duration::from_secs_f64(self.latency / 1e3), distribution: self.latency_dist }
     }
 
-    pub(crate) fn recovery_time(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn recovery_time(&self) -> Duration {
         Duration::from_secs_f64(self.recovery_time)
     }
 

@@ -140,8 +140,8 @@ pub fn carry_out(
         require_ops: order.require_ops,
         ..Known::default()
     };
-    run.session.report_error(match run.session.system.maelstrom() {
-        Some(system) => run.perform_routed(system.router()),
+    run.session.report_error(match run.session.system.router() {
+        Some(router) => run.perform_routed(router),
         None => run.perform(&mut known.course),
     });
     run.session.report_error(run.write_executed().map_err(Into::into));

@@ -67,7 +67,7 @@ impl<'a> Session<'a> {
         let seed = plan.settings.seed;
         let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
         dir.write_plan(&plan)?;
-        system.external().map_or(Ok(()), |system| system.save(dir.path()))?;
+        system.save(dir.path())?;
         let mut header = Header::default();
         header.notes.insert("run".to_owned(), dir.name());
         header.notes.insert("seed".to_owned(), seed.to_string());
@@ -101,7 +101,7 @@ impl<'a> Session<'a> {
     ) -> anyhow::Result<()> {
         self.phase("start")?;
         let (settings, origin) = (&self.plan.settings, self.origin);
-        let routed = self.system.maelstrom().map(|system| system.router().nodes());
+        let routed = self.system.router().map(|router| router.nodes());
         let config = ClusterConfig {
             nodes: routed.map_or_else(|| settings.node_ids(), |it| it.iter().map(|(id, _)| *id).collect()),
             spares: Vec::from_iter(settings.spare()),
@@ -161,8 +161,7 @@ impl<'a> Session<'a> {
 
     /// Fails once an external client or a Maelstrom node has broken the protocol.
     pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
-        self.system.maelstrom().map_or(Ok(()), |system| system.router().check())?;
-        self.system.external().map_or(Ok(()), |system| system.check_clients())
+        self.system.check_protocol()
     }
 
     #[doc(hidden)]

@@ -14,7 +14,7 @@ use nix::unistd::{AccessFlags, access};
 use ordeal_history::display::shell_word;
 use serde_json::{Value, json};
 
-use super::{ClientSetup, NodeView, Place, System, SystemClient, printable};
+use super::{Capabilities, ClientSetup, NodeView, Place, System, SystemClient, printable};
 use crate::lab::router::{Fields, Origin, Reply, Request, Router, RouterConfig};
 use crate::node_id::NodeId;
 
@@ -29,7 +29,8 @@ pub struct MaelstromSystem {
     args: Vec<String>,
     /// The neighbours of each node, which the broadcast workload sends after `init`.
     topology: Option<Value>,
-    router: Arc<Router>,
+    recovery_time: Duration,
+    pub(crate) router: Arc<Router>,
 }
 
 impl MaelstromSystem {
@@ -38,6 +39,7 @@ impl MaelstromSystem {
         bin: PathBuf,
         args: Vec<String>,
         topology: Option<Value>,
+        recovery_time: Duration,
         config: RouterConfig,
     ) -> anyhow::Result<MaelstromSystem> {
         check_executable(&bin).with_context(|| format!("start {}", config.nodes[0].1))?;
@@ -46,11 +48,7 @@ impl MaelstromSystem {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
         ensure!(needed <= hard, "the nodes need {needed} file descriptors\nhint: raise `ulimit -Hn`");
         setrlimit(Resource::RLIMIT_NOFILE, soft.max(needed), hard)?;
-        Ok(MaelstromSystem { bin, args, topology, router: Arc::new(Router::start(config)?) })
-    }
-
-    pub(crate) fn router(&self) -> &Arc<Router> {
-        &self.router
+        Ok(MaelstromSystem { bin, args, topology, recovery_time, router: Arc::new(Router::start(config)?) })
     }
 
     /// Starts nodes with `spawn` and initializes them. `check` returns an error if waiting for a node is
@@ -121,6 +119,23 @@ impl System for MaelstromSystem {
 
     fn has_raft_invariants(&self) -> bool {
         false
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            takes_probe_writes: false,
+            recovery_time: self.recovery_time,
+            tolerates_corrupt_packets: false,
+            ..Capabilities::default()
+        }
+    }
+
+    fn check_protocol(&self) -> anyhow::Result<()> {
+        self.router.check()
+    }
+
+    fn router(&self) -> Option<&Arc<Router>> {
+        Some(&self.router)
     }
 
     fn maelstrom(&self) -> Option<&MaelstromSystem> {

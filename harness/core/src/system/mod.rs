@@ -3,6 +3,8 @@
 //! [`ExternalSystem`] is any system that a TOML file describes, and
 //! [`MaelstromSystem`] is a node that was written for Maelstrom.
 
+mod capabilities;
+mod clients;
 #[doc(hidden)]
 pub mod external;
 #[doc(hidden)]
@@ -12,13 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
+pub use capabilities::{Capabilities, Feature};
+pub(crate) use clients::RoundRobin;
+pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
+
+use crate::lab::router::Router;
+use crate::op::Client;
 
 // Names of the first release.
 #[doc(hidden)]
@@ -46,6 +55,52 @@ pub trait System: Send + Sync {
     fn pinned_client(&self, mut setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
         setup.members.retain(|node, _| *node == setup.prefer);
         self.client(setup)
+    }
+
+    /// Creates a client for the operations of any workload. By default it is built on the key-value client.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    fn connect(&self, setup: ClientSetup, routing: Routing) -> anyhow::Result<Box<dyn Client>> {
+        let client = if routing == Routing::Any { self.client(setup) } else { self.pinned_client(setup) };
+        Ok(Box::new(KeyValueClient::new(client?)))
+    }
+
+    /// Returns what the system has, needs and tolerates.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::default()
+    }
+
+    /// Returns the address for clients of a node that the network reaches at `address`.
+    fn client_address(&self, address: SocketAddr) -> SocketAddr {
+        address
+    }
+
+    /// Returns whether a line of a node's output means that it has crashed.
+    fn is_crash_line(&self, _line: &str) -> bool {
+        false
+    }
+
+    /// Stores what a replay needs in the directory of a run.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    fn save(&self, _run: &Path) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// Checks that no client or node has broken its protocol so far.
+    ///
+    /// # Errors
+    /// The first such error.
+    fn check_protocol(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// Returns the router that carries all messages, if the nodes have no sockets.
+    #[doc(hidden)]
+    fn router(&self) -> Option<&Arc<Router>> {
+        None
     }
 
     /// Text that a node logs once for every snapshot that it installs from a peer.

@@ -16,7 +16,7 @@ const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 impl Cluster {
     pub(crate) fn set_clocks(&self, node: NodeId, wrong: ClockFault) -> Proven {
         let drifts = matches!(wrong, ClockFault::Leap { .. } | ClockFault::Pace { .. });
-        if drifts && self.system.external().is_some() && self.system.assumes_bounded_drift() {
+        if drifts && !self.capabilities.allows_clock_drift {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
         }
         let state = self.seat(node)?.process.state();
@@ -27,8 +27,8 @@ impl Cluster {
         self.hold_sync(node, None);
         let applied = (self.clock)();
         let proof = match pages[0].prove(Some(wrong), ASK_TIME_MAX) {
-            // Another system's server need not read its clock while it is idle or blocked.
-            Err(error) if self.system.external().is_some() => {
+            // A server need not read its clock while it is idle or blocked.
+            Err(error) if !self.capabilities.polls_clock => {
                 pages.iter().try_for_each(|page| page.set(None))?;
                 return Err(error.context(Unmet("the node did not observe the clock fault")));
             }
@@ -44,7 +44,7 @@ impl Cluster {
         let proof = match self.seat(node)?.process.state() {
             NodeState::Up { pid } => {
                 let proof = match pages[0].prove(None, ASK_TIME_MAX) {
-                    Err(error) if self.system.external().is_some() => {
+                    Err(error) if !self.capabilities.polls_clock => {
                         format!("its clocks are reset; {error}")
                     }
                     proof => proof.with_context(|| format!("pid {pid}"))?,

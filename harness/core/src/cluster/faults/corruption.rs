@@ -22,11 +22,11 @@ impl Cluster {
         // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
         let dir = self.data_dir(node);
-        let Some(system) = self.system.external() else {
+        if self.capabilities.detects_corruption {
             let done = corruption::harm(&dir, self.system.damaged_endings(), harm, seed)?;
             return Ok((applied, format!("{killed}; {done}")));
-        };
-        match corruption::corrupt(&dir, &system.data_files().join(" "), harm, seed) {
+        }
+        match corruption::corrupt(&dir, self.system.damaged_endings(), harm, seed) {
             Ok(done) => {
                 self.seat(node)?.process.mark_corrupted();
                 Ok((applied, format!("{killed}; {done}")))
@@ -39,9 +39,9 @@ impl Cluster {
     }
 
     pub(super) fn start_damaged(&self, node: NodeId) -> Proven {
-        // An external node may vote or accept writes before it notices, and restoring its files would undo
+        // Such a node may vote or accept writes before it notices, and restoring its files would undo
         // that.
-        if self.system.external().is_some() {
+        if !self.capabilities.detects_corruption {
             return self.start_again(node);
         }
         let dir = self.data_dir(node);

@@ -85,7 +85,7 @@ impl Cluster {
             ResourceLimit::Files { more } => {
                 let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(seat)?;
-                if self.system.external().is_some() {
+                if !self.capabilities.survives_descriptor_limit {
                     seat.process.excuse(Excuse::Resources);
                 }
                 // The limit applies to descriptor numbers, so it must leave `more` gaps below it.

@@ -119,17 +119,9 @@ impl Cluster {
 
     pub(super) fn start_again(&self, node: NodeId) -> Proven {
         let process = &self.seat(node)?.process;
-        if let Some(system) = self.system.maelstrom() {
-            self.start_routed(system, &[node], &|| false)?;
-            return Ok(((self.clock)(), format!("{}, and has answered `init`", in_words(&process.state()))));
-        }
-        let proof = match (self.start_node(node, false), self.system.external()) {
-            (Ok((pid, address)), Some(system)) if !system.is_listening(address.ip()) => {
-                format!("pid {pid} is running, and has no port open yet")
-            }
-            (Ok((pid, address)), _) => format!("pid {pid} listens on {address}"),
-            (Err(_), _) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
-            (Err(error), _) => return Err(error),
+        let proof = match self.lifecycle().restart(self, node) {
+            Err(_) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
+            proof => proof?,
         };
         Ok(((self.clock)(), proof))
     }

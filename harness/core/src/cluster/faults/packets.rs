@@ -24,11 +24,8 @@ impl Cluster {
     fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Proven {
         // The corruption passes TCP's checksum, which most systems rely on.
         let corrupts = after.values().any(|(treatment, _)| treatment.corrupt_per_mille > 0);
-        if corrupts && self.system.external().is_some_and(|system| !system.tolerates_corrupt_packets()) {
-            return Err(Unmet("the system file does not set `tolerates_corrupt_packets`").into());
-        }
-        if corrupts && self.system.maelstrom().is_some() {
-            return Err(Unmet("the router does not corrupt messages").into());
+        if corrupts && !self.capabilities.tolerates_corrupt_packets {
+            return Err(Unmet("the system does not declare `tolerates_corrupt_packets`").into());
         }
         let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.impair(after)?;

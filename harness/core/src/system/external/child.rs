@@ -1,9 +1,10 @@
-//! Helper processes of a system file: set-up steps, probe commands and external clients.
+//! Helper processes of a system file: set-up steps, probe commands, clients, generators and checkers.
 
 use std::fs::File;
+use std::io::{self, BufReader, Write};
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -11,6 +12,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
+use super::socket::{Timed, read_line};
 use crate::lab::sandbox::enter::VARIABLES;
 use crate::system::quote_tail;
 
@@ -18,10 +20,43 @@ use crate::system::quote_tail;
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// A child in its own process group. Dropping it kills the group.
-pub(super) struct Group(pub(super) Child);
+struct Group(Child);
+
+/// A child that reads and prints one JSON value per line. Dropping it kills the child.
+pub(crate) struct Dialogue {
+    _group: Group,
+    stdin: Timed<ChildStdin>,
+    stdout: BufReader<Timed<ChildStdout>>,
+}
+
+impl Dialogue {
+    /// Starts a child whose stderr goes to `log`, or else to ours.
+    pub(crate) fn start(command: &mut Command, log: Option<&File>) -> anyhow::Result<Dialogue> {
+        let stderr = log.map(File::try_clone).transpose()?.map_or_else(Stdio::inherit, Stdio::from);
+        let mut group = Group::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr))?;
+        let deadline = Instant::now();
+        let stdin = Timed { inner: group.0.stdin.take().expect("piped above"), deadline };
+        let stdout = Timed { inner: group.0.stdout.take().expect("piped above"), deadline };
+        Ok(Dialogue { _group: group, stdin, stdout: BufReader::new(stdout) })
+    }
+
+    /// Sends a message that has no reply.
+    pub(crate) fn send(&mut self, message: &serde_json::Value, deadline: Instant) -> io::Result<()> {
+        self.stdin.deadline = deadline;
+        self.stdin.write_all(format!("{message}\n").as_bytes())
+    }
+
+    /// Sends a request and returns the next line of the child's output.
+    pub(crate) fn ask(&mut self, request: &serde_json::Value, deadline: Instant) -> io::Result<String> {
+        // If the child has exited, its remaining output says more than the broken pipe.
+        let _ = self.send(request, deadline);
+        self.stdout.get_mut().deadline = deadline;
+        read_line(&mut self.stdout)
+    }
+}
 
 impl Group {
-    pub(super) fn spawn(command: &mut Command) -> anyhow::Result<Group> {
+    fn spawn(command: &mut Command) -> anyhow::Result<Group> {
         for name in VARIABLES {
             command.env_remove(name);
         }
@@ -56,14 +91,24 @@ impl Drop for Group {
 /// Runs a command to completion and returns its status with its combined stdout and stderr.
 pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, String)> {
     let log = tempfile::tempfile().context("create a temporary file")?;
-    let mut group =
-        Group::spawn(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?))?;
-    let deadline = Instant::now() + timeout;
+    let status = wait(command.stdin(Stdio::null()).stdout(log.try_clone()?), &log, timeout, &|| Ok(()))?;
+    Ok((status, read_end(&log)))
+}
+
+/// Runs a command to completion, with its stderr in `log`. An error of `check` ends it early.
+pub(crate) fn wait(
+    command: &mut Command,
+    log: &File,
+    timeout: Duration,
+    check: &dyn Fn() -> anyhow::Result<()>,
+) -> anyhow::Result<ExitStatus> {
+    let (mut group, since) = (Group::spawn(command.stderr(log.try_clone()?))?, Instant::now());
     while group.peek() == Ok(WaitStatus::StillAlive) {
-        ensure!(Instant::now() < deadline, "still running after {timeout:?}{}", quote_tail(&read_end(&log)));
+        ensure!(since.elapsed() < timeout, "still running after {timeout:?}{}", quote_tail(&read_end(log)));
+        check()?;
         std::thread::sleep(Duration::from_millis(2));
     }
-    Ok((group.finish()?, read_end(&log)))
+    Ok(group.finish()?)
 }
 
 /// Runs a command that must succeed and returns its output.
@@ -74,7 +119,7 @@ pub(super) fn run(command: Command, timeout: Duration) -> anyhow::Result<String>
 }
 
 /// Reads the end of a log file.
-pub(super) fn read_end(log: &File) -> String {
+pub(crate) fn read_end(log: &File) -> String {
     let length = log.metadata().map_or(0, |meta| meta.len());
     let from = length.saturating_sub(OUTPUT_BYTES_MAX);
     let mut bytes = vec![0; usize::try_from(length - from).expect("at most OUTPUT_BYTES_MAX")];

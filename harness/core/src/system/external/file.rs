@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use ordeal_history::models::ModelKind;
 use regex_lite::Regex;
 use serde::Deserialize;
 use toml::Value;
@@ -12,6 +13,7 @@ use toml::Value;
 use super::client::Builtin;
 use super::probe::Probe;
 use crate::lab::disk::DiskModel;
+use crate::system::Feature;
 
 /// The faults that need no cooperation from the system under test.
 pub(crate) const GENERAL_FAULTS: [&str; 8] =
@@ -29,7 +31,12 @@ pub(super) struct SystemFile {
     pub(super) here: Option<PathBuf>,
     #[serde(default)]
     pub(super) path: Vec<String>,
+    #[serde(default)]
     pub(super) workloads: Vec<String>,
+    #[serde(default)]
+    pub(super) workload: BTreeMap<String, WorkloadSpec>,
+    #[serde(default)]
+    pub(super) features: Vec<Feature>,
     #[serde(default = "general_faults")]
     pub(super) faults: Vec<String>,
     #[serde(default)]
@@ -65,7 +72,19 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) ready: Probe,
     pub(super) leader: Option<Probe>,
+    #[serde(default)]
     pub(super) client: ClientSpec,
+}
+
+/// A `[workload.NAME]` table: the user's own workload.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WorkloadSpec {
+    pub(super) generator: Argv,
+    pub(super) checker: Option<Argv>,
+    pub(super) model: Option<String>,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, Scalar>,
 }
 
 /// A command and its additional environment.
@@ -77,14 +96,16 @@ pub(super) struct Program {
     pub(super) env: BTreeMap<String, Scalar>,
 }
 
-/// The `[client]` table: a built-in client with options, or a command.
-#[derive(Debug, Deserialize)]
+/// The `[client]` table: a built-in client with options, or a command. A Rust workload may bring its own.
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClientSpec {
     pub(super) builtin: Option<Builtin>,
     #[serde(default)]
     pub(super) options: BTreeMap<String, String>,
     pub(super) command: Option<Argv>,
+    #[serde(default)]
+    pub(super) emulate: Vec<String>,
     #[serde(default)]
     pub(super) env: BTreeMap<String, Scalar>,
 }
@@ -168,7 +189,6 @@ impl SystemFile {
             "`name` must be one line of text"
         );
         ensure!(!self.process.is_empty(), "a node needs at least one [[process]]");
-        ensure!(!self.workloads.is_empty(), "`workloads` is empty");
         ensure!(self.ports.contains_key("client"), "[ports] needs a port named `client`");
         for fault in &self.faults {
             ensure!(
@@ -196,17 +216,27 @@ impl SystemFile {
         match (&self.client.builtin, &self.client.command) {
             (Some(_), None) => ensure!(self.client.env.is_empty(), "[client]: `env` needs `command`"),
             (None, Some(_)) => ensure!(self.client.options.is_empty(), "[client]: `options` needs `builtin`"),
+            (None, None) if self.workloads.is_empty() => {}
             _ => bail!("[client] needs either `command` or `builtin`"),
         }
-        let supported = self.client.builtin.map_or(super::client::PROCESS_WORKLOADS, Builtin::workloads);
-        for workload in &self.workloads {
-            ensure!(
-                supported.contains(&workload.as_str()),
-                "`workloads`: this client cannot run {workload:?}, expected some of {}",
-                supported.join(", ")
-            );
+        ensure!(!self.workloads.is_empty() || !self.has_client(), "`workloads` is missing or empty");
+        for (name, spec) in &self.workload {
+            spec.validate(name, &self.workloads).with_context(|| format!("[workload.{}]", super::printable(name)))?;
         }
         Ok(())
+    }
+
+    pub(super) fn has_client(&self) -> bool {
+        self.client.builtin.is_some() || self.client.command.is_some()
+    }
+}
+
+impl WorkloadSpec {
+    fn validate(&self, name: &str, listed: &[String]) -> anyhow::Result<()> {
+        ensure!(listed.iter().any(|it| it == name), "its name is not in `workloads`");
+        ensure!(self.checker.is_some() != self.model.is_some(), "it needs either `checker` or `model`");
+        let model = self.model.as_deref().map(str::parse::<ModelKind>).transpose();
+        model.map(drop).map_err(|error| anyhow::anyhow!("`model`: {error}"))
     }
 }
 

@@ -4,7 +4,7 @@
 //! or leads, and `client` performs operations. Every node has its own IP address and the same ports, so these
 //! systems need the kernel network backend.
 
-mod child;
+pub(crate) mod child;
 mod client;
 mod file;
 mod probe;
@@ -22,19 +22,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_history::Outcome;
+use ordeal_history::models::ModelKind;
 use serde::Serialize;
 
 use self::client::process::{ProcessClient, Shared};
-use self::client::{NodeClient, RoundRobin};
+use self::client::{Adapter, Builtin, Calls, NodeClient};
 #[doc(hidden)]
 pub use self::file::SetError;
 use self::file::{Program, SystemFile};
 use self::template::{Hosts, MissingProgram, Scope};
-use super::{ClientSetup, GroupView, NodeView, Place, System, SystemClient, printable};
-use crate::lab::disk::DiskModel;
+use super::{Capabilities, ClientSetup, Feature, GroupView, NodeView, Place, RoundRobin, Routing, System, SystemClient, printable};
 use crate::lab::sandbox::exec::Launch;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
+use crate::op::Client;
 
 /// The embedded system files, by name.
 #[doc(hidden)]
@@ -60,6 +61,10 @@ pub const FILE_NAME: &str = "system.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Leaders often wait to hand over to peers that are stopping too.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A client of one of these workloads has a `write` of a key.
+const KEY_VALUE_WORKLOADS: [&str; 5] = ["mixed", "register", "cas", "append", "list-append"];
 
 /// A system that a system file describes. One instance serves one cluster.
 #[derive(Debug)]
@@ -68,6 +73,8 @@ pub struct ExternalSystem {
     file: SystemFile,
     /// The base of the file's relative paths.
     here: PathBuf,
+    /// The suffixes of `data_files`, separated by spaces.
+    data_suffixes: String,
     version: OnceLock<String>,
     /// Known once the first node has been prepared.
     hosts: OnceLock<Hosts>,
@@ -85,6 +92,7 @@ pub struct SystemSummary {
     /// The first is the default.
     #[doc(hidden)]
     pub workloads: Vec<String>,
+    pub features: Vec<Feature>,
     #[doc(hidden)]
     pub faults: Vec<String>,
     /// Arguments of `ordeal run` with which the run must find a violation. Empty if there is no canary.
@@ -98,6 +106,13 @@ pub struct SystemSummary {
     /// Why the system cannot run on this machine.
     #[doc(hidden)]
     pub missing: Option<String>,
+}
+
+/// The programs of a `[workload.NAME]` table. It has either a checker or a model.
+pub(crate) struct WorkloadPrograms {
+    pub(crate) generator: Command,
+    pub(crate) checker: Option<Command>,
+    pub(crate) model: Option<ModelKind>,
 }
 
 /// The context of every error in a system file.
@@ -126,7 +141,8 @@ impl ExternalSystem {
         set.iter().try_for_each(|assignment| file.set(assignment))?;
         let here = file.here.as_ref().map_or_else(|| dir.clone(), |here| dir.join(here));
         let (version, hosts, clients) = Default::default();
-        let system = ExternalSystem { text, file, here, version, hosts, clients };
+        let data_suffixes = file.data_files.join(" ");
+        let system = ExternalSystem { text, file, here, data_suffixes, version, hosts, clients };
         let error = system.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
         error.map_or(Ok(system), |error| Err(error.context(invalid())))
     }
@@ -138,12 +154,34 @@ impl ExternalSystem {
             name: file.name.clone(),
             description: printable(&file.description),
             workloads: file.workloads.clone(),
+            features: file.features.clone(),
             faults: file.faults.clone(),
             canary: file.canary.clone(),
             max_nodes: file.max_nodes,
             parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
             missing: self.dry_run().first().map(|error| error.root_cause().to_string()),
         }
+    }
+
+    /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
+    pub(crate) fn native_workloads(&self) -> Option<&'static [&'static str]> {
+        self.file.client.builtin.map(Builtin::workloads)
+    }
+
+    /// Returns the workloads that the file asks to emulate with its client's key-value calls.
+    pub(crate) fn emulated_workloads(&self) -> &[String] {
+        &self.file.client.emulate
+    }
+
+    /// Returns the programs of the workload with this name, if the file defines it.
+    pub(crate) fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
+        let Some(spec) = self.file.workload.get(name) else { return Ok(None) };
+        let command = |argv| self.scope().command(argv, &spec.env);
+        Ok(Some(WorkloadPrograms {
+            generator: command(&spec.generator)?,
+            checker: spec.checker.as_ref().map(command).transpose()?,
+            model: spec.model.as_ref().and_then(|model| model.parse().ok()),
+        }))
     }
 
     /// Checks that every program exists, and returns the first line that the version command prints.
@@ -164,26 +202,12 @@ impl ExternalSystem {
         Ok(self.version.get_or_init(|| printable(output.trim().lines().next().unwrap_or_default())))
     }
 
-    /// Writes the file into `dir`, with the parameters and the base directory that are in effect.
-    #[doc(hidden)]
-    pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
-        let mut table: toml::Table = self.text.parse()?;
-        table.insert("here".to_owned(), self.here.display().to_string().into());
-        table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
-        table.insert("parameters".to_owned(), self.summary().parameters.into());
-        let path = dir.join(FILE_NAME);
-        fs::write(&path, format!("# {}\n{table}", self.name()))
-            .with_context(|| format!("write {}", path.display()))
-    }
-
     /// Returns the file's defaults for flags of `ordeal run`, by flag name.
     #[doc(hidden)]
     pub fn defaults(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let nodes = self.file.max_nodes.map_or(3, |max| max.min(3));
-        let mut defaults = BTreeMap::from([
-            ("nodes".to_owned(), nodes.to_string()),
-            ("workload".to_owned(), self.file.workloads[0].clone()),
-        ]);
+        let mut defaults = BTreeMap::from([("nodes".to_owned(), nodes.to_string())]);
+        defaults.extend(self.file.workloads.first().map(|name| ("workload".to_owned(), name.clone())));
         for (flag, value) in &self.file.defaults {
             defaults.insert(flag.replace('_', "-"), self.scope().render(&value.0)?);
         }
@@ -216,7 +240,7 @@ impl ExternalSystem {
     /// Returns the node's main program if it is a wrapper script. Clock faults do not survive its `exec`.
     #[doc(hidden)]
     pub fn wrapper_script(&self) -> Option<PathBuf> {
-        let commands = self.commands(&sample_place(NodeId(1))).ok()?;
+        let commands = self.node_commands(&sample_place(NodeId(1))).ok()?;
         let program = PathBuf::from(commands[0].get_program());
         let mut magic = [0; 2];
         File::open(&program).ok()?.read_exact(&mut magic).ok()?;
@@ -228,18 +252,6 @@ impl ExternalSystem {
         self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
     }
 
-    pub(crate) fn disk_model(&self) -> DiskModel {
-        self.file.disk
-    }
-
-    pub(crate) fn is_non_root(&self) -> bool {
-        self.file.non_root
-    }
-
-    pub(crate) fn tolerates_corrupt_packets(&self) -> bool {
-        self.file.tolerates_corrupt_packets
-    }
-
     #[doc(hidden)]
     pub fn has_leader_probe(&self) -> bool {
         self.file.leader.is_some()
@@ -249,21 +261,6 @@ impl ExternalSystem {
     #[doc(hidden)]
     pub fn data_files(&self) -> &[String] {
         &self.file.data_files
-    }
-
-    #[doc(hidden)]
-    pub fn client_address(&self, ip: IpAddr) -> SocketAddr {
-        SocketAddr::new(ip, self.file.ports["client"].get())
-    }
-
-    pub(crate) fn is_crash_line(&self, line: &str) -> bool {
-        self.file.crash_patterns.iter().any(|pattern| pattern.0.is_match(line))
-    }
-
-    /// Returns the first protocol error of an external client.
-    #[doc(hidden)]
-    pub fn check_clients(&self) -> anyhow::Result<()> {
-        self.clients.error.get().map_or(Ok(()), |error| bail!("{error}"))
     }
 
     /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
@@ -280,7 +277,7 @@ impl ExternalSystem {
     }
 
     /// Fills a new node's data directory: writes `[files]`, then runs the `[[init]]` steps.
-    pub(crate) fn prepare(&self, place: &Place) -> anyhow::Result<()> {
+    pub(crate) fn fill_data_dir(&self, place: &Place) -> anyhow::Result<()> {
         let scope = self.node_scope(place)?;
         for (name, template) in &self.file.files {
             let (path, content) = (place.dir.join(name), scope.render(template)?);
@@ -292,7 +289,7 @@ impl ExternalSystem {
     }
 
     /// Returns the commands of a node's processes, the main one first.
-    pub(crate) fn commands(&self, place: &Place) -> anyhow::Result<Vec<Command>> {
+    pub(crate) fn node_commands(&self, place: &Place) -> anyhow::Result<Vec<Command>> {
         let scope = self.node_scope(place)?;
         let command = |program: &Program| {
             let mut command = scope.command(&program.command, &program.env)?;
@@ -327,6 +324,9 @@ impl ExternalSystem {
 
     /// Tries a write at each node in turn, and succeeds as soon as one is acknowledged.
     pub(crate) fn check_serves(&self) -> anyhow::Result<()> {
+        if !self.capabilities().takes_probe_writes {
+            return Ok(());
+        }
         let hosts = self.hosts.get().context("the cluster has not started")?;
         let mut client = self.round_robin(hosts, NodeId(1), PROBE_TIMEOUT)?;
         let mut reasons = Vec::new();
@@ -365,23 +365,32 @@ impl ExternalSystem {
         Ok(self.scope().at(place.node, &hosts_of(place)?).with("dir", dir))
     }
 
-    fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<RoundRobin> {
-        ensure!(!targets.is_empty(), "a client needs at least one node");
-        let hosts = self.hosts.get().unwrap_or(targets).clone();
-        let spec = &self.file.client;
-        let mut clients: Vec<(NodeId, Box<dyn NodeClient>)> = Vec::new();
-        for (&node, &ip) in targets {
-            let scope = self.scope().at(node, &hosts).with("timeout_ms", timeout.as_millis().to_string());
-            let client = match (&spec.command, spec.builtin) {
-                (Some(argv), _) => {
-                    Box::new(ProcessClient::new(scope.command(argv, &spec.env)?, Arc::clone(&self.clients)))
-                }
-                (None, builtin) => builtin.context("no client")?.client(&scope, ip)?,
-            };
-            clients.push((node, client));
+    fn started_client(&self, setup: &ClientSetup) -> anyhow::Result<Calls> {
+        let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
+        if self.file.client.command.is_some() && self.capabilities().takes_probe_writes {
+            // Starts the process now. Otherwise a slow runtime would miss the first faults.
+            client.probe();
         }
-        let current = targets.keys().position(|node| *node == first).unwrap_or(0);
-        Ok(RoundRobin { clients, current, hosts, timeout })
+        Ok(client)
+    }
+
+    fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<Calls> {
+        ensure!(!targets.is_empty(), "a client needs at least one node");
+        let hosts = self.hosts.get().unwrap_or(targets);
+        let spec = &self.file.client;
+        let mut clients: Vec<(NodeId, Box<dyn Client>)> = Vec::new();
+        for (&node, &ip) in targets {
+            let scope = self.scope().at(node, hosts).with("timeout_ms", timeout.as_millis().to_string());
+            let client: Box<dyn NodeClient> = match (&spec.command, spec.builtin) {
+                (Some(argv), _) => {
+                    let command = scope.command(argv, &spec.env)?;
+                    Box::new(ProcessClient::new(command, Arc::clone(&self.clients), spec.emulate.clone()))
+                }
+                (None, builtin) => builtin.context("the system file has no [client]")?.client(&scope, ip)?,
+            };
+            clients.push((node, Box::new(Adapter { client, hosts: hosts.clone() })));
+        }
+        Ok(Calls { client: RoundRobin::new(clients, first), timeout })
     }
 
     /// Renders every template for a sample cluster, starts nothing, and returns the errors.
@@ -405,8 +414,9 @@ impl ExternalSystem {
             note("[ready]", file.ready.dry_run(&scope).err());
             note("[leader]", file.leader.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
             let targets = self.hosts.get().unwrap_or(&hosts);
-            note("[client]", self.round_robin(targets, node, PROBE_TIMEOUT).err());
+            note("[client]", self.round_robin(targets, node, PROBE_TIMEOUT).err().filter(|_| file.has_client()));
         }
+        file.workload.keys().for_each(|name| note("[workload]", self.own_workload(name).err()));
         note(
             "version",
             file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
@@ -427,7 +437,7 @@ impl System for ExternalSystem {
     /// Returns the main process only. A cluster starts all of the file's processes.
     fn command(&self, place: &Place) -> Command {
         let unresolved = |_| Command::new(&self.file.process[0].command.0[0]);
-        self.commands(place).map_or_else(unresolved, |mut commands| commands.swap_remove(0))
+        self.node_commands(place).map_or_else(unresolved, |mut commands| commands.swap_remove(0))
     }
 
     /// Readiness is probed instead.
@@ -436,12 +446,66 @@ impl System for ExternalSystem {
     }
 
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
-        if self.file.client.command.is_some() {
-            // Starts the process now. Otherwise a slow runtime would miss the first faults.
-            client.probe();
+        Ok(Box::new(self.started_client(&setup)?))
+    }
+
+    fn connect(&self, mut setup: ClientSetup, routing: Routing) -> anyhow::Result<Box<dyn Client>> {
+        setup.members.retain(|node, _| routing == Routing::Any || *node == setup.prefer);
+        // A final read does not need a warm client, and a probe of a node that is down would delay it.
+        let client = match routing {
+            Routing::Replica => self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?,
+            _ => self.started_client(&setup)?,
+        };
+        Ok(Box::new(client.client))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let file = &self.file;
+        let is_key_value = |name: &String| KEY_VALUE_WORKLOADS.contains(&name.as_str());
+        Capabilities {
+            features: file.features.clone(),
+            guarded_transactions: matches!(file.client.builtin, Some(Builtin::Etcd)),
+            takes_probe_writes: file.client.builtin.is_some()
+                || !file.client.emulate.is_empty()
+                || file.workloads.iter().any(is_key_value),
+            recovery_time: Duration::ZERO,
+            forks: true,
+            non_root: file.non_root,
+            disk_model: file.disk,
+            tolerates_corrupt_packets: file.tolerates_corrupt_packets,
+            allows_clock_drift: file.tolerates_clock_drift,
+            polls_clock: false,
+            survives_descriptor_limit: false,
+            detects_corruption: false,
+            stop_timeout: STOP_TIMEOUT,
         }
-        Ok(Box::new(client))
+    }
+
+    fn client_address(&self, address: SocketAddr) -> SocketAddr {
+        SocketAddr::new(address.ip(), self.file.ports["client"].get())
+    }
+
+    fn is_crash_line(&self, line: &str) -> bool {
+        self.file.crash_patterns.iter().any(|pattern| pattern.0.is_match(line))
+    }
+
+    fn damaged_endings(&self) -> &str {
+        &self.data_suffixes
+    }
+
+    /// Writes the file, with the parameters and the base directory that are in effect.
+    fn save(&self, dir: &Path) -> anyhow::Result<()> {
+        let mut table: toml::Table = self.text.parse()?;
+        table.insert("here".to_owned(), self.here.display().to_string().into());
+        table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
+        table.insert("parameters".to_owned(), self.summary().parameters.into());
+        let path = dir.join(FILE_NAME);
+        fs::write(&path, format!("# {}\n{table}", self.name()))
+            .with_context(|| format!("write {}", path.display()))
+    }
+
+    fn check_protocol(&self) -> anyhow::Result<()> {
+        self.clients.error.get().map_or(Ok(()), |error| bail!("{error}"))
     }
 
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
@@ -496,7 +560,7 @@ fn sample_place(node: NodeId) -> Place {
 }
 
 /// Quotes the start of a reply for an error message.
-fn excerpt(text: &str) -> String {
+pub(crate) fn excerpt(text: &str) -> String {
     let start: String = text.trim().chars().take(200).collect();
     format!("`{}`", printable(&start))
 }

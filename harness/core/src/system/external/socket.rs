@@ -6,6 +6,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
+use std::process::ChildStdin;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -15,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 /// The longest line, frame or body that is accepted.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// A reader that fails with `TimedOut` if it would have to wait beyond its deadline.
+/// A reader or writer that fails with `TimedOut` if it would have to wait beyond its deadline.
 pub(super) struct Timed<R> {
     pub(super) inner: R,
     pub(super) deadline: Instant,
@@ -132,17 +133,36 @@ impl Read for Socket {
     }
 }
 
-impl<R: Read + AsFd> Read for Timed<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+impl<R: AsFd> Timed<R> {
+    fn wait_for(&self, event: PollFlags) -> io::Result<()> {
         loop {
             let left = self.deadline.saturating_duration_since(Instant::now());
             let timeout = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
-            match poll(&mut [PollFd::new(self.inner.as_fd(), PollFlags::POLLIN)], timeout) {
+            match poll(&mut [PollFd::new(self.inner.as_fd(), event)], timeout) {
                 Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
-                Ok(_) => return self.inner.read(buffer),
+                Ok(_) => return Ok(()),
                 Err(Errno::EINTR) => {}
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+}
+
+impl<R: Read + AsFd> Read for Timed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.wait_for(PollFlags::POLLIN)?;
+        self.inner.read(buffer)
+    }
+}
+
+impl Write for Timed<ChildStdin> {
+    /// A writable pipe takes `PIPE_BUF` bytes without blocking.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.wait_for(PollFlags::POLLOUT)?;
+        self.inner.write(&bytes[..bytes.len().min(nix::libc::PIPE_BUF)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

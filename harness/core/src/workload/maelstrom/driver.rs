@@ -91,7 +91,7 @@ impl MaelstromClients {
         system: &Arc<dyn crate::system::System>,
         recorder: &Arc<Recorder>,
     ) -> anyhow::Result<MaelstromClients> {
-        let router = Arc::clone(system.maelstrom().expect("the workload fits the system").router());
+        let router = Arc::clone(system.router().expect("the workload fits the system"));
         let nodes = router.nodes();
         // The episodes steer and observe these clients like any others that are pinned to a node.
         let config = WorkersConfig {

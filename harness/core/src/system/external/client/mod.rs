@@ -20,10 +20,8 @@ use serde::Deserialize;
 use super::socket::Socket;
 use super::template::{Hosts, Scope};
 use crate::node_id::NodeId;
-use crate::system::SystemClient;
-
-/// The workloads whose operations the JSON protocol can express.
-pub(super) const PROCESS_WORKLOADS: &[&str] = &["mixed", "register", "cas", "append", "list-append"];
+use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
+use crate::system::{RoundRobin, SystemClient};
 
 /// A built-in client.
 #[derive(Debug, Clone, Copy, Deserialize)]
@@ -40,22 +38,26 @@ pub(super) trait NodeClient: Send {
     /// Performs one operation. An error means an unknown outcome, unless it is a [`Rejected`].
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer>;
 
+    /// Performs an operation that is not a key-value call. By default it is emulated with such calls.
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
+        op.emulate(Keys(&mut |key, call| self.call(key, call, deadline)))
+    }
+
     /// Returns the server that answered, if the node directed the client to another.
     fn redirected_to(&self) -> Option<IpAddr> {
         None
     }
 }
 
-/// An operation that definitely had no effect.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Rejected(String);
-
-/// Stays with one node until an operation does not succeed, then sends the next operation to the next node.
-pub(super) struct RoundRobin {
-    pub(super) clients: Vec<(NodeId, Box<dyn NodeClient>)>,
-    pub(super) current: usize,
+/// A [`NodeClient`] as a client of any workload.
+pub(super) struct Adapter {
+    pub(super) client: Box<dyn NodeClient>,
     pub(super) hosts: Hosts,
+}
+
+/// A client of any workload as a key-value client.
+pub(super) struct Calls {
+    pub(super) client: RoundRobin,
     pub(super) timeout: Duration,
 }
 
@@ -66,6 +68,7 @@ struct Connection {
 }
 
 impl Builtin {
+    /// Returns the workloads that the client can run, besides those that are emulated with its key-value calls.
     pub(super) fn workloads(self) -> &'static [&'static str] {
         match self {
             Builtin::Etcd => &["mixed", "register", "cas", "append", "bank"],
@@ -105,30 +108,32 @@ impl Builtin {
     }
 }
 
-impl RoundRobin {
+impl Client for Adapter {
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> Completion {
+        let result = match op.call() {
+            Some(call) => (self.client.call(op.key_str(), call, deadline))
+                .map(|answer| Completion::Answered(answer, Claim::default())),
+            None => self.client.invoke(op, deadline).map(Completion::Ok),
+        };
+        result.unwrap_or_else(|error| Completion::of_error(&error))
+    }
+
+    fn node(&self) -> Option<NodeId> {
+        self.hosts.iter().find(|(_, ip)| Some(**ip) == self.client.redirected_to()).map(|(node, _)| *node)
+    }
+}
+
+impl Calls {
     /// Writes a key that no workload uses.
     pub(super) fn probe(&mut self) -> Outcome {
         self.call("probe-0", &Call::Write("probe".into())).0
     }
 }
 
-impl SystemClient for RoundRobin {
+impl SystemClient for Calls {
     fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>) {
-        let (node, client) = &mut self.clients[self.current];
-        match client.call(key, call, Instant::now() + self.timeout) {
-            Ok(answer) => {
-                let other = self.hosts.iter().find(|(_, ip)| Some(**ip) == client.redirected_to());
-                (Outcome::Ok(answer, Claim::default()), Some(other.map_or(*node, |(other, _)| *other)))
-            }
-            Err(error) => {
-                let reason = super::printable(&format!("{node}: {error:#}"));
-                self.current = (self.current + 1) % self.clients.len();
-                (
-                    if error.is::<Rejected>() { Outcome::Failed(reason) } else { Outcome::Unknown(reason) },
-                    None,
-                )
-            }
-        }
+        let completion = self.client.invoke(&Op::of_call(key, call.clone()), Instant::now() + self.timeout);
+        (completion.outcome(), self.client.node())
     }
 }
 
@@ -157,14 +162,6 @@ impl Connection {
         }
         result
     }
-}
-
-fn reject<T>(reason: impl Into<String>) -> anyhow::Result<T> {
-    Err(Rejected(reason.into()).into())
-}
-
-fn unsupported<T>() -> anyhow::Result<T> {
-    reject("the client does not support this operation")
 }
 
 /// The answer to a compare-and-set that atomically found another value.

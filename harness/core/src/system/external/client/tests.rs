@@ -10,17 +10,18 @@ use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use super::process::{ProcessClient, Shared};
 use super::*;
 
-fn single(client: impl NodeClient + 'static, timeout: Duration) -> RoundRobin {
-    RoundRobin { clients: vec![(NodeId(1), Box::new(client))], current: 0, hosts: Hosts::new(), timeout }
+fn single(client: impl NodeClient + 'static, timeout: Duration) -> Calls {
+    let adapter = Adapter { client: Box::new(client), hosts: Hosts::new() };
+    Calls { client: RoundRobin::new(vec![(NodeId(1), Box::new(adapter))], NodeId(1)), timeout }
 }
 
-fn shell(script: &str) -> (RoundRobin, Arc<Shared>) {
+fn shell(script: &str) -> (Calls, Arc<Shared>) {
     let (mut command, shared) = (Command::new("sh"), Arc::default());
     command.args(["-c", script]);
-    (single(ProcessClient::new(command, Arc::clone(&shared)), Duration::ZERO), shared)
+    (single(ProcessClient::new(command, Arc::clone(&shared), Vec::new()), Duration::ZERO), shared)
 }
 
-fn write(client: &mut RoundRobin, key: &str) -> &'static str {
+fn write(client: &mut Calls, key: &str) -> &'static str {
     match client.call(key, &Call::Write("v".into())).0 {
         Outcome::Ok(..) => "ok",
         Outcome::Failed(_) => "fail",

@@ -1,0 +1,74 @@
+//! How the nodes of a system are started and stopped. There are three ways: a node prints a line when it is
+//! ready (the default), a system file describes it (`external`), or it answers Maelstrom's `init` (`routed`).
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::sync::mpsc;
+
+use anyhow::{Context, anyhow};
+
+use super::Cluster;
+use crate::node_id::NodeId;
+
+pub(super) trait Lifecycle {
+    /// Fills the data directories. The disks are not mounted yet.
+    fn prepare(&self, _cluster: &Cluster) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
+    fn boot(&self, cluster: &Cluster, _give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        let started: Vec<_> = std::thread::scope(|scope| {
+            let start = |&node: &NodeId| {
+                scope.spawn(move || cluster.start_node(node, false).with_context(|| format!("start {node}")))
+            };
+            let threads: Vec<_> = cluster.nodes().iter().map(start).collect();
+            threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
+        });
+        for result in started {
+            result.map_err(|_| anyhow!("a thread that starts a node panicked"))??;
+        }
+        Ok(())
+    }
+
+    /// Returns the commands of a node's processes, the main one first.
+    fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
+        Ok(vec![cluster.system.command(&cluster.place(node))])
+    }
+
+    /// Waits until a node that was just spawned listens, and returns its address.
+    fn await_address(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        stdout: &mpsc::Receiver<String>,
+    ) -> anyhow::Result<SocketAddr> {
+        cluster.seat(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)
+    }
+
+    /// Starts one node again, and returns the evidence that it runs.
+    fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
+        let (pid, address) = cluster.start_node(node, false)?;
+        Ok(format!("pid {pid} listens on {address}"))
+    }
+
+    /// Ends all nodes.
+    fn stop(&self, cluster: &Cluster) {
+        cluster.terminate();
+    }
+}
+
+struct ReadyLine;
+
+impl Lifecycle for ReadyLine {}
+
+impl Cluster {
+    /// The one place that asks which adapter a system has.
+    pub(super) fn lifecycle(&self) -> &dyn Lifecycle {
+        match (self.system.external(), self.system.maelstrom()) {
+            (Some(system), _) => system,
+            (None, Some(system)) => system,
+            (None, None) => &ReadyLine,
+        }
+    }
+}

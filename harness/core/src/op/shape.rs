@@ -1,0 +1,80 @@
+//! The types of results. A result of another type is a bug in the client, and no observation of the system.
+
+use serde_json::{Value, json};
+
+/// The deepest nesting of a value in a history.
+pub(crate) const DEPTH_MAX: usize = 32;
+
+/// The type of a result. Go encodes an empty list or map as null, so null passes for both.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Shape {
+    pub(crate) description: &'static str,
+    /// Takes the result and the operation's argument.
+    test: fn(&Value, &Value) -> bool,
+    stored: Stored,
+}
+
+/// How the history stores a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    /// The operation has no result, and its argument is repeated.
+    Argument,
+    /// As it is; an absent one as null.
+    Optional,
+    Required,
+    /// In a map with this key, because it could be mistaken for the argument.
+    Field(&'static str),
+}
+
+impl Shape {
+    pub(crate) const NOTHING: Shape = Shape { stored: Stored::Argument, ..Shape::VALUE };
+    pub(crate) const ANY: Shape = Shape { stored: Stored::Optional, ..Shape::VALUE };
+    pub(crate) const VALUE: Shape = Shape::new("any JSON", |_, _| true);
+    pub(crate) const INTEGER: Shape = Shape::new("an integer", |value, _| value.is_i64());
+    pub(crate) const INTEGER_OR_NULL: Shape =
+        Shape::new("an integer or null", |value, _| value.is_i64() || value.is_null());
+    pub(crate) const LIST: Shape = Shape::new("a list", |value, _| value.is_array() || value.is_null());
+    pub(crate) const PAIRS: Shape = Shape::new("a list of [integer, value]", |value, _| {
+        let is_pair = |pair: &Value| pair.as_array().is_some_and(|it| it.len() == 2 && it[0].is_i64());
+        value.is_null() || value.as_array().is_some_and(|pairs| pairs.iter().all(is_pair))
+    });
+
+    pub(crate) const fn new(description: &'static str, test: fn(&Value, &Value) -> bool) -> Shape {
+        Shape { description, test, stored: Stored::Required }
+    }
+
+    /// Stores the result as `{field: result}`, unless it is null.
+    pub(crate) const fn stored_as(self, field: &'static str) -> Shape {
+        Shape { stored: Stored::Field(field), ..self }
+    }
+
+    pub(crate) fn fits(&self, result: &Value, argument: &Value) -> bool {
+        (self.test)(result, argument)
+    }
+
+    pub(crate) fn is_required(&self) -> bool {
+        !matches!(self.stored, Stored::Argument | Stored::Optional)
+    }
+
+    /// Returns the JSON that the history stores as the value of a successful operation.
+    pub(crate) fn store(&self, result: String, argument: &Value) -> String {
+        match self.stored {
+            Stored::Argument => argument.to_string(),
+            Stored::Field(field) if result != "null" => format!("{{{}:{result}}}", json!(field)),
+            _ => result,
+        }
+    }
+}
+
+/// Whether a value is shallow enough for the readers of a history.
+pub(crate) fn is_storable(value: &Value) -> bool {
+    depth(value) <= DEPTH_MAX
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(values) => 1 + values.iter().map(depth).max().unwrap_or(0),
+        Value::Object(values) => 1 + values.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}

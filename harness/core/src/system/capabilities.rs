@@ -1,0 +1,83 @@
+//! What a system declares about itself. Code outside an adapter reads this, and never asks which system it is
+//! testing.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lab::disk::DiskModel;
+
+/// An optional part of a key-value store's API, which the `mixed` workload uses if the system has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Feature {
+    /// Keys can be deleted.
+    Delete,
+    /// Keys can be listed page by page.
+    List,
+    /// The changes of a key can be watched from a revision.
+    Watch,
+    /// It holds thousands of keys, each of which is written once.
+    WriteOnce,
+    /// It takes values of up to 400 KiB.
+    LargeValues,
+}
+
+impl Feature {
+    /// All features.
+    pub const ALL: &[Feature] = &[Self::Delete, Self::List, Self::Watch, Self::WriteOnce, Self::LargeValues];
+}
+
+/// The declarations of a system. Start from the default and set the fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Capabilities {
+    /// The optional parts of its key-value API.
+    pub features: Vec<Feature>,
+    /// Whether its client has transactions with guards.
+    pub guarded_transactions: bool,
+    /// Whether it takes a key-value write, with which the harness finds out that the cluster serves.
+    pub takes_probe_writes: bool,
+    /// The pause between healing and the final reads, for a system that takes no such write.
+    pub recovery_time: Duration,
+    /// Whether a node may start processes of its own, which faults must reach too.
+    pub forks: bool,
+    /// Whether a node refuses to run as uid 0.
+    pub non_root: bool,
+    /// The guarantees that it expects of its file system.
+    pub disk_model: DiskModel,
+    /// Whether it survives bit flips that pass TCP's checksum.
+    pub tolerates_corrupt_packets: bool,
+    /// Whether a schedule may change the rate of its monotonic clock, or make that clock leap.
+    pub allows_clock_drift: bool,
+    /// Whether an idle node reads its clock several times a second.
+    pub polls_clock: bool,
+    /// Whether a node stays up when it runs out of file descriptors.
+    pub survives_descriptor_limit: bool,
+    /// Whether a node checks its files before it acts on them. Otherwise a corrupted node may fail at any time,
+    /// and its files are never restored.
+    pub detects_corruption: bool,
+    /// How long a node may take to exit after SIGTERM.
+    pub stop_timeout: Duration,
+}
+
+impl Default for Capabilities {
+    fn default() -> Self {
+        Capabilities {
+            features: Vec::new(),
+            guarded_transactions: true,
+            takes_probe_writes: true,
+            recovery_time: Duration::ZERO,
+            forks: false,
+            non_root: false,
+            disk_model: DiskModel::Strict,
+            tolerates_corrupt_packets: true,
+            allows_clock_drift: true,
+            polls_clock: true,
+            survives_descriptor_limit: true,
+            detects_corruption: true,
+            stop_timeout: Duration::from_secs(5),
+        }
+    }
+}
