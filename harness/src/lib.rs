@@ -26,9 +26,10 @@ mod nightly;
 pub mod run;
 pub mod shrink;
 pub mod system;
+pub mod workload;
 
 use ordeal_harness_core::node_id;
-pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, plan, report, rng, verdict, workload};
+pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, op, plan, report, rng, verdict};
 pub use ordeal_harness_store::scenario;
 
 // Paths of the first release.

@@ -65,6 +65,24 @@ pub fn code_of(causes: &[Cause]) -> u8 {
     Cause::BY_RANK.into_iter().find(|cause| causes.contains(cause)).map_or(0, Cause::code)
 }
 
+/// Formats an error with its causes, and its hints on lines of their own.
+#[must_use]
+pub fn explain(error: &anyhow::Error) -> String {
+    let (mut said, mut hints) = (String::new(), String::new());
+    for cause in error.chain() {
+        let text = cause.to_string();
+        let (what, hint) = text.split_once("\nhint: ").unwrap_or((&text, ""));
+        // Some errors print their cause themselves.
+        if !said.contains(what) {
+            said = if said.is_empty() { what.to_owned() } else { format!("{said}: {what}") };
+        }
+        if !hint.is_empty() && !hints.contains(hint) {
+            hints += &format!("\nhint: {hint}");
+        }
+    }
+    said + &hints
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,30 +11,36 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{CheckError, Checked, Pipeline, Strictness};
+use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline, Strictness};
 use ordeal_history::display::{Timeline, printable, shell_word};
 use ordeal_history::formats::{Format, Input, is_report};
 use ordeal_history::models::ModelKind;
+use ordeal_history::{Budget, Verdict};
 
 use super::{Failure, StoreArgs, time};
-use crate::artifacts::{FaultSpan, RunDir, Store, spans};
+use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::run::progress::{Screen, say};
-use crate::verdict::{Observations, isolation, maelstrom};
+use crate::system::external::FILE_NAME;
+use crate::verdict::Observations;
+use crate::verdict::histories::{self, RunHistory};
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
     /// The model of the system; `ordeal check --help` lists them [default: key-value]
     #[arg(short, long, value_name = "MODEL")]
     pub(super) model: Option<ModelKind>,
-    /// The isolation levels that transactions must satisfy [default: strict-serializable]
+    /// What the system promises: linearizable, sequential or durable, or for transactions an isolation level
+    /// [default: linearizable; strict-serializable]
     #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
     consistency_models: Vec<ConsistencyModel>,
     /// Fail on the anomalies that Maelstrom does not look for, which are otherwise warnings
     #[arg(long)]
     strict: bool,
+    /// Allow the balances of a bank to be negative, and check only its invariants
+    #[arg(long)]
+    negative_balances: bool,
     /// The initial value of each key or object, as EDN or JSON [default: absent or empty]
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     initial: Option<String>,
@@ -64,6 +70,10 @@ pub(super) struct Subject {
     /// The run that recorded it, and the faults of that run.
     pub(super) run: Option<RunDir>,
     pub(super) spans: Vec<FaultSpan>,
+    /// The history, if the run's workload has a checker of its own.
+    pub(super) own: Option<RunHistory>,
+    /// Whether that checker is run again. It is the user's program, so otherwise its stored answer is used.
+    pub(super) runs_checker: bool,
 }
 
 impl HistoryArgs {
@@ -71,6 +81,7 @@ impl HistoryArgs {
     pub(super) fn is_custom(&self) -> bool {
         self.model.is_some()
             || self.strict
+            || self.negative_balances
             || self.initial.is_some()
             || !self.key.is_empty()
             || !self.consistency_models.is_empty()
@@ -79,57 +90,97 @@ impl HistoryArgs {
     /// Opens a file, a directory, a stream or a run.
     pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
         let (path, run) = locate(what, &self.store.store).map_err(Failure::of(Cause::BadInput))?;
-        let (mut model, mut levels) = (self.model.clone(), self.consistency_models.clone());
-        let stored = run.as_ref().map(isolation::models).transpose().map_err(Failure::of(Cause::BadInput))?;
-        if let Some(stored) = stored.flatten()
-            && *model.get_or_insert(ModelKind::ListAppend) == ModelKind::ListAppend
-            && levels.is_empty()
-        {
-            levels = stored;
-        }
-        let own = run
+        let budget = Budget { time: self.timeout, memory_bytes: self.memory.saturating_mul(1 << 20) };
+        let stored = run.as_ref().map(|run| self.history_of(run, &budget)).transpose();
+        let stored = stored.map_err(Failure::of(Cause::BadInput))?;
+        let own = stored
             .as_ref()
-            .map(maelstrom::pipeline)
+            .map(RunHistory::pipeline)
             .transpose()
             .map_err(Failure::of(Cause::BadInput))?
             .flatten();
+        let (mut model, mut levels) = (self.model.clone(), self.consistency_models.clone());
         if let Some(own) = &own
             && *model.get_or_insert_with(|| own.model.clone()) == own.model
-            && levels.is_empty()
+            && (levels.is_empty() || own.input.path != path)
         {
             levels.clone_from(&own.consistency_models);
         }
+        let has_isolation = levels.iter().any(|level| level.consistency().is_none());
+        let is_own = self.model.is_none() && stored.as_ref().is_some_and(|it| it.model.is_none());
         let model = match model {
-            Some(model) if !levels.is_empty() && !model.is_transactional() => {
+            Some(model) if has_isolation && !model.is_transactional() && !is_own => {
                 let error = anyhow!(
-                    "--consistency-models does not apply to the model {model}\nhint: use --model list-append or rw-register"
+                    "an isolation level does not apply to the model {model}\nhint: use --model list-append or rw-register"
                 );
                 return Err(Failure { cause: Cause::Usage, error });
             }
-            None if !levels.is_empty() => Some(ModelKind::ListAppend),
+            None if has_isolation && !is_own => Some(ModelKind::ListAppend),
             model => model,
         };
-        let mut input = Input::new(&path, self.format);
-        (input.independent, input.initial) =
-            (self.independent.or(own.as_ref().and_then(|own| own.input.independent)), self.initial.clone());
+        let mut input = stored.as_ref().map_or_else(|| Input::new(&path, None), |it| it.recording.input());
+        (input.format, input.independent) =
+            (self.format.or(input.format), self.independent.or(input.independent));
+        input.initial.clone_from(&self.initial);
+        let path = input.path.clone();
         let mut pipeline = Pipeline::new(input, model).map_err(Failure::of(Cause::BadInput))?;
         (pipeline.keys, pipeline.consistency_models) = (self.key.clone(), levels);
         pipeline.strictness =
             if self.strict { Strictness::Strict } else { own.map(|own| own.strictness).unwrap_or_default() };
-        pipeline.budget = Budget { time: self.timeout, memory_bytes: self.memory.saturating_mul(1 << 20) };
+        // A history file in the directory of a run has that run's final reads.
+        let parent =
+            || Store::at(Path::new("")).find(path.parent()?.to_str()?).ok().filter(|it| it.history() == path);
+        pipeline.final_from_ns = run
+            .clone()
+            .or_else(parent)
+            .filter(|it| it.events().exists())
+            .as_ref()
+            .map(histories::final_from_ns);
+        (pipeline.budget, pipeline.negative_balances) = (budget, self.negative_balances);
         let spans = run
             .as_ref()
             .and_then(|run| run.read_events().ok())
             .map(|events| spans(&events))
             .unwrap_or_default();
         let name = if run.is_some() { path.display().to_string() } else { what.to_owned() };
-        Ok(Subject { name, pipeline, run, spans })
+        Ok(Subject { name, pipeline, run, spans, own: stored.filter(|_| is_own), runs_checker: false })
+    }
+
+    /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
+    fn history_of(&self, run: &RunDir, budget: &Budget) -> anyhow::Result<RunHistory> {
+        let mut all = histories::of_run(run, budget)?;
+        let is_blamed = matches!(run.state(), Ok(RunState::Judged(summary)) if !summary.anomalies.is_empty())
+            && run
+                .read_workload()?
+                .and_then(|record| record.result)
+                .is_some_and(|result| result.history == 0);
+        if !self.consistency_models.is_empty() {
+            let takes_them = all
+                .iter_mut()
+                .enumerate()
+                .filter(|(at, it)| *at == 0 || !it.recording.consistency_models.is_empty());
+            takes_them
+                .for_each(|(_, it)| it.recording.consistency_models.clone_from(&self.consistency_models));
+        }
+        if self.model.is_none() && self.key.is_empty() && !(is_blamed && self.consistency_models.is_empty()) {
+            for at in 1..all.len() {
+                if let Some(Ok(Checked::Other(analysis))) = all[at].pipeline()?.map(|it| it.run(&|_| {}))
+                    && analysis.verdict == Verdict::Invalid
+                {
+                    return Ok(all.swap_remove(at));
+                }
+            }
+        }
+        Ok(all.swap_remove(0))
     }
 }
 
 impl Subject {
     /// Checks the history in memory, with a progress line.
     pub(super) fn check(&self) -> Result<Checked, Failure> {
+        if let Some((history, run)) = self.own.as_ref().zip(self.run.as_ref()) {
+            return Ok(Checked::Other(Box::new(self.check_own(history, run)?)));
+        }
         let screen = Screen::new();
         let mut checked = self.pipeline.run(&|progress| {
             screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
@@ -141,6 +192,23 @@ impl Subject {
             imported.loaded.warnings.extend(observed.warning());
         }
         checked.map_err(|error| self.failure(error))
+    }
+
+    fn check_own(&self, history: &RunHistory, run: &RunDir) -> Result<Analysis, Failure> {
+        let file = run.path().join(FILE_NAME);
+        if self.runs_checker && file.exists() {
+            super::system::load(&file.to_string_lossy(), &[])?;
+        }
+        let again = self.runs_checker.then(|| history.check_own()).flatten();
+        let again = again.transpose().map_err(Failure::of(Cause::SetUp))?;
+        let is_stale = self.runs_checker && again.is_none();
+        let stored = || run.read_workload().ok()??.result?.own;
+        let mut analysis =
+            history.own_analysis(again.or_else(stored)).map_err(Failure::of(Cause::BadInput))?;
+        analysis.warnings.extend(
+            is_stale.then(|| "the workload's checker is missing; this is its stored answer".to_owned()),
+        );
+        Ok(analysis)
     }
 
     /// Reads all operations of a history of any model, as text.

@@ -20,6 +20,7 @@ mod show;
 mod shrink;
 mod system;
 mod time;
+mod workload;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

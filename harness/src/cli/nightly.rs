@@ -15,7 +15,7 @@ use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::store::{Store, is_in_last_night, read_records};
 use crate::nightly::{profiles, runner};
-use crate::plan::{WorkloadKind, maelstrom};
+use crate::plan::maelstrom;
 use crate::run::progress::{explain, say};
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
@@ -103,12 +103,18 @@ struct Target {
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "system")]
     set: Vec<String>,
-    /// Workload of a Maelstrom node [default: lin-kv]
-    #[arg(long, value_name = "NAME", requires = "system", value_parser = super::maelstrom::workloads())]
-    workload: Option<WorkloadKind>,
-    /// Isolation levels that the transactions of a Maelstrom node must satisfy
-    #[arg(long, value_name = "MODELS", requires = "workload")]
+    /// Run only this workload [default: all that the system has; lin-kv for a Maelstrom node]
+    #[arg(long, value_name = "NAME")]
+    workload: Option<String>,
+    /// What the system promises, as for `ordeal run`. Workloads that cannot be checked against it are skipped
+    #[arg(long, value_name = "MODELS")]
     consistency_models: Option<String>,
+    /// Run a Rust test of this test executable, with its workload, nemesis and settings
+    #[arg(long, value_name = "PATH", requires = "test", conflicts_with = "system")]
+    test_bin: Option<PathBuf>,
+    /// The full name of that test
+    #[arg(long, value_name = "NAME", requires = "test_bin")]
+    test: Option<String>,
     /// Executable of the nodes [default: this one]
     #[arg(long, value_name = "PATH")]
     node_bin: Option<PathBuf>,
@@ -290,11 +296,26 @@ impl NightlyArgs {
 impl Target {
     /// Returns the system's name, and its profiles and canary.
     fn defaults(&self) -> Result<(String, Config), Failure> {
+        let (name, mut config) = self.all_profiles()?;
+        if self.workload.is_some() {
+            config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
+        }
+        // The canary is a violation of the default promise by the default workload.
+        if self.workload.is_some() || self.consistency_models.is_some() {
+            config.canary = Some(Vec::new());
+        }
+        Ok((name, config))
+    }
+
+    fn all_profiles(&self) -> Result<(String, Config), Failure> {
+        if let Some(test) = &self.test {
+            return Ok((format!("test {test}"), profiles::for_test()));
+        }
         let Some(name) = &self.system else {
             return Ok(("ordeal".to_owned(), profiles::for_store(&self.node_arg)));
         };
         if name == maelstrom::SYSTEM {
-            let workload = self.workload.unwrap_or(WorkloadKind::LinKv);
+            let workload = self.workload.as_deref().unwrap_or("lin-kv");
             return Ok((format!("{name} {workload}"), profiles::for_maelstrom()));
         }
         let summary = super::system::load(name, &self.set)?.summary();
@@ -306,7 +327,10 @@ impl Target {
         if let Some(path) = &self.node_bin {
             args.push(format!("--node-bin={}", resolve(path)?));
         }
-        args.extend(self.workload.map(|workload| format!("--workload={workload}")));
+        args.extend(self.workload.iter().map(|workload| format!("--workload={workload}")));
+        if let Some((path, test)) = self.test_bin.as_ref().zip(self.test.as_ref()) {
+            args.extend([format!("--test-bin={}", resolve(path)?), format!("--test={test}")]);
+        }
         args.extend(self.consistency_models.iter().map(|models| format!("--consistency-models={models}")));
         args.extend(self.set.iter().map(|set| format!("--set={set}")));
         args.extend(self.node_arg.iter().map(|arg| format!("--node-arg={arg}")));

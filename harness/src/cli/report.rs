@@ -144,7 +144,7 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
             bail!("run {} is still in progress\nhint: wait for it, or use `ordeal show`", run.name())
         }
     };
-    if let Some(around_ns) = around_ns.filter(|_| !concluded.plan.settings.workload.is_maelstrom()) {
+    if let Some(around_ns) = around_ns.filter(|_| !run.is_routed()) {
         let packets = packets_around(run, around_ns);
         concluded.packets = Some(packets.with_context(|| {
             format!(

@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use ordeal_history::Budget;
+use ordeal_history::check::Consistency;
+use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
@@ -31,6 +33,8 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     "system",
     "set",
     "tls",
+    "test",
+    "nemesis",
     "strategy",
     "failover",
     "upgrade_from",
@@ -74,7 +78,7 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     If several apply, the first of 10, 16, 12, 130, 13, 14, 15, 11 is used.")]
 pub struct RunArgs {
     #[command(flatten, next_help_heading = "Cluster and workload")]
-    asked: Asked,
+    asked: super::workload::Named,
     #[command(flatten, next_help_heading = "Faults")]
     options: Options,
     /// Fault kinds: all, none, swarm (a subset chosen by the seed), or a comma-separated list of kill, pause,
@@ -138,7 +142,13 @@ pub(super) fn execute(args: &RunArgs) -> Done {
         let plan = order.plan();
         let Asked { node_bin, node_args, .. } = order.asked();
         let node = Asked { node_bin, node_args, ..Asked::default() };
-        return if args.json { print_json(&plan, 0) } else { print(&format!("{options}{node}{plan}\n"), 0) };
+        let mut json = serde_json::json!(plan);
+        options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());
+        return if args.json {
+            print_json(&json, 0)
+        } else {
+            print(&options.schedule(&format!("{node}{plan}\n")), 0)
+        };
     }
     match execute_with(&order, &options).map_err(Failure::of(Cause::SetUp))? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
@@ -182,13 +192,14 @@ impl RunArgs {
             written = is_uniform.then_some(faults);
         }
         if written.is_none() && options.is_aimed() {
-            written = Some(episodes::draw(&settings));
+            written = Some(episodes::draw(&settings, &options.nemesis));
         }
         let faults = written.as_deref().unwrap_or_default();
         options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));
         episodes::validate(faults, &settings).map_err(Failure::of(Cause::Usage))?;
         check_measurable(&self.require, &settings.faults)?;
-        self.check_flags(settings.workload).map_err(Failure::of(Cause::Usage))?;
+        self.check_flags(&options, settings.workload, written.as_deref())
+            .map_err(Failure::of(Cause::Usage))?;
         check_written_for(faults, &settings, &nodes).map_err(Failure::of(Cause::Usage))?;
         let order = Order {
             settings,
@@ -207,9 +218,24 @@ impl RunArgs {
         Ok((order, options))
     }
 
-    fn check_flags(&self, workload: WorkloadKind) -> anyhow::Result<()> {
+    fn check_flags(
+        &self,
+        options: &Options,
+        kind: WorkloadKind,
+        faults: Option<&[PlannedFault]>,
+    ) -> anyhow::Result<()> {
+        let workload = options.workload.clone().unwrap_or_else(|| kind.to_string());
         ensure!(
-            !self.pcap || !workload.is_maelstrom(),
+            self.options.nemesis.is_empty() || (self.schedule.is_none() && faults.is_some_and(has_episodes)),
+            "--nemesis chooses episodes\nhint: use --strategy aimed, and no --schedule"
+        );
+        let is_weaker = |model: &ConsistencyModel| model.consistency() < Some(Consistency::Linearizable);
+        ensure!(
+            !self.stop_at_violation || !options.consistency_models.iter().any(is_weaker),
+            "--stop-at-violation checks only linearizability\nhint: use --consistency-models linearizable"
+        );
+        ensure!(
+            !self.pcap || !options.is_maelstrom(),
             "--pcap: Maelstrom nodes send no packets\nhint: leave it out; messages.log has every message"
         );
         ensure!(
@@ -217,7 +243,7 @@ impl RunArgs {
             "--pcap: the proxy backend cannot capture packets\nhint: leave out either --pcap or --net proxy"
         );
         ensure!(
-            !self.stop_at_violation || workload == WorkloadKind::Register,
+            !self.stop_at_violation || kind == WorkloadKind::Register,
             "--stop-at-violation: workload {workload} cannot be checked online\nhint: use --workload register"
         );
         Ok(())
@@ -228,16 +254,10 @@ impl RunArgs {
         let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
         let (written, set) =
             script.map(|script| (self.truncate_to_time(script.faults), script.asked)).unzip();
-        let mut asked = self.asked.clone().or(set.unwrap_or_default());
-        let mut options = self.options.clone().or(stored.unwrap_or_default());
-        if !options.consistency_models.is_empty()
-            && !asked.workload.get_or_insert(WorkloadKind::ListAppend).has_isolation_levels()
-        {
-            let error = anyhow::anyhow!(
-                "--consistency-models applies only to the list-append workload\nhint: use --workload list-append"
-            );
-            return Err(Failure { cause: Cause::Usage, error });
-        }
+        let mut flags = (self.asked.overrides.clone(), self.options.clone());
+        flags.1.workload.clone_from(&self.asked.workload);
+        let (mut asked, mut options) =
+            setup::layer(flags, (set.unwrap_or_default(), stored.unwrap_or_default()));
         if self.stop_at_violation {
             asked.workload.get_or_insert(WorkloadKind::Register);
         }
@@ -267,7 +287,7 @@ impl RunArgs {
 
     /// Drops the faults that start after `--time`, and shortens those that end after it.
     fn truncate_to_time(&self, mut faults: Vec<PlannedFault>) -> Vec<PlannedFault> {
-        let Some(time) = self.asked.time else { return faults };
+        let Some(time) = self.asked.overrides.time else { return faults };
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let all = faults.len();
         faults.retain(|planned| planned.at_ms < time_ms);
@@ -286,10 +306,10 @@ impl RunArgs {
     fn scenario_options(&self) -> Result<ScenarioOptions, Failure> {
         Ok(ScenarioOptions {
             scenarios: scenarios::named(&self.scenario)?,
-            seed: self.asked.seed.unwrap_or_else(fresh_seed),
+            seed: self.asked.overrides.seed.unwrap_or_else(fresh_seed),
             store: self.store.store.clone(),
-            node_bin: node_bin(&self.asked)?,
-            node_args: self.asked.node_args.clone(),
+            node_bin: node_bin(&self.asked.overrides)?,
+            node_args: self.asked.overrides.node_args.clone(),
             budget: self.budget(),
             json: self.json,
         })

@@ -106,7 +106,10 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
     let required = replayer.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
     let command = command(&replayer.run.shrunk(), &short.script, &required);
     let exit = if replayer.interrupted { Cause::Interrupted.code() } else { 0 };
-    print(&format!("{}{}\n`{command}` runs it\n{short}\n", replayer.again.options, short.script), exit)
+    print(
+        &format!("{}\n`{command}` runs it\n{short}\n", replayer.again.options.schedule(&short.script)),
+        exit,
+    )
 }
 
 /// Returns the command that runs the schedule in `file`, with the requirements that apply to its remaining

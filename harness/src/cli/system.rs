@@ -76,6 +76,9 @@ pub(super) fn execute(args: &SystemArgs) -> Done {
 /// Loads a system file. A bad `--set` is a usage error, and anything else is bad input.
 pub(super) fn load(name: &str, set: &[String]) -> Result<ExternalSystem, Failure> {
     let system = ExternalSystem::load(name, set).map_err(failure)?;
+    crate::workload::registry::register_file(&system)
+        .context(name.to_owned())
+        .map_err(Failure::of(Cause::BadInput))?;
     setup::file_defaults(&system).context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
     Ok(system)
 }

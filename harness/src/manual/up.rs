@@ -472,7 +472,7 @@ impl Forwarded {
         let mut targets = inner.members();
         if let Some(system) = external {
             for target in targets.values_mut() {
-                *target = system.client_address(target.parse::<SocketAddr>()?.ip()).to_string();
+                *target = system.client_address(target.parse()?).to_string();
             }
         }
         forward::accept(dir, targets)?;

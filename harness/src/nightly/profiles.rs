@@ -1,10 +1,8 @@
 //! The profiles and the canary of a night without a configuration file.
 
-use clap::ValueEnum;
-
 use super::config::{Config, Profile, flag_name};
-use crate::plan::WorkloadKind;
 use crate::system::external::SystemSummary;
+use crate::workload::registry;
 
 /// Name, weight and arguments.
 const STORE: &[(&str, f64, &str)] = &[
@@ -30,10 +28,7 @@ pub(crate) fn for_store(node_args: &[String]) -> Config {
     if node_args.iter().all(|arg| flag_name(arg) != "--reads") {
         profiles.push(optional("lease-reads", 1.0, "--node-arg=--reads=lease"));
     }
-    let others = WorkloadKind::value_variants()
-        .iter()
-        .filter(|kind| **kind != WorkloadKind::Mixed && !kind.is_maelstrom());
-    profiles.extend(others.map(|kind| workload(&kind.to_string(), 0.5)));
+    profiles.extend(registry::general().skip(1).map(|builtin| workload(builtin.name, 0.5)));
     profiles.push(Profile { scenarios: vec!["all".to_owned()], ..optional("scenarios", 2.0, "") });
     let canary = words("--read-level=stale --faults=partition --nodes=3 --stop-at-violation");
     Config { canary: Some(canary), profiles, ..Config::default() }
@@ -67,6 +62,15 @@ pub(crate) fn for_maelstrom() -> Config {
     ];
     let profiles = profiles.map(|(name, weight, args)| required(name, weight, words(args))).into();
     Config { canary: Some(Vec::new()), profiles, ..Config::default() }
+}
+
+/// The one profile of a Rust test, which has its own settings.
+pub(crate) fn for_test() -> Config {
+    Config {
+        canary: Some(Vec::new()),
+        profiles: vec![required("default", 1.0, Vec::new())],
+        ..Config::default()
+    }
 }
 
 /// Rolling upgrades from an older binary, without and with shard migration.

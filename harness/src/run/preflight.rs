@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, ClusterConfig};
 use crate::lab::disk::Disks;
 use crate::lab::{self, LabKind};
 use crate::system::{ClientSetup, ExternalSystem, System, SystemClient};
+use crate::workload::{registry, trial};
 
 /// How long an operation, or the election of a leader, may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -55,27 +56,46 @@ fn check_cluster(
     if system.has_leader_probe() {
         passed("leader", &find_leader(&cluster)?.to_string());
     }
-    let mut client = system.client(ClientSetup {
+    let setup = ClientSetup {
         members: cluster.members(),
         dial: cluster.members(),
         read_level: ReadLevel::Linearizable,
         prefer: cluster.leader(1).unwrap_or(NodeId(1)),
         seed: 0,
         deadline: PATIENCE,
-    })?;
-    for workload in system.summary().workloads {
-        let (key, script) = (format!("check-{workload}"), script(&workload));
-        let result = script.iter().try_for_each(|(call, answer)| expect(&mut *client, &key, call, answer));
+    };
+    let (capabilities, mut names) = (system.capabilities(), system.summary().workloads);
+    let mix = registry::find("mixed", &capabilities)?.companions(&capabilities.features);
+    let companions = mix.iter().map(|entry| entry.workload().name().to_owned());
+    names.extend(Vec::from_iter(companions.filter(|name| !names.contains(name))));
+    for name in names {
+        let entry = registry::find(&name, &capabilities)?;
+        let run = || {
+            let mut count = 0;
+            if entry.is_key_value() {
+                let (mut client, key, script) =
+                    (system.client(setup.clone())?, format!("check-{name}"), script(&name));
+                script.iter().try_for_each(|(call, answer)| expect(&mut *client, &key, call, answer))?;
+                count = script.len() as u64;
+            }
+            // The keys of two key-value workloads have the same names, so only one of them can have a trial.
+            if !entry.is_key_value() || (name == "mixed" && !capabilities.features.is_empty()) {
+                count +=
+                    trial(&entry, &settings, &(system.clone() as Arc<dyn System>), cluster.members(), dir)?;
+            }
+            anyhow::Ok(count)
+        };
+        let result = run();
         system.check_protocol()?;
-        if let Err(error) = result {
-            bail!(
-                "workload {workload}: {error}{}\n\
+        match result {
+            Ok(count) => passed(&name, &format!("{count} operations gave the expected results")),
+            Err(error) => bail!(
+                "workload {name}: {error:#}{}\n\
                  hint: fix the client or remove the workload from `workloads`; the logs are in {}",
                 system.client_log_tail(),
                 dir.display()
-            );
+            ),
         }
-        passed(&workload, &format!("{} operations gave the expected results", script.len()));
     }
     if let Some((node, how)) = cluster.crashed().first() {
         bail!("{node} crashed: {how}\nhint: see {}", cluster.log_file(*node).display());

@@ -130,7 +130,8 @@ impl Replay {
             require: self.require.clone(),
             // Online checking shortens a failing replay.
             stop_at_violation: self.code == Cause::NotLinearizable.code()
-                && settings.workload == WorkloadKind::Register,
+                && settings.workload == WorkloadKind::Register
+                && self.options.consistency_models.is_empty(),
             pcap: false,
             settings,
         };

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use ordeal_history::check::Consistency;
+use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::{RunConfig, means};
 use crate::lab::NetChoice;
@@ -17,7 +19,8 @@ use crate::plan::{
 use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
 use crate::system::ordeal::certificates::Certificates;
-use crate::system::{ExternalSystem, MaelstromSystem, OrdealOptions, OrdealSystem, System};
+use crate::system::{self, ExternalSystem, MaelstromSystem, OrdealOptions, OrdealSystem, System};
+use crate::workload::registry::{self, Entry, Promises};
 
 /// The flags for which a system file can give defaults.
 const DEFAULT_FLAGS: [&str; 10] = [
@@ -38,10 +41,9 @@ pub(crate) fn system(order: &RunConfig, options: &Options) -> anyhow::Result<Arc
     if options.is_maelstrom() {
         return Ok(Arc::new(maelstrom_system(order, &Parameters::of(options)?)?));
     }
-    let workload = order.settings.workload;
-    ensure!(!workload.is_maelstrom(), "the workload {workload} needs --system maelstrom");
     if let Some(name) = &options.system {
         let system = ExternalSystem::load(name, &options.set)?;
+        registry::register_file(&system)?;
         system.check_installed()?;
         system.check_network(order.net)?;
         return Ok(Arc::new(system));
@@ -82,7 +84,13 @@ fn maelstrom_system(order: &RunConfig, parameters: &Parameters) -> anyhow::Resul
         log_received: parameters.log_net_recv,
         log_stderr: parameters.log_stderr,
     };
-    MaelstromSystem::new(order.node_bin.clone(), order.node_args.clone(), topology, parameters.recovery_time(), router)
+    MaelstromSystem::new(
+        order.node_bin.clone(),
+        order.node_args.clone(),
+        topology,
+        parameters.recovery_time(),
+        router,
+    )
 }
 
 /// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.
@@ -93,10 +101,12 @@ pub(crate) fn apply_maelstrom(
     let parameters = Parameters::of(&options)?;
     asked.node_bin.as_ref().context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
     let workload = *asked.workload.get_or_insert(WorkloadKind::LinKv);
+    let name = options.workload.clone().unwrap_or_else(|| workload.to_string());
     ensure!(
-        workload.is_maelstrom(),
-        "Maelstrom nodes do not support the workload {workload}\nhint: see `ordeal maelstrom test --help`"
+        registry::of_maelstrom().iter().any(|builtin| builtin.name == name),
+        "Maelstrom nodes do not support the workload {name}\nhint: see `ordeal maelstrom test --help`"
     );
+    check_promises(&registry::find(&name, &system::Capabilities::default())?, &mut options)?;
     refuse_store_flags(&Overrides { node_bin: None, node_args: Vec::new(), ..asked.clone() }, &options)?;
     let named = u32::try_from(parameters.nodes.len()).ok().filter(|count| *count > 0);
     let nodes = *asked.nodes.get_or_insert(named.unwrap_or(5));
@@ -210,39 +220,106 @@ pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Override
 /// Fills in a system file's defaults, and refuses flags that do not apply to the system.
 pub(crate) fn apply_file(
     external: Option<&ExternalSystem>,
-    asked: Overrides,
+    mut asked: Overrides,
     options: Options,
 ) -> anyhow::Result<(Overrides, Options)> {
-    if let Some(workload) = asked.workload.filter(|workload| workload.is_maelstrom()) {
-        bail!("the workload {workload} is for Maelstrom nodes\nhint: use `ordeal maelstrom test`");
+    let mut defaults = external.map(file_defaults).transpose()?.unwrap_or_default();
+    let promised = std::mem::take(&mut defaults.1.consistency_models);
+    let is_isolation = |model: &ConsistencyModel| model.consistency().is_none();
+    if asked.workload.is_none()
+        && options.workload.is_none()
+        && options.consistency_models.iter().any(is_isolation)
+    {
+        asked.workload = Some(WorkloadKind::ListAppend);
     }
+    let (mut asked, mut options) = layer((asked, options), defaults);
+    let name = options.workload_name(&asked.settings(0, Vec::new()));
+    let entry = registry::find(&name, &external.map(System::capabilities).unwrap_or_default())?;
+    check_promises(&entry, &mut options)?;
     let Some(system) = external else {
         ensure!(options.set.is_empty(), "--set needs --system\nhint: the built-in store takes --node-arg");
+        ensure!(
+            registry::of_maelstrom().iter().all(|builtin| builtin.name != name),
+            "the workload {name} is for Maelstrom nodes\nhint: use `ordeal maelstrom test`, or a system file that lists it"
+        );
+        if options.consistency_models.is_empty()
+            && entry.promises() == Some(Promises::Objects)
+            && !entry.is_key_value()
+        {
+            options.consistency_models.push(Consistency::Linearizable.into());
+        }
         return Ok((asked, options));
     };
-    let defaults = file_defaults(system)?;
-    let (asked, mut options) = (asked.or(defaults.0), options.or(defaults.1));
-    let (settings, summary) = (asked.settings(0, Vec::new()), system.summary());
+    let summary = system.summary();
     refuse_store_flags(&asked, &options)?;
     ensure!(
-        summary.workloads.contains(&settings.workload.to_string()),
-        "{} does not support the workload {}\nhint: its workloads are {}",
+        summary.workloads.contains(&name) || (entry.promises().is_none() && options.test.is_some()),
+        "{} does not support the workload {name}\nhint: its workloads are {}",
         summary.name,
-        settings.workload,
         summary.workloads.join(", ")
     );
+    let settings = asked.settings(0, Vec::new());
     system.check_size(settings.nodes)?;
-    if settings.workload != WorkloadKind::ListAppend {
-        options.consistency_models.clear();
+    if settings.workload.is_maelstrom() {
+        // Only Maelstrom's transport has the higher limits of these workloads.
+        Settings { workload: WorkloadKind::PLACEHOLDER, ..settings }.check()?;
     }
+    if options.consistency_models.is_empty() {
+        let applies = |model: &ConsistencyModel| match entry.promises() {
+            Some(Promises::Isolation) => is_isolation(model),
+            Some(Promises::Objects) => !is_isolation(model),
+            Some(Promises::Fixed) => false,
+            None => true,
+        };
+        options.consistency_models.extend(promised.into_iter().filter(applies));
+    }
+    // Availability is measured per shard, and another system's shards are unknown.
+    asked.shards = Some(1);
     // The stored schedule must work from any directory.
     if let Some(name) = &mut options.system
         && PRESETS.iter().all(|(preset, _)| preset != name)
     {
         *name = std::path::absolute(&name)?.display().to_string();
     }
-    // Availability is measured per shard, and another system's shards are unknown.
-    Ok((Overrides { shards: Some(1), ..asked }, options))
+    Ok((asked, options))
+}
+
+/// Fills absent values from the settings below. The workload is one setting, whichever of its two forms is set.
+pub(crate) fn layer(above: (Overrides, Options), mut below: (Overrides, Options)) -> (Overrides, Options) {
+    if above.0.workload.is_some() || above.1.workload.is_some() {
+        (below.0.workload, below.1.workload) = (None, None);
+    }
+    let (mut asked, options) = (above.0.or(below.0), above.1.or(below.1));
+    if options.workload.is_some() {
+        asked.workload = Some(WorkloadKind::PLACEHOLDER);
+    }
+    (asked, options)
+}
+
+/// Refuses consistency models that a workload cannot be checked against.
+fn check_promises(entry: &Entry, options: &mut Options) -> anyhow::Result<()> {
+    for model in &options.consistency_models {
+        let hint = match (entry.promises(), model.consistency()) {
+            (Some(Promises::Fixed), None | Some(Consistency::Durable | Consistency::Sequential)) => {
+                "leave it out, or use --workload list-append or mixed"
+            }
+            (Some(Promises::Objects), None) => {
+                "use linearizable, sequential or durable, or --workload list-append"
+            }
+            (Some(Promises::Isolation), Some(Consistency::Durable)) => {
+                "use an isolation level, such as read-committed"
+            }
+            _ => continue,
+        };
+        bail!(
+            "--consistency-models {model} does not apply to the workload {}\nhint: {hint}",
+            entry.workload().name()
+        );
+    }
+    if entry.promises() == Some(Promises::Fixed) {
+        options.consistency_models.clear();
+    }
+    Ok(())
 }
 
 /// Fills in the aimed strategy's defaults, some of which vary with the seed.

@@ -5,5 +5,5 @@ pub mod adapter;
 pub mod scenario;
 
 use ordeal_harness_core::{
-    artifacts, cluster, exit, lab, latch, node_id, plan, rng, run, system, verdict, workload,
+    artifacts, cluster, exit, lab, latch, node_id, op, plan, rng, run, system, verdict, workload,
 };

@@ -80,20 +80,23 @@ impl Coverage {
 
 /// The JSON verdict: a summary and its run's coverage.
 #[derive(Serialize)]
-#[doc(hidden)]
-pub struct Covered<'a> {
+struct Covered<'a> {
     #[serde(flatten)]
     summary: &'a Summary,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) coverage: Option<Coverage>,
+    coverage: Option<Coverage>,
     #[serde(skip_serializing_if = "Option::is_none")]
     maelstrom: Option<Results>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workload: Option<super::workload::WorkloadRecord>,
 }
 
 impl RunDir {
     #[doc(hidden)]
-    pub fn covered<'a>(&self, summary: &'a Summary) -> Covered<'a> {
-        Covered { summary, coverage: self.read_coverage(), maelstrom: self.read_results() }
+    pub fn covered(&self, summary: &Summary) -> impl Serialize {
+        let (coverage, maelstrom, workload) =
+            (self.read_coverage(), self.read_results(), self.read_workload().ok().flatten());
+        self.with_workload_name(Covered { summary, coverage, maelstrom, workload }, &summary.settings)
     }
 }
 

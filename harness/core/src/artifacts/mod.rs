@@ -12,6 +12,8 @@ mod results;
 mod rundir;
 mod stop;
 mod summary;
+#[doc(hidden)]
+pub mod workload;
 
 use std::fs;
 use std::io;

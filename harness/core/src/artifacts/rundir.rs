@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
 use super::{Coverage, Event, Requirement, Results, StoreError, Summary, read_events};
 use crate::lab::router::NetworkCounts;
-use crate::plan::{Options, Plan, Script};
+use crate::plan::{Options, Plan, Script, Settings};
 
 pub(super) const PLAN: &str = "plan.json";
 const SCHEDULE: &str = "schedule";
@@ -21,6 +22,7 @@ const VERDICT: &str = "verdict.json";
 const COVERAGE: &str = "coverage.json";
 const NETWORK: &str = "network.json";
 const RESULTS: &str = "results.json";
+const WORKLOAD: &str = "workload.json";
 const REPORT: &str = "report.html";
 const NODES: &str = "nodes";
 const STOPPED: &str = "stopped";
@@ -40,6 +42,14 @@ pub enum RunState {
     Interrupted,
     /// The run has a verdict.
     Judged(Box<Summary>),
+}
+
+/// The JSON of a value with the settings of a run.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum Named<T> {
+    Unchanged(T),
+    Renamed(serde_json::Value),
 }
 
 impl RunDir {
@@ -102,7 +112,59 @@ impl RunDir {
     /// # Errors
     /// If the file cannot be written.
     pub fn write_plan(&self, plan: &Plan) -> Result<(), StoreError> {
-        write_json(&self.path.join(PLAN), plan)
+        write_json(&self.path.join(PLAN), &self.with_workload_name(plan, &plan.settings))
+    }
+
+    /// Returns the path of the history of a workload that ran beside the run's own.
+    pub(crate) fn companion_history(&self, workload: &str) -> PathBuf {
+        self.path.join(format!("history-{workload}.jsonl"))
+    }
+
+    /// Reads `workload.json`. Scenarios and runs of earlier releases have none.
+    #[doc(hidden)]
+    pub fn read_workload(&self) -> Result<Option<WorkloadRecord>, StoreError> {
+        let path = self.path.join(WORKLOAD);
+        let Some(record) = path.exists().then(|| read_json::<WorkloadRecord>(&path)).transpose()? else {
+            return Ok(None);
+        };
+        let blamed = record.result.as_ref().map_or(0, |result| result.history);
+        let is_plain =
+            record.histories.iter().all(|it| !it.workload.contains(|it: char| it == '/' || it.is_control()));
+        let reason = match record.version {
+            WORKLOAD_VERSION if blamed < record.histories.len() && is_plain => return Ok(Some(record)),
+            WORKLOAD_VERSION => "its list of histories is invalid".to_owned(),
+            version => format!("it has version {version}, which needs a later release"),
+        };
+        Err(StoreError::Damaged { path, reason })
+    }
+
+    pub(crate) fn write_workload(&self, record: &WorkloadRecord) -> Result<(), StoreError> {
+        write_json(&self.path.join(WORKLOAD), record)
+    }
+
+    /// Returns the name of the workload of a run with these settings.
+    #[must_use]
+    pub fn workload_name(&self, settings: &Settings) -> String {
+        let record = self.read_workload().ok().flatten();
+        record.map_or_else(|| settings.workload.to_string(), |mut record| record.histories.remove(0).workload)
+    }
+
+    /// Returns whether a router carried the run's messages, as it does for Maelstrom nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.read_options().is_ok_and(|options| options.is_maelstrom())
+    }
+
+    /// Serializes a value that has `settings`, with the workload's name in place of a placeholder.
+    pub(super) fn with_workload_name<T: Serialize>(&self, value: T, settings: &Settings) -> Named<T> {
+        let name = self.workload_name(settings);
+        if name == settings.workload.to_string() {
+            return Named::Unchanged(value);
+        }
+        let mut json = serde_json::to_value(value).expect("our types always have a JSON form");
+        json["settings"]["workload"] = name.into();
+        Named::Renamed(json)
     }
 
     /// Returns the path of the schedule for `ordeal run --schedule`. It holds the planned faults during the
@@ -126,7 +188,7 @@ impl RunDir {
         options: &Options,
         remark: &str,
     ) -> Result<(), StoreError> {
-        write_atomically(&self.schedule(), format!("# {remark}\n{options}{script}").as_bytes())
+        write_atomically(&self.schedule(), format!("# {remark}\n{}", options.schedule(script)).as_bytes())
     }
 
     /// Reads the options from the run's schedule. A run without a schedule has the defaults.
@@ -155,7 +217,7 @@ impl RunDir {
     /// If the file cannot be written.
     pub fn write_shrunk(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
         let options = self.read_options()?;
-        write_atomically(&self.shrunk(), format!("# {remark}\n{options}{script}").as_bytes())
+        write_atomically(&self.shrunk(), format!("# {remark}\n{}", options.schedule(script)).as_bytes())
     }
 
     /// Reads the availability requirements. A missing file means that there are none.

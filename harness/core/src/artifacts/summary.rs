@@ -168,8 +168,11 @@ impl Summary {
     /// Returns the verdict for display. Not every workload is checked for linearizability.
     #[doc(hidden)]
     pub fn verdict_name(&self) -> String {
+        let result = self.run_dir().read_workload().ok().flatten().and_then(|record| record.result);
+        let is_linearizability =
+            result.map_or(self.settings.workload.is_linearizable(), |it| it.linearizability);
         match self.verdict {
-            RunVerdict::NotLinearizable if !self.settings.workload.is_linearizable() => "invalid".to_owned(),
+            RunVerdict::NotLinearizable if !is_linearizability => "invalid".to_owned(),
             verdict => verdict.to_string(),
         }
     }

@@ -45,11 +45,7 @@ impl Lifecycle for ExternalSystem {
     }
 
     /// Starts all nodes and waits until the cluster accepts a write.
-    fn boot(
-        &self,
-        cluster: &Cluster,
-        give_up: &dyn Fn() -> bool,
-    ) -> anyhow::Result<()> {
+    fn boot(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         for &node in cluster.nodes() {
             cluster.spawn_node(node, false).with_context(|| format!("start {node}"))?;
         }
@@ -85,7 +81,12 @@ impl Lifecycle for ExternalSystem {
     }
 
     /// Waits briefly for a restarted node to open a port, and returns its client address.
-    fn await_address(&self, cluster: &Cluster, node: NodeId, _: &mpsc::Receiver<String>) -> anyhow::Result<SocketAddr> {
+    fn await_address(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        _: &mpsc::Receiver<String>,
+    ) -> anyhow::Result<SocketAddr> {
         let address = cluster.address(node).context("the node has no address")?;
         let (process, deadline) = (&cluster.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
         while !self.is_listening(address.ip()) && Instant::now() < deadline {

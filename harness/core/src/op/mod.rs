@@ -71,7 +71,14 @@ impl Op {
     /// Returns an operation without a key.
     #[must_use]
     pub fn new(f: &str, value: impl Into<Value>) -> Op {
-        Op { f: f.to_owned(), key: Value::Null, value: value.into(), call: None, result: Shape::ANY, origin: None }
+        Op {
+            f: f.to_owned(),
+            key: Value::Null,
+            value: value.into(),
+            call: None,
+            result: Shape::ANY,
+            origin: None,
+        }
     }
 
     /// Sets the key.

@@ -10,7 +10,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::lexer::quoted;
 use super::overrides::parse_flag;
-use super::{FaultSet, Overrides};
+use super::{FaultSet, Overrides, Settings, WorkloadKind};
 
 /// How faults and clients are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -33,6 +33,18 @@ pub struct Options {
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
     pub set: Vec<String>,
+    /// The workload, if its name is not a [`WorkloadKind`]. The kind in the settings is then a placeholder.
+    #[arg(skip)]
+    pub workload: Option<String>,
+    /// Take the workload, the nemesis and all defaults from a Rust test in this test executable
+    #[arg(long, value_name = "PATH", requires = "test", help_heading = "Cluster and workload")]
+    pub test_bin: Option<PathBuf>,
+    /// The full name of that test; NAME#2 is its second call of `Test::run`
+    #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
+    pub test: Option<String>,
+    /// Run only these episodes, separated by commas [default: all that the faults allow]
+    #[arg(long, value_name = "EPISODES", value_delimiter = ',')]
+    pub nemesis: Vec<String>,
     /// Connect nodes and clients with mutual TLS, using generated certificates
     #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -47,8 +59,8 @@ pub struct Options {
     /// Failover time that paces episodes until they have measured it
     #[arg(long, value_name = "TIME", value_parser = super::span)]
     pub failover: Option<Duration>,
-    /// Isolation levels that --workload list-append must satisfy, such as read-committed, snapshot-isolation or
-    /// serializable [default: strict-serializable]
+    /// What the system promises: linearizable, sequential or durable for keys, sets, logs and counters; for
+    /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
     #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
     pub consistency_models: Vec<ConsistencyModel>,
     /// Start the nodes from this older executable, and replace them one at a time during the run
@@ -70,6 +82,10 @@ impl Options {
         Options {
             system: self.system.or(other.system),
             set: [other.set, self.set].concat(),
+            workload: self.workload.or(other.workload),
+            test_bin: self.test_bin.or(other.test_bin),
+            test: self.test.or(other.test),
+            nemesis: if self.nemesis.is_empty() { other.nemesis } else { self.nemesis },
             tls: self.tls.or(other.tls),
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
@@ -87,6 +103,21 @@ impl Options {
         self.strategy == Some(Strategy::Aimed)
     }
 
+    /// Returns the name of the run's workload.
+    #[must_use]
+    pub fn workload_name(&self, settings: &Settings) -> String {
+        self.workload.clone().unwrap_or_else(|| settings.workload.to_string())
+    }
+
+    /// Returns the text of a schedule with these options. A placeholder of the workload is left out.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn schedule(&self, script: &dyn fmt::Display) -> String {
+        let text = script.to_string();
+        let is_kept = |line: &&str| self.workload.is_none() || !line.starts_with("set workload ");
+        format!("{self}{}", String::from_iter(text.split_inclusive('\n').filter(is_kept)))
+    }
+
     /// Parses the flag `--NAME=VALUE` into whichever of the two types has it.
     #[doc(hidden)]
     pub fn read_either(name: &str, value: &str) -> Result<(Overrides, Options), String> {
@@ -102,6 +133,15 @@ impl Options {
             let faults = value.parse::<FaultSet>().map_err(|error| error.to_string());
             return Some(faults.map(|faults| Options { episode_faults: Some(faults), ..Options::default() }));
         }
+        // The flags that need each other are checked once the whole schedule is known.
+        match name {
+            "workload" if WorkloadKind::from_str(value, false).is_err() => {
+                return Some(Ok(Options { workload: Some(value.to_owned()), ..Options::default() }));
+            }
+            "test-bin" => return Some(Ok(Options { test_bin: Some(value.into()), ..Options::default() })),
+            "test" => return Some(Ok(Options { test: Some(value.to_owned()), ..Options::default() })),
+            _ => {}
+        }
         let is_known =
             <Line as clap::CommandFactory>::command().get_arguments().any(|arg| arg.get_long() == Some(name));
         is_known.then(|| parse_flag::<Line>(name, value).map(|line| line.options))
@@ -113,6 +153,10 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.system.iter().try_for_each(|system| writeln!(f, "set system {}", quoted(system)))?;
         self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
+        self.workload.iter().try_for_each(|name| writeln!(f, "set workload {}", quoted(name)))?;
+        if let Some((path, name)) = self.test_bin.as_ref().zip(self.test.as_ref()) {
+            writeln!(f, "set test-bin {}\nset test {}", quoted(&path.to_string_lossy()), quoted(name))?;
+        }
         if let Some(path) = &self.upgrade_from {
             writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
         }

@@ -40,7 +40,9 @@ pub struct Settings {
     pub clients: u32,
     /// The duration of the workload and the faults, in milliseconds.
     pub time_ms: u64,
-    /// The operations that clients send.
+    /// The operations that clients send. For a workload that is not among the kinds, this is
+    /// [`WorkloadKind::PLACEHOLDER`], and [`super::Options::workload`] has the name.
+    #[serde(deserialize_with = "kind_or_placeholder")]
     pub workload: WorkloadKind,
     /// The fault kinds, sorted and without duplicates.
     pub faults: Vec<FaultKind>,
@@ -61,7 +63,7 @@ pub struct Settings {
     pub op_timeout_ms: u64,
 }
 
-/// A workload.
+/// The workloads of the first releases. Later ones have only a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkloadKind {
@@ -107,7 +109,10 @@ pub enum WorkloadKind {
 }
 
 impl WorkloadKind {
-    /// Whether it is one of Maelstrom's workloads, which only Maelstrom nodes take.
+    /// Stands in the settings for a workload that has only a name.
+    pub const PLACEHOLDER: WorkloadKind = WorkloadKind::Mixed;
+
+    /// Whether it is one of Maelstrom's workloads.
     #[doc(hidden)]
     pub fn is_maelstrom(self) -> bool {
         use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
@@ -123,11 +128,6 @@ impl WorkloadKind {
     /// Whether it is checked for linearizability.
     pub(crate) fn is_linearizable(self) -> bool {
         self == Self::LinKv || !(self.is_maelstrom() || self.has_isolation_levels())
-    }
-
-    /// Whether it is one of Maelstrom's workloads that wait for the nodes to converge and then read them all.
-    pub(crate) fn has_final_reads(self) -> bool {
-        matches!(self, Self::Broadcast | Self::GSet | Self::GCounter | Self::PnCounter | Self::Kafka)
     }
 }
 
@@ -315,6 +315,11 @@ impl Settings {
         let wanted = self.faults.contains(&FaultKind::Members) && self.nodes < NODES_MAX;
         wanted.then_some(ordeal_client::wire::NodeId(self.nodes + 1))
     }
+}
+
+fn kind_or_placeholder<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<WorkloadKind, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    Ok(serde_json::from_value(name.into()).unwrap_or(WorkloadKind::PLACEHOLDER))
 }
 
 fn within(flag: &str, value: u64, low: u64, high: u64) -> Result<(), SettingsError> {

@@ -16,6 +16,7 @@ use super::timeline::{self, Scene};
 use super::{availability, cycle, messages, packets, plots, run, stopped};
 use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
 use crate::plan::{Settings, seconds};
+use crate::verdict::histories::{self, RunHistory};
 use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, word};
 
 /// The tag that identifies a file as one of our reports.
@@ -46,11 +47,12 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let Concluded { summary, history, report, events, .. } = of;
     let (dir, spans) = (summary.run_dir(), spans(events));
     let coverage = dir.read_coverage();
-    let Settings { workload, nodes, clients, .. } = summary.settings;
-    let isolation = match workload.is_maelstrom() {
-        true => summary.anomalies.first().and_then(|_| verdict::maelstrom::isolation(&dir)),
-        false => verdict::isolation::check(&dir, history, &Budget::default()).ok().flatten(),
-    };
+    let (Settings { nodes, clients, .. }, is_routed) = (&summary.settings, dir.is_routed());
+    let (nodes, clients) = (*nodes, *clients);
+    // The history that decided the verdict is the one to draw.
+    let blamed = dir.read_workload().ok().flatten().and_then(|it| it.result).map_or(0, |it| it.history);
+    let drawn = histories::of_run(&dir, &Budget::default()).ok().and_then(|all| all.into_iter().nth(blamed));
+    let isolation = drawn.as_ref().and_then(|drawn| verdict::workload::isolation(drawn, history));
     let mut heading = Heading::new(summary.verdict, summary.exit == 0, isolation.is_some());
     if isolation.is_none() {
         heading.verdict = summary.verdict_name();
@@ -58,12 +60,15 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let mut page = heading.begin(&summary.run, &summary.sentence);
     run::settings(&mut page, summary);
     let episodes = coverage.iter().flat_map(Band::of_episodes);
-    if workload.is_maelstrom() {
+    if is_routed {
         messages::logs(&mut page, &dir, nodes);
     }
-    // For these workloads, `history` has only times and outcomes.
-    let has_rows = workload.is_maelstrom() && !workload.is_linearizable();
-    let rows = has_rows.then(|| verdict::maelstrom::rows(&dir).unwrap_or_default());
+    // Without a verdict for each key, `history` may have only times and outcomes.
+    let has_keys = |it: &RunHistory| {
+        blamed == 0 && (!report.keys.is_empty() || (it.record.key_value && isolation.is_some()))
+    };
+    let rows = drawn.filter(|it| !has_keys(it)).map(|it| it.rows().unwrap_or_default());
+    let has_rows = rows.is_some();
     let operations = match &rows {
         Some(rows) => Scene {
             entries: rows.iter().map(|row| row as &dyn Entry).collect(),
@@ -75,11 +80,11 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let scene = Scene {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
-        workers: Some(if workload.is_maelstrom() { clients.max(nodes) } else { clients }),
+        workers: Some(if is_routed { clients.max(nodes) } else { clients }),
         ..operations
     };
     let mut diagram = String::new();
-    if workload.is_maelstrom() {
+    if is_routed {
         messages::diagram(&mut diagram, summary, history, around_ns);
     }
     drawings(&mut page, scene, isolation.as_ref(), &diagram);

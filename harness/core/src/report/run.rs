@@ -10,9 +10,9 @@ use crate::plan::seconds;
 const FAULTS_MAX: usize = 300;
 
 pub(super) fn settings(page: &mut String, summary: &Summary) {
-    let settings = &summary.settings;
+    let (settings, dir) = (&summary.settings, summary.run_dir());
     let network = match summary.lab {
-        _ if settings.workload.is_maelstrom() => "message router",
+        _ if dir.is_routed() => "message router",
         Some(LabKind::Kernel) => "kernel network",
         Some(LabKind::Proxy) => "proxy network",
         None => "unknown network",
@@ -21,8 +21,8 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
         Some(name) => (format!("scenario {name}"), format!("run --scenario {name} --seed {}", settings.seed)),
         None => {
             let (clients, time) = (settings.clients, seconds(settings.time_ms));
-            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload);
-            if !settings.workload.is_maelstrom() {
+            let mut load = format!("{clients} clients, {time}, workload {}", dir.workload_name(settings));
+            if !dir.is_routed() {
                 load += &format!(", {} reads", settings.read_level);
             }
             (load, format!("replay {}", summary.run))

@@ -49,6 +49,7 @@ pub fn brief(summary: &Summary) -> String {
     let results = summary.run_dir().read_results().map(|results| results.rows());
     let figures = results.or_else(|| Some(summary.run_dir().read_coverage()?.rows()));
     lines.extend(figures.iter().flatten().map(|(label, value)| row(label, value)));
+    lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
     let verdict = wrap(&verdict_line(summary), 4);
@@ -67,6 +68,10 @@ pub fn brief(summary: &Summary) -> String {
         notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
     }
     [lines, notes, verdict].concat().join("\n") + "\n"
+}
+
+fn permitted(summary: &Summary) -> Vec<(&'static str, String)> {
+    summary.run_dir().read_workload().ok().flatten().map(|record| record.rows()).unwrap_or_default()
 }
 
 /// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis.
@@ -96,6 +101,7 @@ pub fn result(summary: &Summary) -> String {
     let is_empty = summary.operations == Operations::default() && summary.measures.is_empty();
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
     let mut text = if has_begun { numbers(summary) } else { String::new() };
+    permitted(summary).iter().for_each(|(label, value)| _ = writeln!(text, "  {label:<12} {value}"));
     let _ = writeln!(text, "  {:<12} {}", "run", summary.dir);
     let is_late = |finding: &&Finding| finding.code == Cause::Availability.code();
     for finding in summary.findings.iter().skip(1).filter(|finding| !is_late(finding)) {

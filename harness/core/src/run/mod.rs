@@ -1,12 +1,11 @@
 //! A run, from its settings to its verdict.
 //!
-//! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan, and
-//! `maelstrom` does so for Maelstrom nodes. Alongside the workload, [`nemesis`] injects faults and `monitor`
+//! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
+//! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `record` stores the schedule.
 
 mod capabilities;
 pub mod interrupt;
-mod maelstrom;
 mod memory;
 #[doc(hidden)]
 pub mod monitor;
@@ -41,6 +40,7 @@ use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::system::System;
 use crate::verdict::Known;
+use crate::workload::registry::{self, Entry};
 
 pub use capabilities::means;
 
@@ -100,6 +100,8 @@ struct Run<'a> {
     order: &'a RunConfig,
     options: &'a Options,
     choice: Choice,
+    /// The workload, and those that run beside it.
+    workloads: Vec<Entry>,
     monitor: Monitor,
     coverage: Mutex<Coverage>,
 }
@@ -122,17 +124,27 @@ pub fn carry_out(
 ) -> anyhow::Result<Summary> {
     check_changes(order, system.as_ref())?;
     nemesis::episodes::validate(order.written.as_deref().unwrap_or_default(), &order.settings)?;
-    screen.say(&first_line(&choice, order));
+    let capabilities = system.capabilities();
+    let workload = registry::find(&options.workload_name(&order.settings), &capabilities)?;
+    let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
+    screen.say(&first_line(&choice, order, system.as_ref()));
     let shortage = memory::free_bytes().and_then(|free| memory::shortage(&order.settings, free));
     shortage.iter().for_each(|shortage| screen.say(shortage));
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
-    let session = Session::create(&order.store, order.plan(), system, screen, &interrupt, &stop)?;
+    let session = Session::create(&order.store, order.plan(), &workloads, system, screen, &interrupt, &stop)?;
     session.dir.write_requirements(&order.require)?;
     let (seed, path) = (order.settings.seed, session.dir.path().display());
     screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
-    let run =
-        Run { session, order, options, choice, monitor: Monitor::default(), coverage: Mutex::default() };
+    let run = Run {
+        session,
+        order,
+        options,
+        choice,
+        workloads,
+        monitor: Monitor::default(),
+        coverage: Mutex::default(),
+    };
     run.write_planned()?;
     let mut known = Known {
         lab: Some(run.choice.kind),
@@ -140,10 +152,7 @@ pub fn carry_out(
         require_ops: order.require_ops,
         ..Known::default()
     };
-    run.session.report_error(match run.session.system.router() {
-        Some(router) => run.perform_routed(router),
-        None => run.perform(&mut known.course),
-    });
+    run.session.report_error(run.perform(&mut known.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
     let summary = run.session.conclude(known, Some(run.coverage().clone()), &order.budget)?;
     screen.clear();
@@ -164,14 +173,14 @@ fn check_changes(order: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
 }
 
 /// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
-fn first_line(choice: &Choice, order: &RunConfig) -> String {
+fn first_line(choice: &Choice, order: &RunConfig, system: &dyn System) -> String {
     let kind = match choice.kind {
         LabKind::Kernel => "kernel",
         LabKind::Proxy => "proxy",
     };
     let names: Vec<String> = order.settings.faults.iter().map(FaultKind::to_string).collect();
     let faults = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    if order.settings.workload.is_maelstrom() {
+    if system.router().is_some() {
         let Settings { workload, nodes, clients, .. } = order.settings;
         return format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_history::{Call, Outcome, Value};
+use ordeal_history::{Call, Outcome, Recorder, Value};
 
 use super::Run;
 use super::monitor::invariants::are_level;
@@ -14,19 +14,19 @@ use super::progress::explain;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::{self, Keep};
+use crate::lab::router::Router;
+use crate::lab::{self, Keep, Lab};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, NodeView, SystemClient};
 use crate::verdict::Course;
-use crate::workload::{Clients, KeyPool, Workers, WorkersConfig, final_reads};
+use crate::workload::registry::Entry;
+use crate::workload::{Clients, Load, Part};
 
 /// How long the cluster may take to serve again after it is healed.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
-/// The timeout for reading all keys at the end.
-const FINAL_READS_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
 /// The interval at which the nodes are polled.
@@ -43,6 +43,9 @@ const PROBES_PER_GROUP: u32 = 8;
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
     pub(super) fn perform(&self, course: &mut Course) -> anyhow::Result<()> {
+        if let Some(router) = self.session.system.router() {
+            return self.perform_routed(router, course);
+        }
         let settings = &self.order.settings;
         let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(settings.spare()).collect();
         let lab = lab::open(self.choice.kind, &nodes).context("set up the network")?;
@@ -59,6 +62,20 @@ impl Run<'_> {
                 .for_each(|what| self.session.report(Cause::NotLinearizable, what));
             result
         })
+    }
+
+    /// The same on the system's own router, which also counts messages.
+    fn perform_routed(&self, router: &Arc<Router>, course: &mut Course) -> anyhow::Result<()> {
+        let session = &self.session;
+        router.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap: false })?;
+        let aliases = router.nodes().iter().filter(|(id, name)| id.to_string() != *name);
+        let aliases = Vec::from_iter(aliases.map(|(id, name)| format!("{name} is {id}")));
+        if !aliases.is_empty() {
+            session.screen.say(&format!("in faults and file names, {}", aliases.join(", ")));
+        }
+        let result = session.with_cluster(Arc::clone(router) as Arc<dyn Lab>, |it| self.drive(it, course));
+        let written = router.counts().and_then(|counts| Ok(session.dir.write_network_counts(&counts)?));
+        result.and(written)
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
@@ -101,60 +118,83 @@ impl Run<'_> {
     }
 
     fn clients_and_faults(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
-        let Settings { clients, keys, workload, .. } = self.order.settings;
+        let session = &self.session;
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
-        let aimed = self.options.is_aimed();
-        let keys =
-            if aimed { KeyPool::shared(keys, workload) } else { KeyPool::new(clients, keys, workload) };
-        let start = if aimed { Workers::start_aimed } else { Workers::start };
-        let workers = start(&WorkersConfig {
-            settings: self.order.settings.clone(),
-            members: cluster.members(),
-            read_level: self.order.settings.read_level.into(),
-            system: Arc::clone(&self.session.system),
-            recorder: Arc::clone(&self.session.recorder),
-            keys: Arc::new(keys),
-        })?;
-        self.session.phase("clients")?;
-        let watched =
-            self.with_online_checker(cluster, checker, || self.faults_until_over(cluster, &workers));
+        let parts = self.parts(cluster)?;
+        session.phase("clients")?;
+        let load = Box::new(Load::start(parts)?);
+        let watched = self.with_online_checker(cluster, checker, || self.faults_until_over(cluster, &*load));
+        let probes = session.system.capabilities().takes_probe_writes;
+        // A signal to the harness may have stopped the nodes too, and they will not return. Without probes,
+        // nothing shows that the cluster has recovered from a finding.
+        let is_over = || match probes {
+            true => session.interrupt.asked() && !cluster.crashed().is_empty(),
+            false => session.interrupt.asked() || session.check_clients().is_err() || session.has_findings(),
+        };
         // Clients are stopped and the cluster is healed even after an error.
-        let tally = Arc::clone(workers.tally());
-        let workers = workers.stop();
-        self.session.report_error(self.require_progress(tally.counts()));
+        let counts = load.tally().counts();
+        let stopped = load.stop(&is_over);
+        if stopped.is_ok() && session.check_clients().is_ok() && (probes || self.options.is_aimed()) {
+            session.report_error(self.require_progress(counts));
+        }
         self.heal(cluster)?;
-        let (workers, pending) = (workers?, watched??);
-        self.session.check_clients()?;
-        // A signal to the harness may have stopped the nodes too, and they will not return.
-        let is_over = || self.session.interrupt.asked() && !cluster.crashed().is_empty();
+        let (stopped, pending) = (stopped?, watched??);
+        session.check_clients()?;
+        if !stopped.has_final_reads() {
+            return Ok(());
+        }
         match self.wait_until_served(cluster, is_over)? {
-            Some(took) => {
+            Some(took) if probes => {
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
                 course.recovery_ms = Some(took_ms);
-                self.session.events.write(&Event::Recovered { at_ns: self.session.now_ns(), took_ms })?;
+                session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
             }
+            Some(_) => self.pause_for_recovery(cluster, &is_over),
             None if is_over() => return Ok(()),
             None => {
                 let limit = RECOVERY_TIME_MAX.as_secs();
-                self.session
-                    .report(Cause::Cluster, format!("the cluster did not serve again within {limit} s"));
+                session.report(Cause::Cluster, format!("the cluster did not serve again within {limit} s"));
                 return Ok(());
             }
         }
         self.restore_members(cluster, pending)?;
-        self.session.phase("final reads")?;
-        let until = Instant::now() + FINAL_READS_TIME_MAX;
-        course.keys_unread = final_reads(workers, &|| Instant::now() >= until || is_over())?;
-        if is_over() {
+        session.phase("final reads")?;
+        course.keys_unread = stopped.finish(&|| is_over() || session.check_clients().is_err())?;
+        if is_over() || session.check_clients().is_err() {
             return Ok(());
         }
         if course.keys_unread > 0 {
             let unread = course.keys_unread;
-            self.session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
+            session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
         Ok(())
+    }
+
+    /// Creates the generators. A workload that runs beside the first gets a few clients and its own history.
+    fn parts(&self, cluster: &Cluster) -> anyhow::Result<Vec<Part>> {
+        let session = &self.session;
+        let part = |(at, entry): (usize, &Entry)| {
+            let (mut settings, mut recorder) = (self.order.settings.clone(), Arc::clone(&session.recorder));
+            if at > 0 {
+                let path = session.dir.companion_history(entry.workload().name());
+                settings = Part::companion_settings(&settings);
+                recorder = Arc::new(Recorder::create_empty(&path, session.origin)?);
+            }
+            let files = (recorder, &*session.dir.nodes());
+            Part::new(entry.clone(), (&settings, self.options), &session.system, cluster.members(), files)
+        };
+        self.workloads.iter().enumerate().map(part).collect()
+    }
+
+    /// Gives a system whose recovery cannot be probed the time that it has declared.
+    fn pause_for_recovery(&self, cluster: &Cluster, is_over: &dyn Fn() -> bool) {
+        let until = Instant::now() + self.session.system.capabilities().recovery_time;
+        while Instant::now() < until && !is_over() && !self.session.report_crashes(cluster) {
+            self.session.screen.progress(|| "waiting for recovery before the final reads".to_owned());
+            std::thread::sleep(PROBE_PAUSE);
+        }
     }
 
     /// Undoes every fault that is still active.
@@ -232,19 +272,24 @@ impl Run<'_> {
         give_up: impl Fn() -> bool,
     ) -> anyhow::Result<Option<Duration>> {
         let Settings { seed, groups, .. } = self.order.settings;
-        let mut client = self.session.system.client(ClientSetup {
+        let setup = ClientSetup {
             members: cluster.members(),
             dial: cluster.lab().members(),
             read_level: ordeal_client::wire::ReadLevel::Linearizable,
             prefer: NodeId(1),
             seed: derive(seed, Stream::Retries(u32::MAX)),
             deadline: PROBE_TIME_MAX,
-        })?;
+        };
+        let system = &self.session.system;
+        let mut client =
+            system.capabilities().takes_probe_writes.then(|| system.client(setup)).transpose()?;
         let probes = if groups == 1 { 1 } else { groups * PROBES_PER_GROUP };
         let since = Instant::now();
         while since.elapsed() < RECOVERY_TIME_MAX && !give_up() {
             cluster.start_late()?;
-            if cluster.is_up() && (0..probes).all(|number| is_served(&mut *client, number)) {
+            let serves =
+                |client: &mut Box<dyn SystemClient>| (0..probes).all(|it| is_served(&mut **client, it));
+            if cluster.is_up() && client.as_mut().is_none_or(serves) {
                 return Ok(Some(since.elapsed()));
             }
             std::thread::sleep(PROBE_PAUSE);

@@ -1,5 +1,6 @@
 //! Progress on stderr: a spinner on a terminal, and otherwise an occasional line. A closed pipe is ignored.
 
+pub use crate::exit::explain;
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -77,24 +78,6 @@ impl Default for Screen {
 pub fn say(line: &str) {
     // A closed pipe is not an error.
     let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-/// Formats an error with each of its causes once, followed by the hints.
-#[must_use]
-pub fn explain(error: &anyhow::Error) -> String {
-    let (mut said, mut hints) = (String::new(), String::new());
-    for cause in error.chain() {
-        let text = cause.to_string();
-        let (what, hint) = text.split_once("\nhint: ").unwrap_or((&text, ""));
-        // Some errors print their cause themselves.
-        if !said.contains(what) {
-            said = if said.is_empty() { what.to_owned() } else { format!("{said}: {what}") };
-        }
-        if !hint.is_empty() && !hints.contains(hint) {
-            hints += &format!("\nhint: {hint}");
-        }
-    }
-    said + &hints
 }
 
 #[cfg(test)]

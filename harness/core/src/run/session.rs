@@ -22,7 +22,8 @@ use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
 use crate::system::System;
-use crate::verdict::{Known, conclude};
+use crate::verdict::{Known, conclude, histories};
+use crate::workload::registry::Entry;
 
 /// From starting a process until it is ready, including log recovery.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,11 +55,13 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Creates the run directory with the plan, an empty history and an empty event log.
+    /// Creates the run directory with the plan, an empty history and an empty event log. A scenario has no
+    /// `workloads`.
     #[doc(hidden)]
     pub fn create(
         store: &Path,
         plan: Plan,
+        workloads: &[Entry],
         system: Arc<dyn System>,
         screen: &'a Screen,
         interrupt: &'a Interrupt,
@@ -66,6 +69,9 @@ impl<'a> Session<'a> {
     ) -> anyhow::Result<Self> {
         let seed = plan.settings.seed;
         let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
+        if !workloads.is_empty() {
+            dir.write_workload(&histories::record_of(workloads))?;
+        }
         dir.write_plan(&plan)?;
         system.save(dir.path())?;
         let mut header = Header::default();
@@ -73,9 +79,9 @@ impl<'a> Session<'a> {
         header.notes.insert("seed".to_owned(), seed.to_string());
         header.notes.extend(plan.scenario.clone().map(|name| ("scenario".to_owned(), name)));
         let origin = Instant::now();
-        let recorder = match system.maelstrom() {
-            Some(_) => Recorder::create_empty(&dir.history(), origin)?,
-            None => Recorder::create_at(&dir.history(), &header, origin)?,
+        let recorder = match workloads.first().is_none_or(Entry::is_key_value) {
+            true => Recorder::create_at(&dir.history(), &header, origin)?,
+            false => Recorder::create_empty(&dir.history(), origin)?,
         };
         Ok(Session {
             recorder: Arc::new(recorder),

@@ -62,9 +62,17 @@ pub(super) fn named_record(
         operations: ids,
         late_ns: 0,
     };
-    let faults = in_force_during(&format!("operation (#{})", operations[0]), &anomaly, history, spans);
+    let during = |id| in_force_during(&format!("operation (#{id})"), &anomaly, history, spans);
+    let faults = operations.first().map(during).unwrap_or_default();
     let sentence = format!("{} {faults}", full_stop(&format!("{kind}: {sentence}"))).trim_end().to_owned();
-    AnomalyRecord { kind: kind.to_owned(), key: String::new(), sentence, operations, at_ns: anomaly.at_ns }
+    let key = anomaly.operations.first().and_then(|id| history.operation(*id)).map(|it| it.key.to_string());
+    AnomalyRecord {
+        kind: kind.to_owned(),
+        key: key.unwrap_or_default(),
+        sentence,
+        operations,
+        at_ns: anomaly.at_ns,
+    }
 }
 
 /// Ranks data loss above staleness, then by fault: the replying node was cut off, a partition, any fault.

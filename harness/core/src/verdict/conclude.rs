@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ordeal_history::formats::{Format, FormatError, load};
-use ordeal_history::{Budget, History, Progress, Report, Verdict, check, read_file};
+use ordeal_history::{Budget, History, Progress, Report, Verdict, check};
 
 use super::availability::RequestLog;
 use super::check as words;
@@ -11,10 +11,10 @@ use super::metrics::{Metrics, metrics, window};
 use super::require::{Required, required};
 use super::stop::{self, SavedFile};
 use super::untested::{Observations, no_effect_warning};
-use super::{isolation, maelstrom};
+use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure,
-    Results, RunDir, RunVerdict, SUMMARY_VERSION, Summary, WireCounts, spans,
+    Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure, RunDir, RunVerdict,
+    SUMMARY_VERSION, Summary, WireCounts, spans,
 };
 use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
@@ -83,26 +83,6 @@ pub struct Concluded {
     pub packets: Option<Window>,
 }
 
-/// The result of checking a run's history with the checker of its workload.
-pub(super) struct RunCheck {
-    pub(super) checked: HistoryCheck,
-    pub(super) anomalies: Vec<AnomalyRecord>,
-    /// Describes the first anomaly, or else states the verdict.
-    pub(super) headline: String,
-    pub(super) keys: usize,
-    /// Reasons for a failure besides the checker's verdict.
-    pub(super) causes: Vec<(Cause, String)>,
-    pub(super) results: Option<Results>,
-}
-
-impl RunCheck {
-    pub(super) fn of_keys(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>) -> RunCheck {
-        let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
-        let keys = checked.report.keys.len();
-        RunCheck { checked, anomalies, headline, keys, causes: Vec::new(), results: None }
-    }
-}
-
 /// The finding for a system that never replied.
 const NOTHING_KNOWN: &str = "no operation has a known outcome";
 /// The limits of a packet diagram that stays readable.
@@ -150,7 +130,7 @@ pub fn check_history(
     with_warnings(history, report, warnings)
 }
 
-fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
+pub(super) fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
     let mut observed = Observations::default();
     observed.add(&history);
     let warnings = warnings.into_iter().chain(observed.warning()).collect();
@@ -168,13 +148,17 @@ pub fn conclude(
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let check = check_run(dir, &plan, &spans(&events), budget, progress)?;
-    if let Some(results) = &check.results {
-        // A full disk must not hide a finding.
-        known.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
-        // A test that ended early has not checked enough to be valid.
-        known.broke_off |= !known.causes.is_empty();
+    let check = check_run(dir, &spans(&events), budget, true, progress)?;
+    // A full disk must not hide a finding.
+    if let Some(record) = &check.record {
+        known.causes.extend(dir.write_workload(record).err().map(|error| (Cause::SetUp, error.to_string())));
     }
+    known.causes.extend(check.error.clone().map(|error| (Cause::SetUp, error)));
+    if let Some(results) = &check.results {
+        known.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
+    }
+    // A test that ended early has not checked enough to be valid.
+    known.broke_off |= check.needs_whole_run && !known.causes.is_empty();
     if !known.broke_off {
         known.causes.extend(check.causes.iter().cloned());
     }
@@ -197,7 +181,7 @@ pub fn conclude(
 pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
     let HistoryCheck { history, report, .. } =
-        check_run(dir, &plan, &[], &Budget::default(), &|_| {})?.checked;
+        check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
     // The run may have been moved since.
     summary.dir = dir.path().display().to_string();
     let figures = metrics(&history, window(&events, &history));
@@ -212,41 +196,6 @@ fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Ve
     let mut requests = RequestLog::default();
     requests.add(history, plan.settings.shards);
     plan.scenario.is_none().then(|| requests.of_run(events))
-}
-
-/// Reads the operations of a run without checking them, and the warnings about its history.
-pub fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
-    if dir.read_plan()?.settings.workload.is_maelstrom() {
-        return Ok((maelstrom::outline(&maelstrom::rows(dir)?), Vec::new()));
-    }
-    let loaded = read_file(&dir.history())?;
-    Ok((loaded.history, loaded.warnings))
-}
-
-fn check_run(
-    dir: &RunDir,
-    plan: &Plan,
-    spans: &[FaultSpan],
-    budget: &Budget,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> anyhow::Result<RunCheck> {
-    if plan.settings.workload.is_maelstrom() {
-        return maelstrom::check(dir, spans, budget, progress);
-    }
-    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
-    let Some(result) = isolation::check(dir, &loaded.history, budget)? else {
-        let checked = check_history(loaded.history, loaded.warnings, budget, progress);
-        let anomalies = words::anomalies(&checked.report, &checked.history, spans);
-        return Ok(RunCheck::of_keys(checked, anomalies));
-    };
-    let anomalies = isolation::anomalies(&result, &loaded.history, spans);
-    let headline = match anomalies.first() {
-        Some(first) => format!("{} {}", words::full_stop(&result.summary()), first.sentence),
-        None => result.sentence(),
-    };
-    let report = isolation::as_report(&result, &loaded.history);
-    let checked = with_warnings(loaded.history, report, loaded.warnings);
-    Ok(RunCheck { headline, keys: result.keys, ..RunCheck::of_keys(checked, anomalies) })
 }
 
 fn summarize(
@@ -270,7 +219,7 @@ fn summarize(
         {
             RunVerdict::NotJudged
         }
-        RunVerdict::Unknown if known.broke_off && check.results.is_some() => RunVerdict::NotJudged,
+        RunVerdict::Unknown if known.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
         word => word,
     };
     let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());

@@ -9,19 +9,17 @@ pub(crate) mod coverage;
 mod failing;
 mod guarantees;
 #[doc(hidden)]
-pub mod isolation;
-#[doc(hidden)]
-pub mod maelstrom;
+pub mod histories;
+mod maelstrom;
 mod merge;
 mod metrics;
 mod require;
 mod stop;
 mod untested;
+pub(crate) mod workload;
 
 pub use availability::RequestLog;
 pub use check::{anomalies, full_stop, word};
-#[doc(hidden)]
-pub use conclude::recorded;
 pub use conclude::{
     Concluded, HistoryCheck, RunFacts, RunStats, check_file, check_history, conclude, packets_around, reload,
 };
@@ -32,6 +30,8 @@ pub use metrics::{Bucket, Metrics, metrics, window};
 pub use require::{Required, required};
 pub use stop::SavedFile;
 pub use untested::Observations;
+#[doc(hidden)]
+pub use workload::recorded;
 
 // Names of the first release.
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::Known;
-use super::{Draw, Workload};
+use super::keys::{Draw, KeyWorkload};
 
 /// Accounts per bank. With five, two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;
@@ -56,7 +56,7 @@ pub fn accounts_after(call: &Call, answer: &Answer) -> Option<Accounts> {
 
 pub(super) struct Bank;
 
-impl Workload for Bank {
+impl KeyWorkload for Bank {
     fn next(&self, inputs: &mut Draw<'_>) -> Call {
         draw(inputs.rng, inputs.known.accounts.as_ref())
     }

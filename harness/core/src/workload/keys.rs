@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ordeal_history::{Call, Outcome, Value};
+use ordeal_history::{Answer, Call, ClientId, Outcome, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::Workload;
-use super::bank::Accounts;
+use super::bank::{self, Accounts};
+use super::{calls, list_append};
 use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
 
 /// Operations on a short-lived key, including its final read. A search decides such a history in
@@ -35,6 +35,60 @@ pub struct Lifetime {
 impl Lifetime {
     /// For keys that may need a search to be checked.
     pub const SHORT: Lifetime = Lifetime { operations: OPS_PER_KEY_MAX, unknown: UNKNOWN_PER_KEY_MAX };
+}
+
+/// Generates the operations on one key.
+pub trait KeyWorkload: Sync {
+    /// Draws the next operation.
+    fn next(&self, draw: &mut Draw<'_>) -> Call;
+
+    /// An operation that reads the key's whole state. Read-only clients and the final reads use it.
+    fn read(&self) -> Call {
+        Call::Read
+    }
+
+    /// Updates what clients know about the key after a completed operation.
+    fn observe(&self, _known: &mut Known, _call: &Call, _answer: &Answer) {}
+
+    /// The name of the run's `number`th key.
+    fn key_name(&self, number: u64) -> String {
+        format!("k{number}")
+    }
+
+    /// When a key must be replaced to keep its history checkable.
+    fn lifetime(&self) -> Lifetime {
+        Lifetime::SHORT
+    }
+}
+
+/// The inputs of [`KeyWorkload::next`].
+#[non_exhaustive]
+pub struct Draw<'a> {
+    /// The worker's random stream.
+    pub rng: &'a mut Pcg64Mcg,
+    /// Recent observations of the key.
+    pub known: &'a Known,
+    /// The client that will send the operation.
+    pub client: ClientId,
+    /// The client's operation count. Together with `client` it makes a written value unique.
+    pub number: u64,
+}
+
+impl WorkloadKind {
+    /// The workload of the keys in one slot of the [`KeyPool`].
+    pub(crate) fn in_slot(self, slot: usize) -> &'static dyn KeyWorkload {
+        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
+        match self {
+            Register => &calls::Register,
+            Append => &calls::Append,
+            Cas => &calls::Cas,
+            Bank => &bank::Bank,
+            ListAppend => &list_append::ListAppend,
+            // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
+            Mixed => [Append, Register, Append, Cas][slot % 4].in_slot(slot),
+            other => unreachable!("{other} has no key-value calls"),
+        }
+    }
 }
 
 /// The keys of a run.
@@ -141,7 +195,7 @@ impl KeyPool {
         self.final_reads().into_iter().map(|(key, _)| key).collect()
     }
 
-    pub(super) fn workload(&self, drawn: &Drawn) -> &'static dyn Workload {
+    pub(super) fn workload(&self, drawn: &Drawn) -> &'static dyn KeyWorkload {
         self.kind.in_slot(drawn.slot)
     }
 

@@ -10,7 +10,7 @@ use ordeal_history::{Call, Value};
 use rand::RngExt;
 
 use super::keys::Lifetime;
-use super::{Draw, Workload};
+use super::keys::{Draw, KeyWorkload};
 
 const LISTS_PER_TAG: u32 = 5;
 const OPS_PER_TXN_MAX: u32 = 4;
@@ -20,7 +20,7 @@ static NEXT_ELEMENT: AtomicU64 = AtomicU64::new(1);
 
 pub(super) struct ListAppend;
 
-impl Workload for ListAppend {
+impl KeyWorkload for ListAppend {
     fn next(&self, draw: &mut Draw<'_>) -> Call {
         let count = draw.rng.random_range(1..=OPS_PER_TXN_MAX);
         transaction((0..count).map(|_| {

@@ -1,100 +1,184 @@
-//! Workloads, and the client threads that run them.
+//! Workloads: which operations clients send, and how their history is checked.
 //!
-//! A [`Workload`] generates operations, [`keys`] chooses their keys, and [`workers`] sends and records them.
-//! To add a workload, implement the trait and add it to [`WorkloadKind`]. The workloads of `maelstrom` are
-//! not made of key-value calls, and have clients of their own.
+//! A [`Workload`] has a [`Generator`] and a [`Checker`], and is found by name in the `registry`. [`workers`]
+//! sends its operations and a `journal` records them; `final_reads` then reads every node. Maelstrom nodes
+//! have a transport of their own, because ten thousand clients cannot be threads.
 
 pub mod bank;
-pub mod generator;
+pub mod calls;
+mod checker;
+mod counter;
+mod final_reads;
+mod journal;
+mod key_value;
 pub mod keys;
+mod linearizable;
 mod list_append;
+mod listing;
+mod load;
+mod lock;
+mod log;
 #[doc(hidden)]
 pub mod maelstrom;
+mod objects;
 mod observers;
 mod pacer;
+mod padding;
+mod process;
+mod queue;
+#[doc(hidden)]
+pub mod registry;
 mod relay;
+mod rw_register;
+mod set;
+mod transfers;
+mod watch;
 pub mod workers;
 
-// Paths of the first release.
-#[doc(hidden)]
-pub use generator as calls;
-#[doc(hidden)]
-pub use workers as lanes;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use ordeal_history::{Answer, Call, ClientId};
+use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use crate::plan::WorkloadKind;
-use keys::{Known, Lifetime};
+use crate::node_id::NodeId;
+use crate::op::{Client, Completion, Op};
+use crate::plan::{Options, Settings};
+use crate::system::Feature;
 
-pub use keys::KeyPool;
-pub(crate) use observers::Observers;
-pub use workers::{Tally, Workers, WorkersConfig, final_reads};
-
-// Names of the first release.
+pub use checker::{Checker, Operation, Recording};
+pub use final_reads::final_reads;
+pub use keys::{Draw, KeyPool, KeyWorkload};
+pub use linearizable::Linearizable;
 #[doc(hidden)]
-pub use self::{Workers as Lanes, WorkersConfig as LanesConfig};
+pub use load::trial;
+pub(crate) use load::{Load, Part};
+pub(crate) use observers::Observers;
+pub use workers::{Tally, Workers, WorkersConfig};
 
-/// Generates the operations on one key.
-pub trait Workload: Sync {
-    /// Draws the next operation.
-    fn next(&self, draw: &mut Draw<'_>) -> Call;
+// Paths and names of earlier releases.
+#[doc(hidden)]
+pub use self::{Workers as Lanes, WorkersConfig as LanesConfig, calls as generator, workers as lanes};
 
-    /// An operation that reads the key's whole state. Read-only clients and the final reads use it.
-    fn read(&self) -> Call {
-        Call::Read
-    }
+/// A generator of operations, and the checker of their history.
+pub trait Workload: Send + Sync {
+    /// Returns the name by which `--workload` and stored runs refer to it.
+    fn name(&self) -> &str;
 
-    /// Updates what clients know about the key after a completed operation.
-    fn observe(&self, _known: &mut Known, _call: &Call, _answer: &Answer) {}
+    /// Creates the generator of one run.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    fn generator(&self, setup: &Setup) -> anyhow::Result<Box<dyn Generator>>;
 
-    /// The name of the run's `number`th key.
-    fn key_name(&self, number: u64) -> String {
-        format!("k{number}")
-    }
+    /// Returns the checker.
+    fn checker(&self) -> Box<dyn Checker>;
 
-    /// When a key must be replaced to keep its history checkable.
-    fn lifetime(&self) -> Lifetime {
-        Lifetime::SHORT
+    /// Creates a client of one node, without connecting. By default the system's own client is used.
+    fn client(&self, _node: SocketAddr) -> Option<Box<dyn Client>> {
+        None
     }
 }
 
-/// Running clients, as the nemesis sees them.
+/// Chooses the operations of all clients. Its methods are never called concurrently.
+pub trait Generator: Send {
+    /// Returns a client's next operation.
+    ///
+    /// # Errors
+    /// If the generator is broken. That ends the run, which keeps its history.
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op>;
+
+    /// Takes the end of an operation, and may return one that the same client must send at once.
+    fn complete(&mut self, _client: usize, _op: &Op, _completion: &Completion) -> Option<Op> {
+        None
+    }
+
+    /// Returns the operations that read the whole state after healing. Each is sent to every node, and again
+    /// while the nodes disagree.
+    ///
+    /// # Errors
+    /// If the generator is broken.
+    fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
+        Ok(Vec::new())
+    }
+
+    /// For final reads that depend on earlier results: returns a client's next one and the pause before it, or
+    /// `None` when the client has finished.
+    fn final_op(&mut self, _client: usize) -> Option<(Op, Duration)> {
+        None
+    }
+}
+
+/// What a generator knows about its run.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Setup {
+    /// The settings, with the seed and the numbers of nodes, clients and keys.
+    pub settings: Settings,
+    /// The optional parts of the system's key-value API.
+    pub features: Vec<Feature>,
+    pub(crate) options: Options,
+    /// The directory for logs.
+    pub(crate) dir: PathBuf,
+}
+
+/// The inputs of [`Generator::next`].
+pub struct Context<'a> {
+    /// The client that will send the operation. Clients are numbered from 0.
+    pub client: usize,
+    /// Whether this client should only read, so that it keeps observing a node that takes no writes.
+    pub read_only: bool,
+    /// The client's name in the history, which changes after an unknown outcome.
+    pub(crate) process: u64,
+    /// The number of operations that all clients have drawn before.
+    pub(crate) count: u64,
+    pub(crate) rng: &'a mut Pcg64Mcg,
+}
+
+impl Context<'_> {
+    /// Returns a number below `bound`, which must not be 0. It is drawn from the run's seed.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.rng.random_range(0..bound)
+    }
+
+    /// Returns a positive number that no other operation of the run gets.
+    #[must_use]
+    pub fn unique(&self) -> u64 {
+        self.count + 1
+    }
+
+    /// Whether to read: always for a client that only reads, and otherwise in this percentage of cases.
+    pub(crate) fn reads(&mut self, percent: u64) -> bool {
+        self.read_only || self.below(100) < percent
+    }
+}
+
+/// Running clients, as the driver and the nemesis see them.
 pub(crate) trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
     fn tally(&self) -> &Tally;
 
-    /// Whether they have stopped by themselves, because the history cannot be recorded.
+    /// Whether they have stopped by themselves, because the generator is broken or the history cannot be
+    /// recorded.
     fn failed(&self) -> bool;
+
+    /// Starts no more operations, and waits for the open ones unless `give_up` returns true.
+    fn stop(self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<Box<dyn Stopped>>;
 }
 
-/// The inputs of [`Workload::next`].
-#[non_exhaustive]
-pub struct Draw<'a> {
-    /// The worker's random stream.
-    pub rng: &'a mut Pcg64Mcg,
-    /// Recent observations of the key.
-    pub known: &'a Known,
-    /// The client that will send the operation.
-    pub client: ClientId,
-    /// The client's operation count. Together with `client` it makes a written value unique.
-    pub number: u64,
-}
-
-impl WorkloadKind {
-    /// The workload of the keys in one slot of the [`KeyPool`].
-    pub(crate) fn in_slot(self, slot: usize) -> &'static dyn Workload {
-        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
-        match self {
-            Register => &generator::Register,
-            Append => &generator::Append,
-            Cas => &generator::Cas,
-            Bank => &bank::Bank,
-            ListAppend => &list_append::ListAppend,
-            // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
-            Mixed => [Append, Register, Append, Cas][slot % 4].in_slot(slot),
-            other => unreachable!("{other} has no key-value calls"),
-        }
+/// The clients between the faults and the final reads.
+pub(crate) trait Stopped {
+    /// Whether the run must wait for the cluster to recover.
+    fn has_final_reads(&self) -> bool {
+        true
     }
+
+    /// Performs the final reads. Returns the number that no node answered.
+    fn finish(self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize>;
 }
+
+/// The address of each node.
+type Members = BTreeMap<NodeId, String>;

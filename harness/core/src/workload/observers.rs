@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::WorkersConfig;
+use super::Part;
 use super::pacer::Pacer;
 use super::relay::{Relay, ReplyLoss};
 use crate::node_id::NodeId;
+use crate::op::{Completion, Op};
 use crate::rng::{Stream, derive};
-use crate::system::{ClientSetup, SystemClient};
+use crate::system::ClientSetup;
 
 /// How far clients may fall behind their rate and still catch up. More would turn every outage into a flood.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
@@ -93,8 +94,29 @@ impl Observers {
         self.loss.lost.load(Ordering::Relaxed)
     }
 
-    pub(super) fn new(config: &WorkersConfig, roles: &[Role]) -> std::io::Result<Observers> {
-        let settings = &config.settings;
+    /// Lets the workers start no more operations.
+    pub(super) fn stop(&self) {
+        self.pacers.values().for_each(Pacer::stop);
+    }
+
+    /// Counts an operation of a client that is pinned to `node`.
+    pub(super) fn note_sent(&self, op: &Op, node: Option<NodeId>) {
+        if let Some(counts) = node.and_then(|node| self.nodes.get(&node)).filter(|_| op.is_read()) {
+            counts.reads_sent.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn note_completed(&self, op: &Op, completion: &Completion, node: Option<NodeId>) {
+        if completion.is_ok() && !op.is_read() {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+            if let Some(counts) = node.and_then(|node| self.nodes.get(&node)) {
+                counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+
+    pub(super) fn new(part: &Part, roles: &[Role]) -> std::io::Result<Observers> {
+        let settings = &part.setup.settings;
         let mut sizes: BTreeMap<Role, u32> = BTreeMap::new();
         roles.iter().for_each(|&role| *sizes.entry(role).or_default() += 1);
         let pacer = |(role, size): (Role, u32)| {
@@ -105,11 +127,11 @@ impl Observers {
         };
         let (loss, mut relays) = (Arc::default(), BTreeMap::new());
         if roles.contains(&Role::Lossy) {
-            for (&node, address) in &config.members {
+            for (&node, address) in &part.members {
                 relays.insert(node, Relay::start(address.clone(), Arc::clone(&loss))?);
             }
         }
-        let nodes = config.members.keys().map(|&node| (node, NodeCounts::default())).collect();
+        let nodes = part.members.keys().map(|&node| (node, NodeCounts::default())).collect();
         Ok(Observers {
             pacers: sizes.into_iter().map(pacer).collect(),
             nodes,
@@ -119,15 +141,10 @@ impl Observers {
         })
     }
 
-    /// Creates the client of one worker.
-    pub(super) fn connect(
-        &self,
-        config: &WorkersConfig,
-        number: u32,
-        role: Role,
-    ) -> anyhow::Result<Box<dyn SystemClient>> {
-        let mut members = config.members.clone();
-        let mut deadline = Duration::from_millis(config.settings.op_timeout_ms);
+    /// Returns the settings of one worker's client.
+    pub(super) fn client_setup(&self, part: &Part, number: u32, role: Role) -> ClientSetup {
+        let mut members = part.members.clone();
+        let mut deadline = Duration::from_millis(part.setup.settings.op_timeout_ms);
         if role == Role::Lossy {
             members = self.relays.iter().map(|(&node, relay)| (node, relay.address.to_string())).collect();
             deadline *= LOSSY_PATIENCE;
@@ -135,15 +152,14 @@ impl Observers {
         // Unpinned workers are spread over the nodes, so that stale reads reach all of them.
         let turn = if let Role::Alone(_) = role { number } else { number / 3 };
         let spread = members.keys().copied().cycle().nth(turn as usize);
-        let setup = ClientSetup {
+        ClientSetup {
             prefer: role.node().or(spread).expect("a cluster has nodes"),
             dial: members.clone(),
             members,
-            read_level: config.read_level,
-            seed: derive(config.settings.seed, Stream::Retries(number)),
+            read_level: part.read_level,
+            seed: derive(part.setup.settings.seed, Stream::Retries(number)),
             deadline,
-        };
-        if role.node().is_some() { config.system.pinned_client(setup) } else { config.system.client(setup) }
+        }
     }
 }
 

@@ -99,6 +99,10 @@ impl Pacer {
         self.state().due > now
     }
 
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state().stopped
+    }
+
     pub(super) fn stop(&self) {
         self.state().stopped = true;
         self.changed.notify_one();

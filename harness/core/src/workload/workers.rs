@@ -7,28 +7,35 @@
 //! as in Jepsen), because the old id has an operation open for ever.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_history::{Call, ClientId, Outcome, RecordError, Recorder};
+use ordeal_history::Recorder;
 use rand_pcg::Pcg64Mcg;
 
+pub use super::final_reads::final_reads;
+use super::journal::Sender;
+use super::key_value::{self, KeyValue};
 use super::observers::{Observers, Role};
 use super::pacer::Pacer;
-use super::{Clients, Draw, KeyPool};
-use crate::plan::Settings;
+use super::registry::Entry;
+use super::{Clients, Context, KeyPool, Part, Setup, Stopped, padding};
+use crate::op::{Client, Completion, Op};
+use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
-use crate::system::{System, SystemClient};
+use crate::system::{Routing, System, printable};
 
 // Names of the first release.
 #[doc(hidden)]
 pub use self::{Worker as Lane, Workers as Lanes, WorkersConfig as LanesConfig};
 
-/// The pause after a failed final read. An election takes a few such pauses.
-const FINAL_READ_PAUSE: Duration = Duration::from_millis(50);
+/// More unknown outcomes than a worker can have during the final reads.
+const READER_NAMES_GAP: u64 = 1_000;
 
 /// The configuration of the workers.
 #[derive(Clone)]
@@ -49,7 +56,7 @@ pub struct WorkersConfig {
 
 /// Running client threads.
 pub struct Workers {
-    threads: Vec<JoinHandle<Result<Worker, RecordError>>>,
+    threads: Vec<JoinHandle<anyhow::Result<Worker>>>,
     observers: Arc<Observers>,
     tally: Arc<Tally>,
 }
@@ -64,15 +71,18 @@ pub struct Tally {
 
 /// A worker. It keeps its client id and connection for the final reads.
 pub struct Worker {
-    number: u32,
+    pub(super) number: usize,
+    pub(super) part: Arc<Part>,
     role: Role,
     observers: Arc<Observers>,
-    client_id: ClientId,
-    client: Box<dyn SystemClient>,
-    config: WorkersConfig,
+    /// Its name in the history, and the step by which that grows after an unknown outcome.
+    process: u64,
+    stride: u64,
+    client: Box<dyn Client>,
+    timeout: Duration,
     tally: Arc<Tally>,
     rng: Pcg64Mcg,
-    operations: u64,
+    is_final: bool,
 }
 
 impl Tally {
@@ -83,11 +93,11 @@ impl Tally {
         (read(&self.ok), read(&self.failed), read(&self.unknown))
     }
 
-    fn note(&self, outcome: &Outcome) {
-        let counter = match outcome {
-            Outcome::Ok(..) => &self.ok,
-            Outcome::Failed(_) => &self.failed,
-            Outcome::Unknown(_) => &self.unknown,
+    pub(super) fn note(&self, completion: &Completion) {
+        let counter = match completion {
+            Completion::Ok(_) | Completion::Answered(..) => &self.ok,
+            Completion::Failed(_) => &self.failed,
+            Completion::Unknown(_) => &self.unknown,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -99,40 +109,37 @@ impl Workers {
     /// # Errors
     /// If a client or a thread cannot be created.
     pub fn start(config: &WorkersConfig) -> anyhow::Result<Workers> {
-        Workers::start_roles(config, &Vec::from_iter((0..config.settings.clients).map(Role::Alone)))
+        let WorkersConfig { settings, members, read_level, system, recorder, keys } = config.clone();
+        let setup =
+            Setup { settings, features: Vec::new(), options: Options::default(), dir: PathBuf::new() };
+        let (entry, generator) = (Entry::Builtin(key_value::WORKLOADS[0]), KeyValue::new(keys, Vec::new()));
+        let mut part = Part::of(entry, setup, Box::new(generator), system, members, recorder);
+        part.read_level = read_level;
+        Workers::start_part(part, false)
     }
 
-    /// Starts the workers of the aimed strategy.
-    pub(crate) fn start_aimed(config: &WorkersConfig) -> anyhow::Result<Workers> {
-        let nodes: Vec<NodeId> = config.members.keys().copied().collect();
-        let role = |number: usize| {
-            let pinned = number - number.div_ceil(3);
+    /// Starts the workers of a workload, with the roles of the aimed strategy if `is_aimed`.
+    pub(super) fn start_part(part: Part, is_aimed: bool) -> anyhow::Result<Workers> {
+        let (nodes, count) = (Vec::from_iter(part.members.keys().copied()), part.setup.settings.clients);
+        let role = |number: u32| {
+            let pinned = (number - number.div_ceil(3)) as usize;
             match number % 9 {
-                6 if config.system.retries_writes() => Role::Lossy,
+                _ if !is_aimed => Role::Alone(number),
+                6 if part.system.retries_writes() => Role::Lossy,
                 0 | 3 | 6 => Role::Roaming,
                 _ if (pinned / nodes.len()).is_multiple_of(2) => Role::Pinned(nodes[pinned % nodes.len()]),
                 _ => Role::Reader(nodes[pinned % nodes.len()]),
             }
         };
-        Workers::start_roles(config, &Vec::from_iter((0..config.settings.clients as usize).map(role)))
-    }
-
-    fn start_roles(config: &WorkersConfig, roles: &[Role]) -> anyhow::Result<Workers> {
-        let (observers, tally) = (Arc::new(Observers::new(config, roles)?), Arc::new(Tally::default()));
-        let mut workers = Vec::new();
-        for (number, &role) in (0..).zip(roles) {
-            workers.push(Worker {
-                number,
-                role,
-                client_id: ClientId(number),
-                client: observers.connect(config, number, role)?,
-                config: config.clone(),
-                tally: Arc::clone(&tally),
-                observers: Arc::clone(&observers),
-                rng: generator(config.settings.seed, Stream::Lane(number)),
-                operations: 0,
-            });
-        }
+        let roles = Vec::from_iter((0..count).map(role));
+        let (observers, tally) = (Arc::new(Observers::new(&part, &roles)?), Arc::new(Tally::default()));
+        let part = Arc::new(part);
+        let worker = |(number, role): (u32, Role)| {
+            let routing = if role.node().is_some() { Routing::Pinned } else { Routing::Any };
+            let worker = Worker::new(&part, &observers, &tally, number, role, routing)?;
+            Ok(Worker { stride: count.into(), ..worker })
+        };
+        let workers = (0..).zip(roles).map(worker).collect::<anyhow::Result<Vec<_>>>()?;
         let threads = workers.into_iter().map(|worker| {
             let (observers, role) = (Arc::clone(&observers), worker.role);
             let thread = std::thread::Builder::new().name(format!("client-{}", worker.number));
@@ -147,7 +154,7 @@ impl Workers {
         &self.tally
     }
 
-    /// Returns whether a worker has stopped by itself, which happens only if it cannot record the history.
+    /// Returns whether a worker has stopped by itself, which happens if it cannot draw or record an operation.
     #[must_use]
     pub fn failed(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
@@ -158,13 +165,8 @@ impl Workers {
     /// # Errors
     /// If the history could not be recorded.
     pub fn stop(self) -> anyhow::Result<Vec<Worker>> {
-        self.observers.pacers.values().for_each(Pacer::stop);
-        let ended = self.threads.into_iter().map(|thread| match thread.join() {
-            Ok(worker) => Ok(worker?),
-            Err(_) => Err(anyhow::anyhow!("a client thread panicked; see its message above")),
-        });
-        // Joins all threads before returning the first error.
-        ended.collect::<Vec<_>>().into_iter().collect()
+        self.observers.stop();
+        join(self.threads.into_iter().map(JoinHandle::join))
     }
 }
 
@@ -180,86 +182,116 @@ impl Clients for Workers {
     fn failed(&self) -> bool {
         Workers::failed(self)
     }
+
+    fn stop(self: Box<Self>, _give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<Box<dyn Stopped>> {
+        Ok(Box::new(Workers::stop(*self)?))
+    }
 }
 
-/// Reads every key, sharing the work among the workers and retrying until `gives_up` returns true. Returns
-/// the number of keys that could not be read.
-///
-/// # Errors
-/// If the history could not be recorded.
-pub fn final_reads(workers: Vec<Worker>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
-    let Some(first) = workers.first() else { return Ok(0) };
-    let unread = Mutex::new(first.config.keys.final_reads());
-    let lock = || unread.lock().unwrap_or_else(PoisonError::into_inner);
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = workers
-            .into_iter()
-            .filter(|worker| worker.role.node().is_none())
-            .map(|mut worker| {
-                scope.spawn(move || -> Result<(), RecordError> {
-                    while !gives_up() {
-                        let Some((key, read)) = lock().pop_front() else { break };
-                        if !matches!(worker.ask(&key, &read)?, (Outcome::Ok(..), _)) {
-                            // Retried last, so that an unreadable key does not block the others.
-                            lock().push_back((key, read));
-                            std::thread::sleep(FINAL_READ_PAUSE);
-                        }
-                    }
-                    Ok(())
-                })
-            })
-            .collect();
-        threads.into_iter().try_for_each(|thread| match thread.join() {
-            Ok(ended) => Ok(ended?),
-            Err(_) => Err(anyhow::anyhow!("a client thread panicked; see its message above")),
-        })
-    })?;
-    Ok(lock().len())
+/// Joins all threads, and then returns the first error.
+pub(super) fn join<T>(
+    threads: impl Iterator<Item = std::thread::Result<anyhow::Result<T>>>,
+) -> anyhow::Result<Vec<T>> {
+    let panicked = |_| Err(anyhow!("a client or the generator panicked; see its message above"));
+    Vec::from_iter(threads).into_iter().map(|ended| ended.unwrap_or_else(panicked)).collect()
 }
 
 impl Worker {
-    fn run(mut self, pacer: &Pacer) -> Result<Worker, RecordError> {
+    fn new(
+        part: &Arc<Part>,
+        observers: &Arc<Observers>,
+        tally: &Arc<Tally>,
+        number: u32,
+        role: Role,
+        routing: Routing,
+    ) -> anyhow::Result<Worker> {
+        let setup = observers.client_setup(part, number, role);
+        Ok(Worker {
+            number: number as usize,
+            role,
+            process: number.into(),
+            stride: 1,
+            timeout: setup.deadline,
+            client: part.connect(setup, routing)?,
+            part: Arc::clone(part),
+            tally: Arc::clone(tally),
+            observers: Arc::clone(observers),
+            rng: generator(part.setup.settings.seed, Stream::Lane(number)),
+            is_final: false,
+        })
+    }
+
+    /// Creates `count` final readers for each node, with names that none of the `workers` will reach.
+    pub(super) fn readers(workers: &[Worker], count: usize) -> anyhow::Result<BTreeMap<NodeId, Vec<Worker>>> {
+        let Worker { part, observers, tally, stride, .. } = &workers[0];
+        let first =
+            workers.iter().map(|worker| worker.process).max().unwrap_or(0) + READER_NAMES_GAP * stride;
+        let (mut readers, stride) = (BTreeMap::<_, Vec<_>>::new(), (count * part.members.len()) as u64);
+        for (number, &node) in (0..).zip(part.members.keys().cycle().take(count * part.members.len())) {
+            let reader = Worker::new(part, observers, tally, number, Role::Reader(node), Routing::Replica)?;
+            let process = first + u64::from(number);
+            readers.entry(node).or_default().push(Worker { process, stride, is_final: true, ..reader });
+        }
+        Ok(readers)
+    }
+
+    pub(super) fn is_roaming(&self) -> bool {
+        self.role.node().is_none()
+    }
+
+    pub(super) fn begin_final_reads(&mut self) {
+        self.is_final = true;
+    }
+
+    fn run(mut self, pacer: &Pacer) -> anyhow::Result<Worker> {
         while pacer.acquire(&mut self.rng) {
-            let drawn = self.config.keys.draw(self.number, &mut self.rng);
-            let workload = self.config.keys.workload(&drawn);
-            let mut draw = Draw {
-                rng: &mut self.rng,
-                known: &drawn.known,
-                client: self.client_id,
-                number: self.operations,
-            };
-            let call =
-                if let Role::Reader(_) = self.role { workload.read() } else { workload.next(&mut draw) };
-            let is_read = call == workload.read();
-            if is_read && let Some(node) = self.role.node() {
-                self.observers.nodes[&node].reads_sent.fetch_add(1, Ordering::Relaxed);
-            }
-            let (outcome, node) = self.ask(&drawn.key, &call)?;
-            if !is_read && matches!(outcome, Outcome::Ok(..)) {
-                self.observers.writes.fetch_add(1, Ordering::Relaxed);
-                if let Some(counts) =
-                    node.or(self.role.node()).and_then(|node| self.observers.nodes.get(&node))
-                {
-                    counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-            self.config.keys.record(&drawn, &call, &outcome);
-            pacer.release(matches!(outcome, Outcome::Failed(_)));
+            let (client, process, read_only) =
+                (self.number, self.process, matches!(self.role, Role::Reader(_)));
+            let op = self.part.next(Context { client, read_only, process, count: 0, rng: &mut self.rng })?;
+            let is_refused = self
+                .perform_while(op, &|| !pacer.is_stopped())?
+                .is_some_and(|it| matches!(it, Completion::Failed(_)));
+            pacer.release(is_refused);
         }
         Ok(self)
     }
 
-    /// Performs and records one operation.
-    fn ask(&mut self, key: &str, call: &Call) -> Result<(Outcome, Option<NodeId>), RecordError> {
-        self.operations += 1;
-        let op = self.config.recorder.invoke(self.client_id, key, call.clone())?;
-        let (outcome, node) = self.client.call(key, call);
-        let name = node.map(|node| node.to_string());
-        self.config.recorder.returned(op, outcome.clone(), name.as_deref())?;
-        self.tally.note(&outcome);
-        if let Outcome::Unknown(_) = outcome {
-            self.client_id.0 = self.client_id.0.wrapping_add(self.config.settings.clients);
+    /// Performs an operation and those that must follow it. Returns whether the last one succeeded.
+    pub(super) fn perform(&mut self, op: Op) -> anyhow::Result<bool> {
+        Ok(self.perform_while(op, &|| true)?.is_some_and(|completion| completion.is_ok()))
+    }
+
+    fn perform_while(&mut self, op: Op, goes_on: &dyn Fn() -> bool) -> anyhow::Result<Option<Completion>> {
+        let (mut next, mut last) = (Some(op), None);
+        while let Some(op) = next.filter(|_| last.is_none() || goes_on()) {
+            self.observers.note_sent(&op, self.role.node());
+            let completion = self.ask(&op)?;
+            self.observers.note_completed(&op, &completion, self.client.node().or(self.role.node()));
+            next = self.part.complete(self.number, &op, &completion)?;
+            last = Some(completion);
         }
-        Ok((outcome, node))
+        Ok(last)
+    }
+
+    /// Performs and records one operation.
+    pub(super) fn ask(&mut self, op: &Op) -> anyhow::Result<Completion> {
+        let (journal, padded) = (&self.part.journal, padding::expand(op));
+        let sender = Sender { process: self.process, node: None, is_final: self.is_final, is_excused: false };
+        let id = journal.invoke(sender, op)?;
+        let mut completion =
+            match self.client.invoke(padded.as_ref().unwrap_or(op), Instant::now() + self.timeout) {
+                Completion::Ok(result) => op.accept(Some(result)).map_err(|error| {
+                    anyhow!("invalid result from the client for `{}`: {error}", printable(&op.f))
+                })?,
+                completion => completion,
+            };
+        padding::compact(op, &mut completion);
+        let node = self.client.node().filter(|_| completion.is_ok()).map(|node| node.to_string());
+        journal.complete(id, Sender { node: node.as_deref(), ..sender }, op, &completion, None)?;
+        self.tally.note(&completion);
+        if let Completion::Unknown(_) = completion {
+            self.process += self.stride;
+        }
+        Ok(completion)
     }
 }

@@ -203,13 +203,13 @@ fn cause_of(verdict: RunVerdict) -> Option<Cause> {
 }
 
 fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
-    let subject = args.history.open(what)?;
+    let subject = Subject { runs_checker: true, ..args.history.open(what)? };
     // Availability and the state of the nodes are properties of the whole run, not of some keys.
     let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
     let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
-    let (mut checked, requests) = if spill::is_large(&subject.pipeline)? {
+    let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
         let (gathered, warnings) = spill::check(&subject, shards)?;
         Checked::of_keys(&subject, gathered, warnings)
     } else {

@@ -4,6 +4,7 @@ pub(super) mod admin;
 #[doc(hidden)]
 pub mod certificates;
 pub(super) mod load;
+mod streams;
 #[doc(hidden)]
 pub mod tuning;
 pub(super) mod txn;
@@ -22,8 +23,8 @@ use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Writte
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 
 use crate::system::{
-    Administrator, ClientSetup, ClusterAdmin, Contact, Flood, GroupView, Moving, NodeView, Place, System,
-    SystemClient, Unmoved,
+    Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Feature, Flood, GroupView,
+    KeyValueClient, Moving, NodeView, Place, Routing, System, SystemClient, Unmoved,
 };
 use certificates::Certificates;
 
@@ -148,6 +149,25 @@ impl System for OrdealSystem {
         let is_follower = setup.read_level == ReadLevel::Linearizable && setup.seed.is_multiple_of(3);
         let read_level = if is_follower { ReadLevel::Follower } else { setup.read_level };
         Ok(Box::new(OrdealClient { client, read_level }))
+    }
+
+    fn connect(
+        &self,
+        mut setup: ClientSetup,
+        routing: Routing,
+    ) -> anyhow::Result<Box<dyn crate::op::Client>> {
+        let config = self.config(&setup);
+        if routing == Routing::Replica && setup.read_level == ReadLevel::Linearizable {
+            setup.read_level = ReadLevel::Follower;
+        }
+        let client = if routing == Routing::Any { self.client(setup) } else { self.pinned_client(setup) };
+        Ok(Box::new(streams::Operations { keys: KeyValueClient::new(client?), config, streams: None }))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::default();
+        capabilities.features = Feature::ALL.into();
+        capabilities
     }
 
     fn snapshot_marker(&self) -> Option<&str> {

@@ -65,6 +65,7 @@ pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Re
     let session = Session::create(
         context.store,
         plan,
+        &[],
         Arc::clone(&context.system),
         context.screen,
         context.interrupt,

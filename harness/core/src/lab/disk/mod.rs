@@ -48,7 +48,8 @@ pub enum Disks {
 /// The guarantees that a disk gives for data that was not synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum DiskModel {
+#[non_exhaustive]
+pub enum DiskModel {
     /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive
     /// independently. A failed sync discards its data.
     Strict,

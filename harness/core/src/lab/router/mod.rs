@@ -56,7 +56,8 @@ pub struct RouterConfig {
 }
 
 /// A handle to the event loop, which ends when this is dropped.
-pub(crate) struct Router {
+#[doc(hidden)]
+pub struct Router {
     nodes: Vec<(NodeId, String)>,
     commands: mpsc::Sender<Command>,
     waker: Waker,

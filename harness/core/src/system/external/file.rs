@@ -221,7 +221,8 @@ impl SystemFile {
         }
         ensure!(!self.workloads.is_empty() || !self.has_client(), "`workloads` is missing or empty");
         for (name, spec) in &self.workload {
-            spec.validate(name, &self.workloads).with_context(|| format!("[workload.{}]", super::printable(name)))?;
+            spec.validate(name, &self.workloads)
+                .with_context(|| format!("[workload.{}]", super::printable(name)))?;
         }
         Ok(())
     }

@@ -31,7 +31,10 @@ use self::client::{Adapter, Builtin, Calls, NodeClient};
 pub use self::file::SetError;
 use self::file::{Program, SystemFile};
 use self::template::{Hosts, MissingProgram, Scope};
-use super::{Capabilities, ClientSetup, Feature, GroupView, NodeView, Place, RoundRobin, Routing, System, SystemClient, printable};
+use super::{
+    Capabilities, ClientSetup, Feature, GroupView, NodeView, Place, RoundRobin, Routing, System,
+    SystemClient, printable,
+};
 use crate::lab::sandbox::exec::Launch;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
@@ -414,7 +417,10 @@ impl ExternalSystem {
             note("[ready]", file.ready.dry_run(&scope).err());
             note("[leader]", file.leader.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
             let targets = self.hosts.get().unwrap_or(&hosts);
-            note("[client]", self.round_robin(targets, node, PROBE_TIMEOUT).err().filter(|_| file.has_client()));
+            note(
+                "[client]",
+                self.round_robin(targets, node, PROBE_TIMEOUT).err().filter(|_| file.has_client()),
+            );
         }
         file.workload.keys().for_each(|name| note("[workload]", self.own_workload(name).err()));
         note(
@@ -453,7 +459,9 @@ impl System for ExternalSystem {
         setup.members.retain(|node, _| routing == Routing::Any || *node == setup.prefer);
         // A final read does not need a warm client, and a probe of a node that is down would delay it.
         let client = match routing {
-            Routing::Replica => self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?,
+            Routing::Replica => {
+                self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?
+            }
             _ => self.started_client(&setup)?,
         };
         Ok(Box::new(client.client))

@@ -5,28 +5,25 @@
 //! the nodes.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fmt::Write;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ordeal_history::Recorder;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
-use serde_json::json;
 
 use super::reply::{self, Checked};
-use super::{Completion, Generator, Operation};
+use super::{message, parameters};
 use crate::lab::router::{Origin, Reply, Request, Router};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::maelstrom::Parameters;
-use crate::plan::{FaultKind, WorkloadKind};
+use crate::op::{Completion, Op};
+use crate::plan::FaultKind;
 use crate::rng::{Stream, generator};
 use crate::system::maelstrom::stray_reply;
+use crate::workload::journal::Sender;
 use crate::workload::observers::Role;
-use crate::workload::{Clients, KeyPool, Observers, Tally, WorkersConfig};
+use crate::workload::{Clients, Context, Observers, Part, Stopped, Tally};
 
 /// The longest wait before the driver looks at its stop flag and at the nemesis's requests.
 const TICK: Duration = Duration::from_millis(5);
@@ -49,10 +46,9 @@ pub(crate) struct MaelstromClients {
 /// The clients between two phases.
 pub(crate) struct Driver {
     router: Arc<Router>,
-    recorder: Arc<Recorder>,
+    part: Part,
     observers: Arc<Observers>,
     tally: Arc<Tally>,
-    generator: Box<dyn Generator>,
     rng: Pcg64Mcg,
     /// At least one for each node, so that the final reads reach all nodes.
     clients: Vec<Client>,
@@ -76,7 +72,7 @@ struct Client {
 
 struct Open {
     client: usize,
-    operation: Operation,
+    operation: Op,
     deadline: Instant,
     stray: Option<Origin>,
 }
@@ -85,34 +81,21 @@ struct Open {
 type Ended = Option<(usize, bool)>;
 
 impl MaelstromClients {
-    pub(crate) fn start(
-        settings: &crate::plan::Settings,
-        parameters: &Parameters,
-        system: &Arc<dyn crate::system::System>,
-        recorder: &Arc<Recorder>,
-    ) -> anyhow::Result<MaelstromClients> {
-        let router = Arc::clone(system.router().expect("the workload fits the system"));
-        let nodes = router.nodes();
+    pub(crate) fn start(mut part: Part, router: Arc<Router>) -> anyhow::Result<MaelstromClients> {
+        let (settings, parameters, nodes) =
+            (part.setup.settings.clone(), parameters(&part.setup), router.nodes());
         // The episodes steer and observe these clients like any others that are pinned to a node.
-        let config = WorkersConfig {
-            settings: settings.clone(),
-            members: nodes.iter().cloned().collect(),
-            read_level: settings.read_level.into(),
-            system: Arc::clone(system),
-            recorder: Arc::clone(recorder),
-            keys: Arc::new(KeyPool::shared(0, WorkloadKind::Register)),
-        };
+        part.members = nodes.iter().cloned().collect();
         let roles = Vec::from_iter(nodes.iter().map(|(node, _)| Role::Pinned(*node)));
-        let (observers, tally) = (Arc::new(Observers::new(&config, &roles)?), Arc::<Tally>::default());
+        let (observers, tally) = (Arc::new(Observers::new(&part, &roles)?), Arc::<Tally>::default());
         let names = (nodes.len() as u64..).take(settings.clients.max(settings.nodes) as usize);
         let client =
             |(name, node): (u64, &(NodeId, String))| Client { name, node: node.clone(), requests: 0 };
         let mut driver = Driver {
             clients: names.zip(nodes.iter().cycle()).map(client).collect(),
-            recorder: config.recorder,
+            part,
             observers: Arc::clone(&observers),
             tally: Arc::clone(&tally),
-            generator: super::generator(settings, parameters),
             rng: generator(settings.seed, Stream::Lane(0)),
             idle: (0..settings.clients as usize).collect(),
             open: HashMap::new(),
@@ -133,16 +116,6 @@ impl MaelstromClients {
         let thread = thread.spawn(move || driver.run(interval, &stopped).map(|()| driver))?;
         Ok(MaelstromClients { thread, stop, observers, tally })
     }
-
-    /// Starts no more operations, and waits for the open ones unless `give_up` returns true.
-    pub(crate) fn stop(self, give_up: &dyn Fn() -> bool) -> anyhow::Result<Driver> {
-        self.stop.set();
-        let mut driver = self.thread.join().map_err(|_| anyhow::anyhow!("the client thread panicked"))??;
-        while !driver.open.is_empty() && !give_up() {
-            driver.step(TICK)?;
-        }
-        Ok(driver)
-    }
 }
 
 impl Clients for MaelstromClients {
@@ -157,20 +130,37 @@ impl Clients for MaelstromClients {
     fn failed(&self) -> bool {
         self.thread.is_finished()
     }
+
+    fn stop(self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<Box<dyn Stopped>> {
+        self.stop.set();
+        let mut driver = self.thread.join().map_err(|_| anyhow::anyhow!("the client thread panicked"))??;
+        while !driver.open.is_empty() && !give_up() {
+            driver.step(TICK)?;
+        }
+        Ok(Box::new(driver))
+    }
 }
 
-impl Driver {
+impl Stopped for Driver {
+    fn has_final_reads(&self) -> bool {
+        self.part.final_reads().is_ok_and(|reads| !reads.is_empty()) || self.part.name() == "kafka"
+    }
+
     /// Runs the workload's final operations on all clients, each under a new name.
-    pub(crate) fn finish(mut self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    fn finish(mut self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
+        let reads = self.part.final_reads()?;
         self.is_final = true;
         (0..self.clients.len()).for_each(|client| self.rename(client));
         let (end, mut successes) = (Instant::now() + FINAL_TIME_MAX, vec![0; self.clients.len()]);
-        let mut due: HashMap<usize, (Operation, Instant)> = HashMap::new();
+        let mut due: HashMap<usize, (Op, Instant)> = HashMap::new();
         let mut ended = Vec::from_iter((0..self.clients.len()).map(|client| (client, Duration::ZERO)));
         while !give_up() {
             let now = Instant::now();
             for (client, backoff) in ended.drain(..).filter(|_| now < end) {
-                let next = self.generator.last(client, successes[client]);
+                let next = match reads.get(successes[client]) {
+                    Some(read) => Some((read.clone(), Duration::ZERO)),
+                    None => self.part.final_op(client)?,
+                };
                 due.extend(next.map(|(operation, delay)| (client, (operation, now + delay + backoff))));
             }
             for (client, (operation, _)) in due.extract_if(|_, (_, at)| *at <= now) {
@@ -184,9 +174,11 @@ impl Driver {
                 ended.push((client, if is_ok { Duration::ZERO } else { FINAL_BACKOFF }));
             }
         }
-        Ok(())
+        Ok(0)
     }
+}
 
+impl Driver {
     fn run(&mut self, interval: Duration, stop: &Latch) -> anyhow::Result<()> {
         let (mut due, mut bursts_due) = (Instant::now(), Instant::now());
         while !stop.is_set() {
@@ -225,19 +217,19 @@ impl Driver {
 
     fn start_idle(&mut self, at: usize) -> anyhow::Result<()> {
         let client = self.idle.swap_remove(at);
-        let operation = self.generator.next(client, &mut self.rng);
+        let process = self.clients[client].name;
+        let operation =
+            self.part.next(Context { client, read_only: false, process, count: 0, rng: &mut self.rng })?;
         self.invoke(client, operation)
     }
 
-    fn invoke(&mut self, client: usize, operation: Operation) -> anyhow::Result<()> {
-        self.record(client, &operation, "invoke", None, None)?;
+    fn invoke(&mut self, client: usize, operation: Op) -> anyhow::Result<()> {
+        self.part.journal.invoke(self.sender(client), &operation)?;
         let Client { name, node: (node, _), requests } = &mut self.clients[client];
         *requests += 1;
-        let mut body = operation.fields.clone();
-        (body["type"], body["msg_id"]) = (operation.kind.into(), (*requests).into());
-        if operation.is_read() {
-            self.observers.nodes[node].reads_sent.fetch_add(1, Ordering::Relaxed);
-        }
+        let mut body = message(&operation).0;
+        (body["type"], body["msg_id"]) = (operation.f.as_str().into(), (*requests).into());
+        self.observers.note_sent(&operation, Some(*node));
         let (body, replies, deadline) =
             (body.to_string(), self.replies.0.clone(), Instant::now() + self.timeout);
         self.router.call(Request {
@@ -261,26 +253,26 @@ impl Driver {
             (Err(_), _) => return Ok(None),
         };
         let Some(open) = self.open.get_mut(&name) else { return Ok(None) };
-        let unanswered = |completion, error: &str| Checked { completion, text: Some(error.to_owned()) };
+        let unanswered = |completion| Checked { completion, text: None };
         let checked = match reply {
             Some(Reply::Stray(origin)) => {
                 open.stray = Some(origin);
                 return Ok(None);
             }
             Some(Reply::Answer(body, origin)) => reply::check(&open.operation, &body).map_err(|problem| {
-                let problem = format!("sent a malformed reply to `{}`: {problem}", open.operation.kind);
+                let problem = format!("sent a malformed reply to `{}`: {problem}", open.operation.f);
                 origin.error(&problem, &reply::schema(&open.operation))
             }),
-            Some(Reply::Refused) => Ok(unanswered(Completion::Failed, "node-down")),
+            Some(Reply::Refused) => Ok(unanswered(Completion::Failed("node-down".to_owned()))),
             None => match &open.stray {
-                Some(origin) => Err(stray_reply(origin, open.operation.kind)),
-                None => Ok(unanswered(Completion::Unknown, "timeout")),
+                Some(origin) => Err(stray_reply(origin, &open.operation.f)),
+                None => Ok(unanswered(Completion::Unknown("timeout".to_owned()))),
             },
         };
         let Open { client, operation, deadline, .. } = self.open.remove(&name).expect("it was found above");
         self.deadlines.remove(&(deadline, name));
         match checked {
-            Ok(checked) => self.complete(client, &operation, &checked),
+            Ok(checked) => self.complete(client, &operation, checked),
             // The operation stays open in the history, and the run ends.
             Err(error) => {
                 self.router.fail(error);
@@ -289,28 +281,17 @@ impl Driver {
         }
     }
 
-    fn complete(&mut self, client: usize, operation: &Operation, checked: &Checked) -> anyhow::Result<Ended> {
-        let (text, tally) = (checked.text.as_deref(), Arc::clone(&self.tally));
-        let (kind, result, error, counter) = match checked.completion {
-            Completion::Ok(_) => ("ok", text, None, &tally.ok),
-            Completion::Failed => ("fail", None, text, &tally.failed),
-            Completion::Unknown => ("info", None, text, &tally.unknown),
-        };
-        self.record(client, operation, kind, result, error)?;
-        counter.fetch_add(1, Ordering::Relaxed);
-        let is_ok = matches!(checked.completion, Completion::Ok(_));
-        if is_ok && !operation.is_read() {
-            self.observers.writes.fetch_add(1, Ordering::Relaxed);
-            self.observers.nodes[&self.clients[client].node.0]
-                .writes_acknowledged
-                .fetch_add(1, Ordering::Relaxed);
-        }
-        if matches!(checked.completion, Completion::Unknown) {
+    fn complete(&mut self, client: usize, operation: &Op, checked: Checked) -> anyhow::Result<Ended> {
+        let Checked { completion, text } = checked;
+        self.part.journal.complete(None, self.sender(client), operation, &completion, text)?;
+        self.tally.note(&completion);
+        self.observers.note_completed(operation, &completion, Some(self.clients[client].node.0));
+        if matches!(completion, Completion::Unknown(_)) {
             self.rename(client);
         }
-        match self.generator.complete(client, operation, &checked.completion) {
+        match self.part.complete(client, operation, &completion)? {
             Some(next) => self.invoke(client, next).map(|()| None),
-            None => Ok(Some((client, is_ok))),
+            None => Ok(Some((client, completion.is_ok()))),
         }
     }
 
@@ -321,30 +302,8 @@ impl Driver {
         (*name, *requests) = (*name + count, 0);
     }
 
-    /// Writes one line of the history. A `result` is raw JSON, so that large integers keep their digits.
-    fn record(
-        &self,
-        client: usize,
-        operation: &Operation,
-        kind: &str,
-        result: Option<&str>,
-        error: Option<&str>,
-    ) -> anyhow::Result<()> {
-        let (Client { name, node: (_, node), .. }, f) = (&self.clients[client], operation.kind);
-        let mut line = format!(r#"{{"process":{name},"type":"{kind}","f":"{f}","#);
-        if let Some(key) = operation.fields.get("key") {
-            write!(line, r#""key":{key},"#)?;
-        }
-        match result {
-            Some(result) => write!(line, r#""value":{result},"#)?,
-            None => write!(line, r#""value":{},"#, operation.argument)?,
-        }
-        if let Some(error) = error {
-            write!(line, r#""error":{},"#, json!(error))?;
-            line += if self.stops_nodes { r#""excused?":true,"# } else { "" };
-        }
-        line += if self.is_final { r#""final?":true,"# } else { "" };
-        write!(line, r#""node":"{node}","time":{}}}"#, self.recorder.now_ns())?;
-        Ok(self.recorder.append(line)?)
+    fn sender(&self, client: usize) -> Sender<'_> {
+        let Client { name, node: (_, node), .. } = &self.clients[client];
+        Sender { process: *name, node: Some(node), is_final: self.is_final, is_excused: self.stops_nodes }
     }
 }

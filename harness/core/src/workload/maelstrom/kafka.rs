@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use rand::RngExt;
-use rand_pcg::Pcg64Mcg;
 use serde_json::{Value, json};
 
 use super::keyed::Keys;
-use super::{Completion, Generator, Operation, Shape};
+use crate::op::{Completion, Op, Shape};
+use crate::workload::{Context, Generator};
 
 /// One operation in this many changes the assignment.
 const OPERATIONS_PER_ASSIGNMENT: u32 = 16;
@@ -20,6 +20,10 @@ const KEYS_PER_ASSIGNMENT_MAX: u32 = 4;
 /// The keys in one final poll, and the pause after one that returned nothing.
 const FINAL_KEYS_MAX: usize = 8;
 const FINAL_BACKOFF: Duration = Duration::from_millis(100);
+
+const OFFSETS: Shape = Shape::new("a map from keys to integers", |map, _| is_map_of(map, &Shape::INTEGER));
+pub(super) const MESSAGES: Shape =
+    Shape::new("a map from keys to lists of [offset, message]", |map, _| is_map_of(map, &Shape::PAIRS));
 
 /// The next offset to poll on each key.
 type Offsets = BTreeMap<String, i64>;
@@ -46,7 +50,7 @@ impl Kafka {
     }
 
     /// Advances a client past the messages of a poll, and returns their commit unless the poll is final.
-    fn advance(&mut self, client: usize, messages: &Value) -> Option<Operation> {
+    fn advance(&mut self, client: usize, messages: &Value) -> Option<Op> {
         let highest = |pairs: &Value| pairs.as_array()?.iter().filter_map(|pair| pair[0].as_i64()).max();
         let keys = messages.as_object().into_iter().flatten();
         let highest: Offsets = keys.filter_map(|(key, pairs)| Some((key.clone(), highest(pairs)?))).collect();
@@ -65,48 +69,42 @@ impl Kafka {
             *offset = next(key, *offset);
         }
         highest.iter().for_each(|(key, offset)| raise(&mut self.polled, key, *offset));
-        (!highest.is_empty()).then(|| Operation::with("commit_offsets", "offsets", json!(highest)))
+        (!highest.is_empty()).then(|| Op::write("commit_offsets", json!(highest)))
     }
 }
 
 impl Generator for Kafka {
-    fn next(&mut self, client: usize, rng: &mut Pcg64Mcg) -> Operation {
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        let (client, rng) = (context.client, &mut *context.rng);
         let assignment = self.assignments.entry(client).or_default();
         if assignment.is_empty() || rng.random_ratio(1, OPERATIONS_PER_ASSIGNMENT) {
             let keys =
                 (0..rng.random_range(1..=KEYS_PER_ASSIGNMENT_MAX)).map(|_| self.keys.read(rng).to_string());
             *assignment = keys.map(|key| (key.clone(), assignment.get(&key).copied().unwrap_or(0))).collect();
             let keys = json!({"keys": Vec::from_iter(assignment.keys())});
-            return Operation::new("list_committed_offsets", keys.clone(), keys)
-                .returning("offsets", Shape::Offsets);
+            return Ok(Op::new("list_committed_offsets", keys).returning(OFFSETS));
         }
         if rng.random() {
-            return poll(assignment);
+            return Ok(poll(assignment));
         }
         let (key, message) = self.keys.write(rng);
-        Operation::new("send", json!({"key": key.to_string(), "msg": message}), message.into())
-            .returning("offset", Shape::Integer)
+        Ok(Op::new("send", message).on(key.to_string()).returning(Shape::INTEGER.stored_as("offset")))
     }
 
-    fn complete(
-        &mut self,
-        client: usize,
-        operation: &Operation,
-        completion: &Completion,
-    ) -> Option<Operation> {
-        match (operation.kind, completion) {
+    fn complete(&mut self, client: usize, operation: &Op, completion: &Completion) -> Option<Op> {
+        match (operation.f.as_str(), completion) {
             ("poll", Completion::Ok(messages)) => return self.advance(client, messages),
             ("send", Completion::Ok(offset)) => {
-                raise(&mut self.acknowledged, operation.fields["key"].as_str()?, offset.as_i64()?);
+                raise(&mut self.acknowledged, operation.key_str(), offset.as_i64()?);
             }
             // The client continues under a new name, which has no assignment.
-            (_, Completion::Unknown) => drop(self.assignments.remove(&client)),
+            (_, Completion::Unknown(_)) => drop(self.assignments.remove(&client)),
             _ => {}
         }
         None
     }
 
-    fn last(&mut self, client: usize, _: usize) -> Option<(Operation, Duration)> {
+    fn final_op(&mut self, client: usize) -> Option<(Op, Duration)> {
         let polls = self.finals.entry(client).or_insert_with(|| {
             let mut keys = Vec::from_iter(self.acknowledged.keys().map(|key| (key.clone(), 0)));
             // If time runs out, it matters most that each message was polled by some client.
@@ -121,11 +119,16 @@ impl Generator for Kafka {
     }
 }
 
-fn poll(offsets: &Offsets) -> Operation {
-    Operation::with("poll", "offsets", json!(offsets)).returning("msgs", Shape::Messages)
+fn poll(offsets: &Offsets) -> Op {
+    Op::new("poll", json!(offsets)).returning(MESSAGES)
 }
 
 fn raise(offsets: &mut Offsets, key: &str, offset: i64) {
     let highest = offsets.entry(key.to_owned()).or_insert(offset);
     *highest = offset.max(*highest);
+}
+
+fn is_map_of(map: &Value, shape: &Shape) -> bool {
+    map.is_null()
+        || map.as_object().is_some_and(|map| map.values().all(|value| shape.fits(value, &Value::Null)))
 }

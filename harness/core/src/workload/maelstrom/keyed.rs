@@ -4,14 +4,22 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Value, json};
 
-use super::{Completion, Generator, Operation, Shape};
+use crate::op::{Completion, Op, Shape};
 use crate::plan::Settings;
+use crate::workload::rw_register::COMPLETED;
+use crate::workload::{Context, Generator};
 
 /// The limits of one register, which keep its search short: clients, operations, and writes with unknown
 /// outcomes.
 const GROUP_MAX: usize = 10;
 const OPERATIONS_MAX: u32 = 128;
 const UNKNOWN_MAX: u32 = 6;
+
+pub(super) const COMPLETED_LISTS: Shape =
+    Shape::new("the request's list with a list or null in each read", |done, request| {
+        let is_list = |micro: &Value| micro[0] != "r" || Shape::LIST.fits(&micro[2], request);
+        COMPLETED.fits(done, request) && done.as_array().into_iter().flatten().all(is_list)
+    });
 
 /// The active keys. Each is twice as popular as the next, and is replaced after a number of writes.
 pub(super) struct Keys {
@@ -55,7 +63,8 @@ pub(super) struct Transactions {
 }
 
 impl Generator for Transactions {
-    fn next(&mut self, _: usize, rng: &mut Pcg64Mcg) -> Operation {
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        let rng = &mut *context.rng;
         let micro_operations = (0..rng.random_range(1..=self.length_max)).map(|_| {
             if rng.random() {
                 return json!(["r", self.keys.read(rng), null]);
@@ -63,8 +72,8 @@ impl Generator for Transactions {
             let (key, value) = self.keys.write(rng);
             json!([self.write, key, value])
         });
-        let shape = Shape::Transaction { reads_lists: self.write == "append" };
-        Operation::with("txn", "txn", micro_operations.collect()).returning("txn", shape)
+        let shape = if self.write == "append" { COMPLETED_LISTS } else { COMPLETED };
+        Ok(Op::new("txn", Value::from_iter(micro_operations)).returning(shape))
     }
 }
 
@@ -88,7 +97,8 @@ impl Registers {
 }
 
 impl Generator for Registers {
-    fn next(&mut self, client: usize, rng: &mut Pcg64Mcg) -> Operation {
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        let (client, rng) = (context.client, &mut *context.rng);
         let (group, count) = (client / self.group_size, self.groups.len());
         let (key, operations, unknown) = &mut self.groups[group];
         if *operations == OPERATIONS_MAX || *unknown >= UNKNOWN_MAX {
@@ -98,24 +108,20 @@ impl Generator for Registers {
         let is_full = (group + 1) * self.group_size <= self.clients;
         let reads = if is_full { client % self.group_size < self.group_size / 2 } else { rng.random() };
         let [from, to] = [(); 2].map(|()| rng.random_range(0..5));
-        if reads {
-            Operation::new("read", json!({"key": key}), Value::Null).returning("value", Shape::Any)
+        let op = if reads {
+            Op::new("read", ()).returning(Shape::VALUE)
         } else if rng.random_ratio(1, 3) {
-            Operation::new("write", json!({"key": key, "value": to}), to.into())
+            Op::write("write", to)
         } else {
-            Operation::new("cas", json!({"key": key, "from": from, "to": to}), json!([from, to]))
-        }
+            Op::write("cas", json!([from, to]))
+        };
+        Ok(op.on(*key))
     }
 
-    fn complete(
-        &mut self,
-        client: usize,
-        operation: &Operation,
-        completion: &Completion,
-    ) -> Option<Operation> {
+    fn complete(&mut self, client: usize, operation: &Op, completion: &Completion) -> Option<Op> {
         let (key, _, unknown) = &mut self.groups[client / self.group_size];
-        let is_open = matches!(completion, Completion::Unknown) && !operation.is_read();
-        *unknown += u32::from(is_open && operation.fields["key"] == *key);
+        let is_open = matches!(completion, Completion::Unknown(_)) && !operation.is_read();
+        *unknown += u32::from(is_open && operation.key == *key);
         None
     }
 }

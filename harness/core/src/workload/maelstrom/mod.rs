@@ -1,5 +1,5 @@
-//! Maelstrom's workloads. A [`Generator`] chooses the requests, and one `driver` thread runs all clients: it
-//! sends them through the router, checks each `reply`, and records a history in Jepsen's JSON form.
+//! Maelstrom's workloads, and the transport to its nodes. One `driver` thread runs all clients: it sends each
+//! operation through the router as a [`message`], and checks the `reply`.
 
 mod driver;
 mod kafka;
@@ -7,80 +7,80 @@ mod keyed;
 mod reply;
 mod simple;
 
-use std::time::Duration;
-
-use rand_pcg::Pcg64Mcg;
+use ordeal_history::models::ModelKind;
 use serde_json::{Value, json};
 
 pub(crate) use driver::MaelstromClients;
 
+use super::registry::{Builtin, Promises};
+use super::{Generator, Setup};
+use crate::op::Op;
 use crate::plan::maelstrom::Parameters;
-use crate::plan::{Settings, WorkloadKind};
-use reply::Shape;
+use crate::plan::{Options, WorkloadKind};
 
-/// A request, and its entry in the history.
-#[derive(Debug, Clone)]
-struct Operation {
-    /// The type of the message, which is the history's `f`.
-    kind: &'static str,
-    /// The other fields of its body.
-    fields: Value,
-    /// The history's `value`.
-    argument: Value,
-    /// The one field of a successful reply.
-    result: Option<(&'static str, Shape)>,
-}
-
-/// The end of an operation.
-enum Completion {
-    /// With the field of the reply, or null.
-    Ok(Value),
-    Failed,
-    Unknown,
-}
-
-/// Chooses the operations of all clients, which are numbered from 0.
-trait Generator: Send {
-    fn next(&mut self, client: usize, rng: &mut Pcg64Mcg) -> Operation;
-
-    /// Takes the end of an operation, and returns one that the client must send at once.
-    fn complete(
-        &mut self,
-        _client: usize,
-        _operation: &Operation,
-        _completion: &Completion,
-    ) -> Option<Operation> {
-        None
-    }
-
-    /// Returns a client's next operation after the faults have ended, or `None` when it has finished. If that
-    /// operation does not succeed, it is repeated. `count` is the number of the client's earlier successes.
-    fn last(&mut self, _client: usize, _count: usize) -> Option<(Operation, Duration)> {
-        None
-    }
-}
-
-impl Operation {
-    fn new(kind: &'static str, fields: Value, argument: Value) -> Operation {
-        Operation { kind, fields, argument, result: None }
-    }
-
-    /// A request whose one field is its argument.
-    fn with(kind: &'static str, field: &str, argument: Value) -> Operation {
-        Operation::new(kind, json!({field: argument}), argument)
-    }
-
-    fn returning(self, field: &'static str, shape: Shape) -> Operation {
-        Operation { result: Some((field, shape)), ..self }
-    }
-
-    fn is_read(&self) -> bool {
-        match self.kind {
-            "txn" => self.argument.as_array().into_iter().flatten().all(|micro| micro[0] == "r"),
-            kind => ["read", "poll", "list_committed_offsets"].contains(&kind),
-        }
-    }
-}
+pub(super) const WORKLOADS: &[Builtin] = &[
+    Builtin::new(
+        "echo",
+        "Requests that return their payload",
+        || ModelKind::Echo,
+        |_| Box::new(simple::Echo),
+    ),
+    Builtin::new(
+        "unique-ids",
+        "Ids that must be unique",
+        || ModelKind::UniqueIds,
+        |_| Box::new(simple::UniqueIds),
+    ),
+    Builtin::new(
+        "broadcast",
+        "Messages that must reach every node",
+        || ModelKind::GSet,
+        |_| simple::Set::of("broadcast"),
+    ),
+    Builtin::new("g-set", "An eventually consistent set", || ModelKind::GSet, |_| simple::Set::of("add")),
+    Builtin::new(
+        "g-counter",
+        "An eventually consistent counter that only grows",
+        || ModelKind::PnCounter,
+        |_| Box::new(simple::Counter(0..5)),
+    ),
+    Builtin::new(
+        "pn-counter",
+        "An eventually consistent counter",
+        || ModelKind::PnCounter,
+        |_| Box::new(simple::Counter(-5..5)),
+    ),
+    Builtin::new(
+        "lin-kv",
+        "A linearizable key-value store",
+        || ModelKind::CasRegister,
+        |setup| Box::new(keyed::Registers::new(&setup.settings)),
+    ),
+    Builtin::new(
+        "kafka",
+        "Append-only logs with offsets",
+        || ModelKind::Kafka,
+        |setup| Box::new(kafka::Kafka::new(keys(setup))),
+    ),
+    Builtin {
+        promises: Promises::Isolation,
+        ..Builtin::new(
+            "txn-list-append",
+            "Transactions on lists",
+            || ModelKind::ListAppend,
+            |it| transactions(it, "append"),
+        )
+    },
+    Builtin {
+        promises: Promises::Isolation,
+        ..Builtin::new(
+            "txn-rw-register",
+            "Transactions on registers",
+            || ModelKind::RwRegister,
+            |it| transactions(it, "w"),
+        )
+    },
+];
 
 /// Returns the neighbours of each node, if the workload tells nodes about them.
 #[doc(hidden)]
@@ -94,21 +94,38 @@ pub fn topology(workload: WorkloadKind, parameters: &Parameters, names: &[&str])
     (workload == WorkloadKind::Broadcast).then(map)
 }
 
-fn generator(settings: &Settings, parameters: &Parameters) -> Box<dyn Generator> {
-    let keys = || keyed::Keys::new(settings.keys, parameters.max_writes_per_key);
-    let transactions =
-        |write| keyed::Transactions { keys: keys(), write, length_max: parameters.max_txn_length };
-    match settings.workload {
-        WorkloadKind::Echo => Box::new(simple::Echo(0)),
-        WorkloadKind::UniqueIds => Box::new(simple::UniqueIds),
-        WorkloadKind::Broadcast => Box::new(simple::Set::new(["broadcast", "message", "messages"])),
-        WorkloadKind::GSet => Box::new(simple::Set::new(["add", "element", "value"])),
-        WorkloadKind::GCounter => Box::new(simple::Counter(0..5)),
-        WorkloadKind::PnCounter => Box::new(simple::Counter(-5..5)),
-        WorkloadKind::LinKv => Box::new(keyed::Registers::new(settings)),
-        WorkloadKind::Kafka => Box::new(kafka::Kafka::new(keys())),
-        WorkloadKind::TxnListAppend => Box::new(transactions("append")),
-        WorkloadKind::TxnRwRegister => Box::new(transactions("w")),
-        other => unreachable!("{other} is not one of Maelstrom's workloads"),
+/// Returns the fields of an operation's request besides its type, and the one field of its reply.
+fn message(op: &Op) -> (Value, Option<&'static str>) {
+    let Op { key, value, .. } = op;
+    match (op.workload(), op.f.as_str()) {
+        (_, "echo") => (json!({"echo": value}), Some("echo")),
+        (_, "generate") => (json!({}), Some("id")),
+        (_, "broadcast") => (json!({"message": value}), None),
+        ("broadcast", _) => (json!({}), Some("messages")),
+        ("g-set", "add") => (json!({"element": value}), None),
+        (_, "add") => (json!({"delta": value}), None),
+        ("lin-kv", "read") => (json!({"key": key}), Some("value")),
+        (_, "write") => (json!({"key": key, "value": value}), None),
+        (_, "cas") => (json!({"key": key, "from": value[0], "to": value[1]}), None),
+        (_, "send") => (json!({"key": key, "msg": value}), Some("offset")),
+        (_, "poll") => (json!({"offsets": value}), Some("msgs")),
+        (_, "commit_offsets") => (json!({"offsets": value}), None),
+        (_, "list_committed_offsets") => (value.clone(), Some("offsets")),
+        (_, "txn") => (json!({"txn": value}), Some("txn")),
+        _ => (json!({}), Some("value")),
     }
+}
+
+/// Returns the parameters of a Maelstrom test. With a system file, `--set` has other keys, and the defaults apply.
+fn parameters(setup: &Setup) -> Parameters {
+    let defaults = |_| Parameters::of(&Options::default()).expect("the defaults are valid");
+    Parameters::of(&setup.options).unwrap_or_else(defaults)
+}
+
+fn keys(setup: &Setup) -> keyed::Keys {
+    keyed::Keys::new(setup.settings.keys, parameters(setup).max_writes_per_key)
+}
+
+fn transactions(setup: &Setup, write: &'static str) -> Box<dyn Generator> {
+    Box::new(keyed::Transactions { keys: keys(setup), write, length_max: parameters(setup).max_txn_length })
 }

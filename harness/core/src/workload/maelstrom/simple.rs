@@ -1,57 +1,52 @@
 //! The workloads without keys: echo, unique ids, sets and counters.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use rand::RngExt;
-use rand_pcg::Pcg64Mcg;
-use serde_json::{Value, json};
 
-use super::{Generator, Operation, Shape};
+use crate::op::{Op, Shape};
+use crate::workload::{Context, Generator};
 
 /// Counts its payloads, so that a reply to another request cannot be right by accident.
-pub(super) struct Echo(pub(super) u64);
+pub(super) struct Echo;
 
 impl Generator for Echo {
-    fn next(&mut self, _: usize, _: &mut Pcg64Mcg) -> Operation {
-        self.0 += 1;
-        Operation::with("echo", "echo", format!("Please echo {}", self.0).into())
-            .returning("echo", Shape::Any)
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        Ok(Op::new("echo", format!("Please echo {}", context.unique())).returning(Shape::VALUE))
     }
 }
 
 pub(super) struct UniqueIds;
 
 impl Generator for UniqueIds {
-    fn next(&mut self, _: usize, _: &mut Pcg64Mcg) -> Operation {
-        Operation::new("generate", json!({}), Value::Null).returning("id", Shape::Any)
+    fn next(&mut self, _: &mut Context<'_>) -> anyhow::Result<Op> {
+        Ok(Op::new("generate", ()).returning(Shape::VALUE))
     }
 }
 
 /// Adds consecutive integers.
 pub(super) struct Set {
-    /// The type of an add, its field, and the field of a read's reply.
-    names: [&'static str; 3],
+    add: &'static str,
     added: u64,
 }
 
 impl Set {
-    pub(super) fn new(names: [&'static str; 3]) -> Set {
-        Set { names, added: 0 }
+    pub(super) fn of(add: &'static str) -> Box<dyn Generator> {
+        Box::new(Set { add, added: 0 })
     }
 }
 
 impl Generator for Set {
-    fn next(&mut self, _: usize, rng: &mut Pcg64Mcg) -> Operation {
-        if rng.random() {
-            return read(self.names[2], Shape::List);
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        if context.rng.random() {
+            return Ok(read(Shape::LIST));
         }
         self.added += 1;
-        Operation::with(self.names[0], self.names[1], (self.added - 1).into())
+        Ok(Op::write(self.add, self.added - 1))
     }
 
-    fn last(&mut self, _: usize, count: usize) -> Option<(Operation, Duration)> {
-        (count == 0).then(|| (read(self.names[2], Shape::List), Duration::ZERO))
+    fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
+        Ok(vec![read(Shape::LIST)])
     }
 }
 
@@ -59,18 +54,18 @@ impl Generator for Set {
 pub(super) struct Counter(pub(super) Range<i64>);
 
 impl Generator for Counter {
-    fn next(&mut self, _: usize, rng: &mut Pcg64Mcg) -> Operation {
-        match rng.random() {
-            true => read("value", Shape::Integer),
-            false => Operation::with("add", "delta", rng.random_range(self.0.clone()).into()),
-        }
+    fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
+        Ok(match context.rng.random() {
+            true => read(Shape::INTEGER),
+            false => Op::write("add", context.rng.random_range(self.0.clone())),
+        })
     }
 
-    fn last(&mut self, _: usize, count: usize) -> Option<(Operation, Duration)> {
-        (count == 0).then(|| (read("value", Shape::Integer), Duration::ZERO))
+    fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
+        Ok(vec![read(Shape::INTEGER)])
     }
 }
 
-fn read(field: &'static str, shape: Shape) -> Operation {
-    Operation::new("read", json!({}), Value::Null).returning(field, shape)
+fn read(shape: Shape) -> Op {
+    Op::new("read", ()).returning(shape)
 }

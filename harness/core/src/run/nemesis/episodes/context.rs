@@ -33,12 +33,15 @@ pub(super) const HOP: f64 = 0.08;
 const POLLS_PER_FAILOVER: u32 = 50;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-pub(super) type Step<T = ()> = Result<T, Halt>;
+/// The result of a step of an episode.
+pub type Step<T = ()> = Result<T, Halt>;
 
 /// Why an episode ends early.
-pub(super) enum Halt {
+#[non_exhaustive]
+pub enum Halt {
     /// The cluster did not do what the episode waited for, or the run is ending.
     NotReached,
+    /// A fault could not be injected or undone, which ends the run.
     Failed(ScheduleError),
 }
 
@@ -50,7 +53,7 @@ impl<E: Into<ScheduleError>> From<E> for Halt {
 
 /// The number of an injected fault.
 #[derive(Clone, Copy)]
-pub(super) struct FaultId(pub(super) usize);
+pub struct FaultId(pub(super) usize);
 
 /// Three parts of a cluster of odd size. Any two form a quorum, so an episode can treat them as three nodes.
 pub(super) struct Sides {
@@ -61,7 +64,8 @@ pub(super) struct Sides {
     pub(super) rest: Vec<NodeId>,
 }
 
-pub(super) struct Context<'a> {
+/// The cluster as an episode sees it. Times are multiples of the measured failover time.
+pub struct Context<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) cluster: &'a Cluster,
     pub(super) clients: &'a Observers,
@@ -117,7 +121,7 @@ impl<'a> Context<'a> {
     /// Runs one episode and heals the cluster. Returns whether the episode reached its situation.
     pub(super) fn perform(
         &mut self,
-        episode: fn(&mut Context<'_>) -> Step,
+        episode: &dyn Fn(&mut Context<'_>) -> Step,
         seed: u64,
     ) -> Result<bool, ScheduleError> {
         let reached = |step: Step| match step {
@@ -131,6 +135,18 @@ impl<'a> Context<'a> {
         let outcome = outcome?;
         reached(self.heal().and_then(|()| self.settle()))?;
         Ok(outcome)
+    }
+
+    /// Returns the voters, in an order that is drawn for each episode.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.nodes.clone()
+    }
+
+    /// Returns the node that led, or acknowledged writes, when the episode began.
+    #[must_use]
+    pub fn leader(&self) -> NodeId {
+        self.leader
     }
 
     fn prepare(&mut self) -> Step {
@@ -154,7 +170,7 @@ impl<'a> Context<'a> {
     }
 
     /// Undoes every fault, newest first.
-    pub(super) fn heal(&mut self) -> Step {
+    pub fn heal(&mut self) -> Step {
         self.count_deposed_reads();
         self.release_syncs()?;
         self.blocked = Default::default();
@@ -185,7 +201,8 @@ impl<'a> Context<'a> {
         self.rng.random()
     }
 
-    pub(super) fn others(&self, excluded: &[NodeId]) -> Vec<NodeId> {
+    /// Returns the voters that are not `excluded`.
+    pub fn others(&self, excluded: &[NodeId]) -> Vec<NodeId> {
         self.nodes.iter().copied().filter(|node| !excluded.contains(node)).collect()
     }
 
@@ -204,14 +221,16 @@ impl<'a> Context<'a> {
 
 /// Faults.
 impl Context<'_> {
-    pub(super) fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
+    /// Injects a fault and verifies it.
+    pub fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let fault = self.injector.resolve(fault).map_err(|_| Halt::NotReached)?;
         let id = self.next_id();
         self.injector.inject(id.0, &fault, None)?;
         Ok(id)
     }
 
-    pub(super) fn undo(&mut self, fault: FaultId) -> Step {
+    /// Undoes one fault.
+    pub fn undo(&mut self, fault: FaultId) -> Step {
         self.injector.undo(fault.0)?;
         Ok(())
     }
@@ -239,7 +258,7 @@ impl Context<'_> {
     }
 
     /// Kills nodes or cuts their power, whichever is allowed. Undoing the fault restarts them.
-    pub(super) fn crash(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
+    pub fn crash(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
         if self.allows(FaultKind::Power) && (!self.allows(FaultKind::Kill) || self.coin()) {
             return self.cut_power(nodes);
         }
@@ -247,7 +266,7 @@ impl Context<'_> {
     }
 
     /// Crashes and restarts nodes, if the run allows crashes.
-    pub(super) fn restart(&mut self, nodes: &[NodeId]) -> Step {
+    pub fn restart(&mut self, nodes: &[NodeId]) -> Step {
         if !self.allows(FaultKind::Kill) && !self.allows(FaultKind::Power) {
             return Ok(());
         }
@@ -335,7 +354,7 @@ impl Context<'_> {
     }
 
     /// Blocks exactly the links between `side` and all other nodes.
-    pub(super) fn isolate(&mut self, side: &[NodeId]) -> Step {
+    pub fn isolate(&mut self, side: &[NodeId]) -> Step {
         self.block(|from, to| side.contains(&from) != side.contains(&to))
     }
 
@@ -375,7 +394,8 @@ impl Context<'_> {
         median.map_or(FAILOVER_GUESS, |time| (*time).clamp(FAILOVER_MIN, FAILOVER_MAX))
     }
 
-    pub(super) fn wait(&self, time: f64) -> Step {
+    /// Waits for this many failover times.
+    pub fn wait(&self, time: f64) -> Step {
         if self.run.session.stop.wait(self.failover().mul_f64(time)) { Err(Halt::NotReached) } else { Ok(()) }
     }
 
@@ -403,7 +423,7 @@ impl Context<'_> {
     }
 
     /// Lets clients complete some writes.
-    pub(super) fn serve(&self, writes: u64) -> Step {
+    pub fn serve(&self, writes: u64) -> Step {
         let target = self.clients.writes() + writes;
         self.linger(PATIENCE, || self.clients.writes() >= target)
     }
@@ -421,7 +441,7 @@ impl Context<'_> {
     }
 
     /// Waits for one of `nodes` to lead or, without a probe, to acknowledge a write.
-    pub(super) fn elected(&self, nodes: &[NodeId]) -> Step<NodeId> {
+    pub fn elected(&self, nodes: &[NodeId]) -> Step<NodeId> {
         self.elected_within(PATIENCE, nodes)
     }
 

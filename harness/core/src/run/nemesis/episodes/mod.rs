@@ -12,6 +12,7 @@ mod replication;
 mod storage;
 mod upgrade;
 
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
@@ -29,21 +30,47 @@ use crate::plan::{Fault, PlannedFault, Settings, has_episodes};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::workload::Observers;
-use context::{Context, Step};
+pub use context::{Context, Halt, Step};
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
 
+/// A sequence of faults. It starts from a serving cluster, and the cluster is healed when it returns.
+///
+/// A run repeats its episodes until its time is over, and stores their names and seeds in its schedule.
+pub trait Nemesis: Send + Sync {
+    /// Returns the name by which `--nemesis` and schedules refer to it.
+    fn name(&self) -> &str;
+
+    /// Returns the faults that it needs: at least one kind of each list must be allowed.
+    fn needs(&self) -> &[&[FaultKind]];
+
+    /// Returns the smallest cluster on which it can run.
+    fn nodes_min(&self) -> u32 {
+        1
+    }
+
+    /// Returns its number of copies in one round of a plan.
+    fn weight(&self) -> usize {
+        1
+    }
+
+    /// Runs it once.
+    ///
+    /// # Errors
+    /// Passes on the errors of the context: the cluster did not reach a situation, or a fault failed.
+    fn run(&self, context: &mut Context<'_>) -> Step;
+}
+
 struct Episode {
     name: &'static str,
-    /// Copies in one round of the plan.
     weight: usize,
     nodes_min: u32,
-    /// At least one kind of each list must be allowed.
     needs: &'static [&'static [FaultKind]],
-    /// Returns `Ok` if it reached its situation.
     run: fn(&mut Context<'_>) -> Step,
 }
+
+static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 
 const LINKS: &[FaultKind] = &[Packets, Partition];
 const CRASHES: &[FaultKind] = &[Kill, Power];
@@ -80,12 +107,29 @@ const CATALOGUE: &[Episode] = &[
     episode("starve", 1, 1, &[&[Resources]], |cx| degrade(cx, Resources)),
 ];
 
-/// Draws an aimed plan: rounds of every episode that the settings allow, each round shuffled.
+/// Adds an episode for the rest of this process. Only a plan that names it has it.
+pub fn register(nemesis: Box<dyn Nemesis>) -> anyhow::Result<()> {
+    let name = nemesis.name();
+    let is_plain = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    ensure!(
+        is_plain && find(name).is_none(),
+        "a nemesis needs a new name of letters, digits and `-`, not {name:?}"
+    );
+    REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push(Box::leak(nemesis));
+    Ok(())
+}
+
+/// Draws an aimed plan: rounds of the `named` episodes, or else of all that the settings allow,
+/// each round shuffled.
 #[doc(hidden)]
-pub fn draw(settings: &Settings) -> Vec<PlannedFault> {
+pub fn draw(settings: &Settings, named: &[String]) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Episodes);
-    let allowed = CATALOGUE.iter().filter(|episode| episode.fits(settings));
-    let mut round: Vec<&str> = allowed.flat_map(|episode| [episode.name].repeat(episode.weight)).collect();
+    let allowed = CATALOGUE.iter().filter(|episode| fits(*episode, settings)).map(|episode| episode.name);
+    let names =
+        if named.is_empty() { allowed.collect() } else { Vec::from_iter(named.iter().map(String::as_str)) };
+    // `validate` reports a name that is unknown.
+    let copies = |name| [name].repeat(find(name).map_or(1, |episode| episode.weight().max(1)));
+    let mut round: Vec<&str> = names.into_iter().flat_map(copies).collect();
     let mut plan = Vec::new();
     while !round.is_empty() && (plan.len() as u64) < settings.time_ms / EPISODE_MS_MIN {
         round[usize::from(plan.is_empty())..].shuffle(&mut rng);
@@ -116,11 +160,11 @@ pub fn validate(faults: &[PlannedFault], settings: &Settings) -> anyhow::Result<
         let either =
             |kinds: &&[FaultKind]| Vec::from_iter(kinds.iter().map(ToString::to_string)).join(" or ");
         ensure!(
-            episode.fits(settings),
+            fits(episode, settings),
             "episode {name} needs {} or more nodes and these faults: {}\n\
              hint: check `set nodes` and `set faults`; `ordeal doctor` shows what this machine supports",
-            episode.nodes_min,
-            Vec::from_iter(episode.needs.iter().map(either)).join(", ")
+            episode.nodes_min(),
+            Vec::from_iter(episode.needs().iter().map(either)).join(", ")
         );
     }
     Ok(())
@@ -141,7 +185,7 @@ pub(super) fn run(
         Fault::Episode { name, seed } => Some((planned, find(name)?, *seed)),
         _ => None,
     });
-    episodes.clone().for_each(|(_, episode, _)| run.coverage().count(episode.name, 0));
+    episodes.clone().for_each(|(_, episode, _)| run.coverage().count(episode.name(), 0));
     for (planned, episode, seed) in episodes {
         upgrade::advance(&mut cx, start)?;
         let is_late = planned.is_untimed_episode() && Instant::now() >= end;
@@ -149,13 +193,13 @@ pub(super) fn run(
             break;
         }
         let from_ns = now_ns();
-        let reached = cx.perform(episode.run, seed);
+        let reached = cx.perform(&|cx| episode.run(cx), seed);
         let mut coverage = run.coverage();
-        coverage.episodes.push(EpisodeSpan { name: episode.name.to_owned(), from_ns, until_ns: now_ns() });
+        coverage.episodes.push(EpisodeSpan { name: episode.name().to_owned(), from_ns, until_ns: now_ns() });
         if reached.is_err() || !run.monitor.violations().is_empty() {
             session.stop.set();
         }
-        coverage.count(episode.name, reached?.into());
+        coverage.count(episode.name(), reached?.into());
     }
     upgrade::finish(&mut cx, start)?;
     if session.system.retries_writes() {
@@ -174,15 +218,37 @@ const fn episode(
     Episode { name, weight, nodes_min, needs, run }
 }
 
-impl Episode {
-    fn fits(&self, settings: &Settings) -> bool {
-        let is_allowed = |kinds: &&[FaultKind]| kinds.iter().any(|kind| settings.faults.contains(kind));
-        settings.nodes >= self.nodes_min && self.needs.iter().all(is_allowed)
+impl Nemesis for Episode {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn needs(&self) -> &[&[FaultKind]] {
+        self.needs
+    }
+
+    fn nodes_min(&self) -> u32 {
+        self.nodes_min
+    }
+
+    fn weight(&self) -> usize {
+        self.weight
+    }
+
+    fn run(&self, context: &mut Context<'_>) -> Step {
+        (self.run)(context)
     }
 }
 
-fn find(name: &str) -> Option<&'static Episode> {
-    CATALOGUE.iter().find(|episode| episode.name == name)
+fn fits(episode: &dyn Nemesis, settings: &Settings) -> bool {
+    let is_allowed = |kinds: &&[FaultKind]| kinds.iter().any(|kind| settings.faults.contains(kind));
+    settings.nodes >= episode.nodes_min() && episode.needs().iter().all(is_allowed)
+}
+
+fn find(name: &str) -> Option<&'static dyn Nemesis> {
+    let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = CATALOGUE.iter().map(|episode| episode as &dyn Nemesis).chain(registered.iter().copied());
+    all.find(|episode| episode.name() == name)
 }
 
 /// Leaves the cluster degraded by one fault of the uniform strategy.
@@ -201,7 +267,7 @@ mod tests {
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
         for kind in FaultKind::ALL {
             let settings = Overrides::default().settings(1, vec![kind]);
-            let script = Script { faults: draw(&settings), ..Script::default() };
+            let script = Script { faults: draw(&settings, &[]), ..Script::default() };
             assert!(!script.faults.is_empty(), "{kind}");
             validate(&script.faults, &settings).unwrap();
             assert_eq!(script.to_string().parse(), Ok(script));

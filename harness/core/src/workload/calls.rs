@@ -6,8 +6,8 @@ use ordeal_history::{Answer, Call, ClientId, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
+use super::keys::{Draw, KeyWorkload};
 use super::keys::{Known, Lifetime};
-use super::{Draw, Workload};
 use crate::plan::WorkloadKind;
 
 /// Draws one operation of a workload. `client` and `number` make a written value unique.
@@ -17,7 +17,7 @@ pub fn draw(kind: WorkloadKind, rng: &mut Pcg64Mcg, known: &Known, client: Clien
 
 pub(super) struct Register;
 
-impl Workload for Register {
+impl KeyWorkload for Register {
     fn next(&self, draw: &mut Draw<'_>) -> Call {
         if draw.percent() < 50 { Call::Read } else { Call::Write(draw.value("")) }
     }
@@ -30,7 +30,7 @@ impl Workload for Register {
 
 pub(super) struct Append;
 
-impl Workload for Append {
+impl KeyWorkload for Append {
     fn next(&self, draw: &mut Draw<'_>) -> Call {
         // The checker splits a value at commas to name the appends in it.
         if draw.percent() < 40 { Call::Read } else { Call::Append(draw.value(",")) }
@@ -44,7 +44,7 @@ impl Workload for Append {
 
 pub(super) struct Cas;
 
-impl Workload for Cas {
+impl KeyWorkload for Cas {
     fn next(&self, draw: &mut Draw<'_>) -> Call {
         match draw.percent() {
             ..30 => Call::Read,

@@ -1,0 +1,63 @@
+//! `workload.json`: the workload of a run, its histories and their models, and what their check found. With it a
+//! run can be checked and drawn without the code of its workload.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The version of `workload.json`.
+pub const WORKLOAD_VERSION: u32 = 1;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadRecord {
+    pub version: u32,
+    /// The history of the run's workload, and then those of the workloads that ran beside it.
+    pub histories: Vec<HistoryRecord>,
+    /// Missing until the run has been checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result: Option<CheckRecord>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryRecord {
+    pub workload: String,
+    /// Whether it has Ordeal's own format rather than Jepsen's JSON lines.
+    pub key_value: bool,
+    /// The built-in model, or `None` if the workload has a checker of its own.
+    pub model: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckRecord {
+    /// The position of the history that decided the verdict.
+    pub history: usize,
+    /// Whether a violation in it is one of linearizability.
+    pub linearizability: bool,
+    /// The anomalies that the promise allows, with their counts.
+    pub permitted: BTreeMap<String, usize>,
+    /// The completed operations of each workload.
+    pub completed: BTreeMap<String, usize>,
+    /// The answer of the workload's own checker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own: Option<OwnResult>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnResult {
+    /// `None` if the checker could not decide.
+    pub valid: Option<bool>,
+    pub sentence: String,
+    pub counterexample: Vec<u64>,
+    pub explanation: Vec<String>,
+}
+
+impl WorkloadRecord {
+    /// Returns labels and values for display.
+    pub(crate) fn rows(&self) -> Vec<(&'static str, String)> {
+        let Some(result) = self.result.as_ref().filter(|result| !result.permitted.is_empty()) else {
+            return Vec::new();
+        };
+        let counts = result.permitted.iter().map(|(kind, count)| format!("{kind}: {count}"));
+        vec![("permitted", Vec::from_iter(counts).join(", "))]
+    }
+}

@@ -1,0 +1,171 @@
+//! The histories of a run, each with the check that its workload asks for.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use anyhow::{Context, anyhow, ensure};
+use ordeal_history::check::{Analysis, Consistency, Pipeline, Strictness};
+use ordeal_history::display::{Row, printable, shortened};
+use ordeal_history::models::ModelKind;
+use ordeal_history::{Budget, Counts, Verdict};
+
+use crate::artifacts::workload::{HistoryRecord, OwnResult, WORKLOAD_VERSION, WorkloadRecord};
+use crate::artifacts::{Event, RunDir};
+use crate::op::Completion;
+use crate::plan::maelstrom::Parameters;
+use crate::system::Capabilities;
+use crate::workload::Recording;
+use crate::workload::registry::{self, Entry};
+
+/// The limits on what a workload's own checker says.
+const SENTENCE_CHARS_MAX: usize = 2_000;
+const EXPLANATION_MAX: usize = 200;
+
+/// One history of a run.
+pub struct RunHistory {
+    pub record: HistoryRecord,
+    pub recording: Recording,
+    /// `None` if the workload has a checker of its own.
+    pub model: Option<ModelKind>,
+    strictness: Strictness,
+    final_from_ns: u64,
+}
+
+/// Returns the record of a run with these workloads.
+pub(crate) fn record_of(workloads: &[Entry]) -> WorkloadRecord {
+    let history = |entry: &Entry| HistoryRecord {
+        workload: entry.workload().name().to_owned(),
+        key_value: entry.is_key_value(),
+        model: entry.workload().checker().model().as_ref().map(name_of),
+    };
+    WorkloadRecord {
+        version: WORKLOAD_VERSION,
+        histories: workloads.iter().map(history).collect(),
+        result: None,
+    }
+}
+
+/// Reads the record of a run. A run of an earlier release has only the name of its workload.
+pub fn record(dir: &RunDir) -> anyhow::Result<WorkloadRecord> {
+    if let Some(record) = dir.read_workload()? {
+        return Ok(record);
+    }
+    let name = dir.read_plan()?.settings.workload.to_string();
+    Ok(record_of(&[registry::find(&name, &Capabilities::default())?]))
+}
+
+/// Returns the histories of a run, that of its own workload first.
+pub fn of_run(dir: &RunDir, budget: &Budget) -> anyhow::Result<Vec<RunHistory>> {
+    let options = dir.read_options()?;
+    let strictness = match dir.is_routed() {
+        true if Parameters::of(&options)?.strict => Strictness::Strict,
+        true => Strictness::Maelstrom,
+        false => Strictness::Standard,
+    };
+    let final_from_ns = final_from_ns(dir);
+    let history = |(at, record): (usize, HistoryRecord)| {
+        let (mut path, mut models) = (dir.history(), options.consistency_models.clone());
+        let model = record.model.as_deref().map(str::parse::<ModelKind>).transpose();
+        let model = model.map_err(|error| anyhow!("{}: its model is unknown: {error}", dir.name()))?;
+        if at > 0 {
+            path = dir.companion_history(&record.workload);
+            // Listings make the promise of the keys, and watches have fixed rules.
+            if models.is_empty() {
+                models.push(Consistency::Linearizable.into());
+            }
+            models.retain(|_| model == Some(ModelKind::SetFull));
+        }
+        let recording = Recording::new(path, record.key_value, models, *budget);
+        Ok(RunHistory { record, recording, model, strictness, final_from_ns })
+    };
+    record(dir)?.histories.into_iter().enumerate().map(history).collect()
+}
+
+/// Returns when the final reads began, or `u64::MAX` if they never did.
+pub fn final_from_ns(dir: &RunDir) -> u64 {
+    let start = |event: Event| match event {
+        Event::Phase { at_ns, phase } if phase == "final reads" => Some(at_ns),
+        _ => None,
+    };
+    dir.read_events().unwrap_or_default().into_iter().find_map(start).unwrap_or(u64::MAX)
+}
+
+impl RunHistory {
+    /// Returns the check of a built-in model, or `None` if there is no such model or no operation.
+    pub fn pipeline(&self) -> anyhow::Result<Option<Pipeline>> {
+        if self.model.is_none() || self.recording.is_empty() {
+            return Ok(None);
+        }
+        let mut pipeline = Pipeline::new(self.recording.input(), self.model.clone())?;
+        pipeline.consistency_models.clone_from(&self.recording.consistency_models);
+        (pipeline.budget, pipeline.strictness) = (self.recording.budget, self.strictness);
+        pipeline.final_from_ns = Some(self.final_from_ns);
+        Ok(Some(pipeline))
+    }
+
+    /// Reads the operations as text.
+    pub fn rows(&self) -> anyhow::Result<Vec<Row>> {
+        self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional))
+    }
+
+    /// Runs the workload's own checker, or returns `None` if this process does not have that workload.
+    pub fn check_own(&self) -> Option<anyhow::Result<OwnResult>> {
+        let Ok(Entry::Custom(workload)) = registry::find(&self.record.workload, &Capabilities::default())
+        else {
+            return None;
+        };
+        let check = || {
+            let checked = catch_unwind(AssertUnwindSafe(|| workload.checker().check(&self.recording)));
+            let analysis = checked.map_err(|_| anyhow!("the checker panicked; see its message above"))??;
+            let count = self.recording.operations()?.len() as u64;
+            let stranger = analysis.counterexample.iter().find(|id| **id >= count);
+            ensure!(
+                stranger.is_none(),
+                "the checker names the operation #{}, but there are only {count}",
+                stranger.unwrap_or(&0)
+            );
+            let plain = |text: &String| printable(&shortened(text, SENTENCE_CHARS_MAX));
+            Ok(OwnResult {
+                valid: (analysis.verdict != Verdict::Unknown).then_some(analysis.verdict == Verdict::Valid),
+                sentence: plain(&analysis.sentence),
+                counterexample: analysis.counterexample,
+                explanation: analysis.explanation.iter().take(EXPLANATION_MAX).map(plain).collect(),
+            })
+        };
+        Some(check().with_context(|| format!("workload {}", self.record.workload)))
+    }
+
+    /// Returns the result of the workload's own checker as an analysis, which is unknown if there is none.
+    pub fn own_analysis(&self, result: Option<OwnResult>) -> anyhow::Result<Analysis> {
+        let mut analysis = Analysis::new(Verdict::Unknown, "the workload's checker gave no verdict");
+        if let Some(result) = result {
+            analysis.verdict = result
+                .valid
+                .map_or(Verdict::Unknown, |it| if it { Verdict::Valid } else { Verdict::Invalid });
+            (analysis.sentence, analysis.explanation) = (result.sentence, result.explanation);
+            analysis.counterexample = result.counterexample;
+        }
+        let operations = self.recording.operations()?;
+        let count =
+            |test: fn(&Completion) -> bool| operations.iter().filter(|it| test(&it.completion)).count();
+        let (ok, failed) = (count(Completion::is_ok), count(|it| matches!(it, Completion::Failed(_))));
+        analysis.counts = Counts {
+            operations: operations.len(),
+            ok,
+            failed,
+            unknown: operations.len() - ok - failed,
+            ..Counts::default()
+        };
+        Ok(analysis)
+    }
+}
+
+/// Returns the text that parses to a model, with its parameters.
+fn name_of(model: &ModelKind) -> String {
+    match model {
+        ModelKind::Bank(balances) if !balances.is_empty() => {
+            format!("bank={}", Vec::from_iter(balances.iter().map(u64::to_string)).join(","))
+        }
+        ModelKind::BankTotal { total: Some(total), .. } => format!("bank-total={total}"),
+        model => model.to_string(),
+    }
+}

@@ -1,0 +1,271 @@
+//! Checks the histories of a run with the checkers of their workloads, and merges the results.
+
+use std::collections::BTreeSet;
+
+use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
+use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, check_durability};
+use ordeal_history::display::{Row, Status, printable};
+use ordeal_history::formats::{Format, load};
+use ordeal_history::models::ModelKind;
+use ordeal_history::{
+    Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Verdict,
+};
+
+use super::check::{anomalies, full_stop, named_record};
+use super::conclude::{HistoryCheck, check_history};
+use super::histories::{self, RunHistory};
+use super::maelstrom;
+use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
+use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
+use crate::exit::{Cause, explain};
+
+/// The kinds of anomalies that say what became of the data, which a run reports beside any other.
+const LASTING: [&str; 2] = ["lost write", "divergent replicas"];
+
+/// The result of checking the histories of a run.
+pub(super) struct RunCheck {
+    /// The history of the run's own workload, with the verdict of all.
+    pub(super) checked: HistoryCheck,
+    pub(super) anomalies: Vec<AnomalyRecord>,
+    /// Describes the first anomaly, or else states the verdict.
+    pub(super) headline: String,
+    pub(super) keys: usize,
+    /// Reasons for a failure besides the checker's verdict.
+    pub(super) causes: Vec<(Cause, String)>,
+    /// Why the workload's own checker gave no verdict.
+    pub(super) error: Option<String>,
+    /// Whether the verdict depends on the final reads.
+    pub(super) needs_whole_run: bool,
+    pub(super) set: Option<SetStatistics>,
+    pub(super) results: Option<Results>,
+    /// The new content of `workload.json`, if the run has that file.
+    pub(super) record: Option<WorkloadRecord>,
+    result: CheckRecord,
+}
+
+/// Reads the operations of a run without checking them, and the warnings about its history.
+pub fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
+    let history = histories::of_run(dir, &Budget::default())?.swap_remove(0);
+    if !history.record.key_value {
+        return Ok((outline(&history.rows()?), Vec::new()));
+    }
+    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
+    Ok((loaded.history, loaded.warnings))
+}
+
+/// Checks the transactions of a run again, for the cycles that a report draws.
+pub(crate) fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
+    history.model.as_ref().filter(|model| model.is_transactional())?;
+    analyze(history, Some(operations), &|_| {}).ok()?.isolation
+}
+
+/// A workload's own checker is a user's program, and runs only if `runs_own`. Otherwise its stored answer is used.
+pub(super) fn check_run(
+    dir: &RunDir,
+    spans: &[FaultSpan],
+    budget: &Budget,
+    runs_own: bool,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    let (all, mut record) = (histories::of_run(dir, budget)?, dir.read_workload()?);
+    let own = match runs_own.then(|| all[0].check_own()).flatten() {
+        Some(result) => result.map(Some).map_err(|error| explain(&error)),
+        None => Ok(record.as_ref().and_then(|record| record.result.as_ref()?.own.clone())),
+    };
+    let mut check = check_one(&all[0], own.clone().unwrap_or_default(), spans, progress)?;
+    (check.result.own, check.error) = (own.clone().unwrap_or_default(), own.err());
+    if dir.is_routed() {
+        maelstrom::measure(dir, &all[0].rows()?, &mut check)?;
+    }
+    if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value {
+        // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
+        let what = all[0].recording.never_succeeded(&["ack"])?;
+        check.causes.extend(what.map(|what| (Cause::Undecided, printable(&what))));
+    }
+    if !dir.is_routed() {
+        check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
+    }
+    for (at, history) in all.iter().enumerate().skip(1).filter(|(_, it)| !it.recording.is_empty()) {
+        check.merge(at, &history.record.workload, check_one(history, None, spans, progress)?);
+    }
+    record.iter_mut().for_each(|record| record.result = Some(check.result.clone()));
+    Ok(RunCheck { record, ..check })
+}
+
+impl RunCheck {
+    fn new(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>, headline: String, keys: usize) -> RunCheck {
+        let (causes, error, needs_whole_run, set, results, record, result) = Default::default();
+        RunCheck {
+            checked,
+            anomalies,
+            headline,
+            keys,
+            causes,
+            error,
+            needs_whole_run,
+            set,
+            results,
+            record,
+            result,
+        }
+    }
+
+    /// Adds the result of a workload that ran beside the run's own. Only its violations change the verdict.
+    fn merge(&mut self, at: usize, name: &str, other: RunCheck) {
+        self.result.completed.extend(other.result.completed);
+        for (kind, count) in other.result.permitted {
+            *self.result.permitted.entry(kind).or_default() += count;
+        }
+        let headline = format!("{name} workload: {}", other.headline);
+        match (other.checked.report.verdict, self.checked.report.verdict) {
+            (Verdict::Valid, _) => {}
+            (Verdict::Unknown, _) => self.checked.warnings.push(headline),
+            (Verdict::Invalid, Verdict::Invalid) => self.causes.push((Cause::NotLinearizable, headline)),
+            (Verdict::Invalid, _) => {
+                (self.checked.report.verdict, self.anomalies, self.headline) =
+                    (Verdict::Invalid, other.anomalies, headline);
+                (self.result.history, self.result.linearizability) = (at, false);
+            }
+        }
+    }
+}
+
+fn check_one(
+    history: &RunHistory,
+    own: Option<OwnResult>,
+    spans: &[FaultSpan],
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    let pipeline = history.pipeline()?;
+    let is_linearizable = |it: &ordeal_history::check::Pipeline| {
+        it.model.is_key_value() && it.consistency().is_none_or(|it| it == Consistency::Linearizable)
+    };
+    let loaded =
+        history.record.key_value.then(|| load(&history.recording.path, Some(Format::Ordeal))).transpose()?;
+    let mut check = match (loaded.map(|it| it.loaded), &pipeline) {
+        (Some(loaded), Some(pipeline)) if is_linearizable(pipeline) => {
+            let mut check =
+                of_keys(check_history(loaded.history, loaded.warnings, &pipeline.budget, progress), spans);
+            if check.checked.report.verdict == Verdict::Invalid {
+                let lasting = check_durability(&check.checked.history, pipeline.final_from_ns).violations;
+                let lasting = lasting.iter().filter(|violation| LASTING.contains(&violation.kind));
+                check.checked.warnings.extend(lasting.map(|it| format!("{}: {}", it.kind, it.sentence)));
+            }
+            check
+        }
+        (Some(loaded), _) => {
+            let mut analysis = analyze(history, Some(&loaded.history), progress)?;
+            analysis.warnings.retain(|warning| !loaded.warnings.contains(warning));
+            analysis.warnings.extend(loaded.warnings);
+            of_analysis(analysis, loaded.history, spans)
+        }
+        (None, Some(pipeline)) => match pipeline.run(progress)? {
+            Checked::Keys(imported, _, report) => of_keys(
+                HistoryCheck { history: imported.loaded.history, report, warnings: imported.loaded.warnings },
+                spans,
+            ),
+            Checked::Other(analysis) => of_analysis(*analysis, outline(&history.rows()?), spans),
+        },
+        (None, None) if history.recording.is_empty() => {
+            of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans)
+        }
+        (None, None) => of_analysis(history.own_analysis(own)?, outline(&history.rows()?), spans),
+    };
+    check.needs_whole_run = !history.record.key_value;
+    check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);
+    Ok(check)
+}
+
+/// Checks a history with a built-in model that is not plain linearizability of keys.
+fn analyze(
+    history: &RunHistory,
+    operations: Option<&History>,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Analysis> {
+    let recording = &history.recording;
+    if let Some(operations) =
+        operations.filter(|_| history.record.key_value && history.model == Some(ModelKind::ListAppend))
+    {
+        let transactions = Transactions::from_history(operations)?;
+        let report = isolation::check(&transactions, &recording.consistency_models, &recording.budget)?;
+        let mut analysis = Analysis::new(report.verdict, "");
+        (analysis.sentence, analysis.counts, analysis.keys) = (report.sentence(), report.counts, report.keys);
+        (analysis.elapsed_ms, analysis.isolation) = (report.elapsed_ms, Some(report));
+        return Ok(analysis);
+    }
+    Ok(match history.pipeline()?.map(|pipeline| pipeline.run(progress)).transpose()? {
+        Some(Checked::Other(analysis)) => *analysis,
+        Some(Checked::Keys(.., report)) => Analysis::new(report.verdict, &report.sentence()),
+        None => Analysis::new(Verdict::Valid, "no operations"),
+    })
+}
+
+fn of_keys(checked: HistoryCheck, spans: &[FaultSpan]) -> RunCheck {
+    let anomalies = anomalies(&checked.report, &checked.history, spans);
+    let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
+    let keys = checked.report.keys.len();
+    let mut check = RunCheck::new(checked, anomalies, headline, keys);
+    check.result.linearizability = true;
+    check
+}
+
+fn of_analysis(analysis: Analysis, history: History, spans: &[FaultSpan]) -> RunCheck {
+    let Analysis { verdict, counts, elapsed_ms, keys, sentence, warnings, violations, isolation, .. } =
+        analysis;
+    let cycles = isolation.iter().flat_map(|report| &report.anomalies).map(|anomaly| {
+        (&*anomaly.kind, &*anomaly.sentence, Vec::from_iter(anomaly.transactions.iter().map(|txn| txn.id)))
+    });
+    let mut named = Vec::from_iter(
+        violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone())).chain(cycles),
+    );
+    if verdict == Verdict::Invalid && named.is_empty() {
+        named.push(("violation", sentence.trim_start_matches("invalid: "), analysis.counterexample));
+    }
+    let named = named.into_iter().take(Summary::ANOMALIES_MAX);
+    let anomalies =
+        Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, &history, spans)));
+    let headline = match (anomalies.first(), &isolation) {
+        (Some(first), Some(report)) => format!("{} {}", full_stop(&report.summary()), first.sentence),
+        (Some(first), None) => first.sentence.clone(),
+        (None, _) => sentence,
+    };
+    let report = Report { verdict, counts, keys: Vec::new(), anomalies: Vec::new(), elapsed_ms };
+    let mut check = RunCheck::new(HistoryCheck { history, report, warnings }, anomalies, headline, keys);
+    check.result.permitted =
+        analysis.permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
+    RunCheck { set: analysis.set, ..check }
+}
+
+/// Returns a warning if some nodes answered final reads and others none.
+fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String>> {
+    // The runs of earlier releases read each key from one node.
+    if dir.read_workload()?.is_none() {
+        return Ok(None);
+    }
+    let from_ns = histories::final_from_ns(dir);
+    let reads = history.operations.iter().filter(|it| it.invoked_ns >= from_ns && it.answer().is_some());
+    let read: BTreeSet<&str> = reads.filter_map(|operation| operation.node.as_deref()).collect();
+    let nodes = dir.read_plan()?.settings.node_ids().into_iter().map(|node| node.to_string());
+    let unread = Vec::from_iter(nodes.filter(|node| !read.contains(node.as_str()))).join(", ");
+    let is_partial = !read.is_empty() && !unread.is_empty();
+    Ok(is_partial
+        .then(|| format!("no final read was answered by {unread}, so not all replicas were compared")))
+}
+
+/// Returns a history with only the times, outcomes and nodes of these operations, for computing metrics.
+fn outline(rows: &[Row]) -> History {
+    let operation = |row: &Row| Operation {
+        id: OpId(row.id),
+        client: ClientId(row.client),
+        key: "".into(),
+        call: Call::Read,
+        invoked_ns: row.invoked_ns,
+        returned: row.returned_ns.map(|time_ns| match row.status {
+            Status::Ok => (time_ns, Outcome::Ok(Answer::Value(None), Claim::default())),
+            Status::Failed => (time_ns, Outcome::Failed(String::new())),
+            Status::Unknown => (time_ns, Outcome::Unknown(String::new())),
+        }),
+        node: row.node.as_deref().map(Into::into),
+    };
+    History { operations: rows.iter().map(operation).collect() }
+}

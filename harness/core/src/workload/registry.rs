@@ -1,0 +1,189 @@
+//! The workloads by name: the built-in ones, and those that a system file or a Rust test adds.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context, bail, ensure};
+use clap::ValueEnum;
+use ordeal_history::models::ModelKind;
+
+use super::process::ProcessWorkload;
+use super::{Checker, Generator, Setup, Workload, key_value, maelstrom};
+use crate::op::Emulation;
+use crate::plan::WorkloadKind;
+use crate::system::{Capabilities, ExternalSystem, Feature, printable};
+
+/// The built-in workloads that any system can have. To add one, write its file and list it here.
+const GENERAL: &[Builtin] = &[
+    super::set::WORKLOAD,
+    super::log::WORKLOAD,
+    super::queue::WORKLOAD,
+    super::lock::WORKLOAD,
+    super::watch::WORKLOAD,
+    super::listing::WORKLOAD,
+    super::transfers::WORKLOAD,
+    super::rw_register::WORKLOAD,
+    super::counter::WORKLOAD,
+];
+
+static REGISTERED: Mutex<Vec<Arc<dyn Workload>>> = Mutex::new(Vec::new());
+
+/// A built-in workload.
+#[derive(Clone, Copy)]
+pub struct Builtin {
+    pub name: &'static str,
+    pub about: &'static str,
+    pub(super) model: ModelKindOf,
+    pub promises: Promises,
+    pub(super) generator: fn(&Setup) -> Box<dyn Generator>,
+    /// Performs its operations on a store that has only keys.
+    pub(super) emulation: Option<Emulation>,
+    /// If a system has this feature, the workload runs beside `mixed`.
+    pub(super) joins_mix: Option<Feature>,
+    /// Whether its operations are key-value calls, which have a history format of their own.
+    pub(super) is_key_value: bool,
+}
+
+type ModelKindOf = fn() -> ModelKind;
+
+/// The values of `--consistency-models` that a workload takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Promises {
+    /// None: its rules are fixed.
+    Fixed,
+    /// Linearizable, sequential or durable.
+    Objects,
+    /// Isolation levels.
+    Isolation,
+}
+
+/// A workload that was found by name.
+#[derive(Clone)]
+pub enum Entry {
+    Builtin(Builtin),
+    Custom(Arc<dyn Workload>),
+}
+
+impl Builtin {
+    pub(super) const fn new(
+        name: &'static str,
+        about: &'static str,
+        model: ModelKindOf,
+        generator: fn(&Setup) -> Box<dyn Generator>,
+    ) -> Builtin {
+        let promises = Promises::Fixed;
+        Builtin {
+            name,
+            about,
+            model,
+            promises,
+            generator,
+            emulation: None,
+            joins_mix: None,
+            is_key_value: false,
+        }
+    }
+}
+
+impl Workload for Builtin {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn generator(&self, setup: &Setup) -> anyhow::Result<Box<dyn Generator>> {
+        Ok((self.generator)(setup))
+    }
+
+    fn checker(&self) -> Box<dyn Checker> {
+        Box::new((self.model)())
+    }
+}
+
+impl Entry {
+    pub fn workload(&self) -> &dyn Workload {
+        match self {
+            Entry::Builtin(builtin) => builtin,
+            Entry::Custom(workload) => workload.as_ref(),
+        }
+    }
+
+    /// Returns `None` for a user's workload, whose checker gets any consistency models.
+    pub fn promises(&self) -> Option<Promises> {
+        self.builtin().map(|builtin| builtin.promises)
+    }
+
+    pub fn is_key_value(&self) -> bool {
+        self.builtin().is_some_and(|builtin| builtin.is_key_value)
+    }
+
+    pub(super) fn builtin(&self) -> Option<&Builtin> {
+        if let Entry::Builtin(builtin) = self { Some(builtin) } else { None }
+    }
+
+    /// Returns the workloads that run beside this one, each with a history of its own.
+    pub fn companions(&self, features: &[Feature]) -> Vec<Entry> {
+        let joins = |builtin: &&Builtin| builtin.joins_mix.is_some_and(|it| features.contains(&it));
+        let is_mix = self.workload().name() == key_value::MIXED;
+        GENERAL.iter().filter(joins).filter(|_| is_mix).copied().map(Entry::Builtin).collect()
+    }
+}
+
+/// Returns the built-in workloads of systems with sockets, one for each name.
+pub fn general() -> impl Iterator<Item = &'static Builtin> {
+    let is_new = |it: &&Builtin| key_value::WORKLOADS.iter().all(|other| other.name != it.name);
+    key_value::WORKLOADS.iter().chain(GENERAL.iter().filter(is_new))
+}
+
+/// Returns Maelstrom's workloads, which other systems can have too.
+pub fn of_maelstrom() -> &'static [Builtin] {
+    maelstrom::WORKLOADS
+}
+
+/// Finds a workload. A bank is made of guarded transactions if the system has them, and else of transfers.
+pub fn find(name: &str, system: &Capabilities) -> anyhow::Result<Entry> {
+    let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(workload) = registered.iter().rfind(|workload| workload.name() == name) {
+        return Ok(Entry::Custom(Arc::clone(workload)));
+    }
+    let calls = key_value::WORKLOADS.iter().filter(|it| system.guarded_transactions || it.name != "bank");
+    let found = calls.chain(GENERAL).chain(maelstrom::WORKLOADS).find(|builtin| builtin.name == name);
+    found.copied().map(Entry::Builtin).with_context(|| {
+        let names = Vec::from_iter(general().map(|builtin| builtin.name)).join(", ");
+        format!("unknown workload `{}`\nhint: the built-in ones are {names}", printable(name))
+    })
+}
+
+/// Adds a workload for the rest of this process. It hides a built-in one with the same name.
+pub fn register(workload: Arc<dyn Workload>) -> anyhow::Result<()> {
+    let name = workload.name();
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    ensure!(
+        is_plain && (1..=64).contains(&name.len()),
+        "the name of a workload has 1 to 64 letters, digits, `-` or `_`, but this is {name:?}"
+    );
+    ensure!(
+        WorkloadKind::from_str(name, false).is_err(),
+        "`{name}` is the name of a built-in workload\nhint: choose another"
+    );
+    REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push(workload);
+    Ok(())
+}
+
+/// Registers the workloads that a system file defines, and checks that its client can run those that it lists.
+pub fn register_file(system: &ExternalSystem) -> anyhow::Result<()> {
+    let is_emulated = |name: &str| GENERAL.iter().any(|it| it.name == name && it.emulation.is_some());
+    for name in system.emulated_workloads() {
+        ensure!(is_emulated(name), "`emulate`: the workload {name:?} cannot be emulated on plain keys");
+    }
+    for name in system.summary().workloads {
+        match (system.own_workload(&name), system.native_workloads()) {
+            (Ok(Some(programs)), _) => register(Arc::new(ProcessWorkload { name, programs }))?,
+            // A missing program is reported when the system is started.
+            (Err(_), _) => {}
+            (Ok(None), Some(native)) if !native.contains(&name.as_str()) && !is_emulated(&name) => {
+                bail!("`workloads`: this client cannot run {name:?}, expected some of {}", native.join(", "));
+            }
+            (Ok(None), _) => _ = find(&name, &Capabilities::default()).context("`workloads`")?,
+        }
+    }
+    Ok(())
+}

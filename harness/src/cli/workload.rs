@@ -1,0 +1,70 @@
+//! The `--workload` flag of `ordeal run`, which takes any name.
+//!
+//! [`Overrides`] declares the flag with a closed set of values. This widens it, and keeps
+//! a name outside that set.
+
+use std::ffi::OsStr;
+
+use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+
+use crate::plan::{Overrides, WorkloadKind};
+use crate::workload::registry;
+
+const FLAG: &str = "workload";
+
+/// The overrides, and the name of a workload that is not a [`WorkloadKind`].
+#[derive(Debug, Clone)]
+pub(super) struct Named {
+    pub(super) overrides: Overrides,
+    pub(super) workload: Option<String>,
+}
+
+#[derive(Clone)]
+struct AnyName;
+
+impl Args for Named {
+    fn augment_args(command: Command) -> Command {
+        Overrides::augment_args(command).mut_arg(FLAG, |arg| {
+            let help = "Operations that clients send; a system file or a test may add others \
+                        [default: mixed; uniform: register]";
+            arg.value_parser(AnyName).help(help)
+        })
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Named {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let name = matches.get_raw(FLAG).and_then(|mut values| values.next_back()?.to_str());
+        let workload = name.filter(|name| WorkloadKind::from_str(name, false).is_err()).map(str::to_owned);
+        Ok(Named { overrides: Overrides::from_arg_matches(matches)?, workload })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|name| *self = name)
+    }
+}
+
+impl TypedValueParser for AnyName {
+    type Value = WorkloadKind;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        arg: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<WorkloadKind, clap::Error> {
+        let name = StringValueParser::new().parse_ref(command, arg, value)?;
+        Ok(WorkloadKind::from_str(&name, false).unwrap_or(WorkloadKind::PLACEHOLDER))
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(
+            registry::general().map(|builtin| PossibleValue::new(builtin.name).help(builtin.about)),
+        ))
+    }
+}

@@ -1,0 +1,110 @@
+//! The client of the listing and watch workloads, whose operations are more than key-value calls.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ordeal_client::wire::{Interest, Mark, Version};
+use ordeal_client::{Client as StoreClient, ClientConfig, ClientError, ListOptions, Watch, WatchPosition};
+
+use crate::node_id::NodeId;
+use crate::op::{Client, Completion, Op, Value, json, reject, unsupported};
+use crate::system::KeyValueClient;
+
+/// A revision is a version's index plus this times its epoch.
+const EPOCH: u64 = 1_000_000_000_000;
+/// Far more keys or events than an operation of these workloads can return.
+const RESULTS_MAX: usize = 1_000;
+/// How long a watch waits for its first event.
+const WATCH_WAIT: Duration = Duration::from_millis(100);
+
+/// Performs the operations of any workload.
+pub(super) struct Operations {
+    pub(super) keys: KeyValueClient,
+    pub(super) config: ClientConfig,
+    /// Only a leader serves listings and watches, so this client is never pinned. It is created on first use.
+    pub(super) streams: Option<StoreClient>,
+}
+
+impl Client for Operations {
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> Completion {
+        match op.workload() {
+            "listing" | "watch" => {
+                self.perform(op).map_or_else(|error| Completion::of_error(&error), Completion::Ok)
+            }
+            _ => self.keys.invoke(op, deadline),
+        }
+    }
+
+    fn node(&self) -> Option<NodeId> {
+        self.keys.node()
+    }
+}
+
+impl Operations {
+    fn perform(&mut self, op: &Op) -> anyhow::Result<Value> {
+        let client = match &mut self.streams {
+            Some(client) => client,
+            none => none.insert(classify(StoreClient::new(self.config.clone()))?),
+        };
+        let (key, value) = (op.key_str(), op.value.to_string());
+        let child = format!("{key}/{value}");
+        Ok(match op.f.as_str() {
+            "add" => classify(client.put(child.as_bytes(), value.as_bytes())).map(|_| Value::Null)?,
+            "remove" => classify(client.delete(child.as_bytes())).map(|_| Value::Null)?,
+            "list" => classify(list(client, &format!("{key}/"), op.value.as_u64().unwrap_or(1)))?,
+            "put" => revision(classify(client.put(key.as_bytes(), value.as_bytes()))?.made).into(),
+            "delete" => {
+                let written = classify(client.delete(key.as_bytes()))?;
+                written.replaced.map(|_| revision(written.made)).into()
+            }
+            "watch" => classify(watch(&self.config, key, op.value.as_u64().context("a revision")?))?,
+            _ => return unsupported(),
+        })
+    }
+}
+
+fn list(client: &mut StoreClient, prefix: &str, limit: u64) -> Result<Value, ClientError> {
+    let mut options = ListOptions::default();
+    (options.prefix, options.limit) = (prefix.into(), u32::try_from(limit).unwrap_or(u32::MAX));
+    let (mut names, mut cursor) = (Vec::new(), None);
+    // A cursor that does not advance repeats its keys, which the checker reports.
+    while names.len() < RESULTS_MAX {
+        let page = client.list(&options, cursor.as_ref())?;
+        names.extend(
+            page.entries.iter().map(|it| number(it.key.strip_prefix(prefix.as_bytes()).unwrap_or(&it.key))),
+        );
+        cursor = page.next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    Ok(names.into())
+}
+
+fn watch(config: &ClientConfig, key: &str, after: u64) -> Result<Value, ClientError> {
+    let position = WatchPosition::Mark(Mark::behind(Version { epoch: after / EPOCH, index: after % EPOCH }));
+    let mut watch = Watch::open(config.clone(), Interest::Key(key.into()), Some(&position))?;
+    let mut events = Vec::new();
+    while events.len() < RESULTS_MAX
+        && let Some(event) = watch.next(if events.is_empty() { WATCH_WAIT } else { Duration::ZERO })?
+    {
+        events.push(json!([revision(event.change.mark.version), event.change.value.as_deref().map(number)]));
+    }
+    Ok(events.into())
+}
+
+fn classify<T>(result: Result<T, ClientError>) -> anyhow::Result<T> {
+    result.or_else(
+        |error| if error.may_have_happened() { Err(error.into()) } else { reject(error.to_string()) },
+    )
+}
+
+fn revision(version: Version) -> u64 {
+    version.epoch * EPOCH + version.index
+}
+
+/// Clients write only numbers, so the checker will report anything else as a value that was never written.
+fn number(bytes: &[u8]) -> Value {
+    let text = String::from_utf8_lossy(bytes);
+    text.parse::<u64>().map_or_else(|_| text.as_ref().into(), Value::from)
+}
