@@ -358,9 +358,9 @@ impl<'a, M: Model> Search<'a, M> {
         if Instant::now() >= self.limits.deadline { Err(Limit::Time) } else { Ok(()) }
     }
 
-    /// Returns the memory that the search holds.
+    /// Returns the memory that the search holds. Its tables grow by doubling, so they count twice.
     pub(super) fn bytes(&self) -> usize {
-        self.level_bytes + self.states.bytes + 8 * (self.trails.len() + self.stack.len())
+        self.states.bytes + 2 * (self.level_bytes + 8 * (self.trails.len() + self.stack.len()))
     }
 
     fn stuck(&self) -> Stuck {
