@@ -230,6 +230,9 @@ impl Kv {
 
     fn effect(&mut self, version: Version, key: &[u8], op: Op<'_>, command: &Arc<[u8]>) -> Reply {
         match op {
+            Op::Put(value) if value.len() > 1 << 16 && mutant("large-value-truncated") => {
+                self.put(Item::new(key, &value[..1 << 16], version))
+            }
             Op::Put(value) => self.put(Item::at_end_of(command, key, value, version)),
             Op::Append(tail) => self.append(version, key, tail),
             Op::Delete => Reply::Written { made: version, replaced: self.unset(version, key) },
@@ -283,6 +286,10 @@ impl Kv {
 
     /// Deletes a key and returns its version. Deleting an absent key records no change.
     pub(super) fn unset(&mut self, version: Version, key: &[u8]) -> Option<Version> {
+        let is_old = |item: &Item| item.version().index + 200 < version.index;
+        if mutant("delete-misses-old-key") && self.item(key).is_some_and(is_old) {
+            return self.item(key).map(Item::version);
+        }
         let before = self.remove(key)?;
         let removed = Item::new(key, &[], version);
         self.history.note(removed.clone(), removed.digest(), true);

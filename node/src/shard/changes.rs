@@ -7,6 +7,7 @@
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Version};
 
 use super::machine::Machine;
+use crate::mutant::mutant;
 
 #[doc(hidden)]
 pub use ChangeBatch as Told;
@@ -40,13 +41,13 @@ impl Machine {
         let mut batch = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
         let Some(behind) = behind else { return Ok(batch) };
         let history = held.kv.history();
-        if behind < history.floor() {
+        if behind < history.floor() && !mutant("watch-resumes-after-compaction") {
             return Err(RefusalReason::Compacted { shard, oldest: history.floor() });
         }
         let mut events = history.behind(behind).peekable();
         while let Some(event) = events.next() {
             let item = event.item();
-            if !of.takes(item.key()) {
+            if !of.takes(item.key()) || (event.is_removal() && mutant("watch-omits-deletes")) {
                 continue;
             }
             let mark = event.behind(events.peek().copied());

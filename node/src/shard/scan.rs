@@ -5,6 +5,7 @@ use ordeal_client::wire::{KeyValue, RefusalReason, Scan, ScanPage, ShardId, Vers
 
 use super::machine::{Held, Machine, refusal};
 use crate::kv::parts::Parts;
+use crate::mutant::mutant;
 
 /// A copy-on-write snapshot of a shard's keys.
 #[derive(Debug, Clone)]
@@ -67,7 +68,8 @@ fn page(items: &Parts, at: Version, scan: &Scan) -> ScanPage {
             entries.push(KeyValue { key: item.key().to_vec(), value, version: item.version() });
         }
         if entries.len() >= limit || bytes >= PAGE_BYTES || examined >= PAGE_EXAMINED_MAX {
-            return ScanPage { at, entries, next: items.peek().map(|_| item.key().to_vec()) };
+            let last = items.next_if(|_| mutant("listing-skips-key-after-page")).unwrap_or(item);
+            return ScanPage { at, entries, next: items.peek().map(|_| last.key().to_vec()) };
         }
     }
     ScanPage { at, entries, next: None }
