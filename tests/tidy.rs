@@ -50,7 +50,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("op", &[]),
     ("lab", &["rng"]),
     ("system", &["lab", "op"]),
-    ("test", &["cli", "artifacts", "lab", "run", "workload"]),
+    ("test", &["cli", "artifacts", "lab", "run", "workload", "exit"]),
     ("cluster", &["lab", "system"]),
     ("plan", &["lab", "cluster", "rng"]),
     ("workload", &["op", "system", "lab", "plan", "rng", "latch"]),

@@ -26,11 +26,25 @@ mod nightly;
 pub mod run;
 pub mod shrink;
 pub mod system;
+mod test;
 pub mod workload;
 
 use ordeal_harness_core::node_id;
 pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, op, plan, report, rng, verdict};
 pub use ordeal_harness_store::scenario;
+
+// What a test with its own workload needs (docs/workloads.md).
+pub use artifacts::Summary;
+pub use op::{Client, Completion, Op, Value, json};
+pub use ordeal_harness_core::run::nemesis::episodes::{Context as NemesisContext, Halt, Nemesis, Step};
+pub use ordeal_harness_core::workload::{
+    Checker, Context, Generator, Linearizable, Operation, Recording, Setup, Workload,
+};
+pub use ordeal_history::Verdict;
+pub use ordeal_history::check::Analysis;
+pub use ordeal_history::linear::Model;
+pub use ordeal_history::models::ModelKind;
+pub use test::Test;
 
 // Paths of the first release.
 #[doc(hidden)]

@@ -28,7 +28,10 @@ mod schedules;
 mod shards;
 mod store;
 mod systems;
+#[path = "../../examples/tickets/tests/tickets.rs"]
+mod tickets;
 mod watch;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

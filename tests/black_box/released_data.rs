@@ -17,3 +17,9 @@ fn every_released_archive_opens() {
         assert!(checked.stdout.ends_with("of 200: 200\n"), "{}", checked.stdout);
     }
 }
+
+#[test]
+fn the_runs_backup_and_nightly_store_of_c10d5e2_open() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/c10d5e2/compat-c10d5e2.sh");
+    assert_eq!(done(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
+}

@@ -16,6 +16,7 @@ use super::{Done, Failure, StoreArgs, time};
 use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::lab::NetChoice;
+use crate::lab::sandbox::host;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
     Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
@@ -25,6 +26,7 @@ use crate::report::text;
 use crate::rng::fresh_seed;
 use crate::run::nemesis::episodes;
 use crate::run::progress::say;
+use crate::run::replay::delegate;
 use crate::run::{Ended, Order, execute_with, setup};
 use crate::system::ExternalSystem;
 
@@ -136,6 +138,11 @@ pub(super) fn execute(args: &RunArgs) -> Done {
     if !args.scenario.is_empty() {
         let options = args.scenario_options()?;
         return if args.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) };
+    }
+    let stored = args.schedule.as_deref().and_then(|path| Some(parse_schedule(path).ok()?.1));
+    let all = args.options.clone().or(stored.unwrap_or_default());
+    if let Some(code) = delegate(&all).map_err(Failure::of(Cause::SetUp))? {
+        return Ok(ExitCode::from(code));
     }
     let (order, options) = args.order()?;
     if args.dry_run {
@@ -344,11 +351,20 @@ fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {
             cause: Cause::SetUp,
             error: anyhow::anyhow!("--node-bin {}: {error}\nhint: name an executable file", path.display()),
         }),
-        None => std::env::current_exe().map_err(Failure::of(Cause::SetUp)),
+        None => host::ordeal_executable().map_err(Failure::of(Cause::SetUp)),
     }
 }
 
 fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
+    let (script, options) = parse_schedule(path)?;
+    // Warn once: inside the namespaces, the file is being read for the second time.
+    if script.faults.is_empty() && !crate::lab::is_inside() {
+        say(&format!("warning: schedule {} has no faults, so none will be injected", path.display()));
+    }
+    Ok((script, options))
+}
+
+fn parse_schedule(path: &Path) -> Result<(Script, Options), Failure> {
     let wrong = |what: String| Failure {
         cause: Cause::BadInput,
         error: anyhow::anyhow!("schedule {}: {what}", path.display()),
@@ -362,12 +378,7 @@ fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
         return Err(wrong(format!("not a regular file, but it must be read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(unread)?;
-    let (script, options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;
-    // Warn once: inside the namespaces, the file is being read for the second time.
-    if script.faults.is_empty() && !crate::lab::is_inside() {
-        say(&format!("warning: schedule {} has no faults, so none will be injected", path.display()));
-    }
-    Ok((script, options))
+    Script::with_options(&text).map_err(|error| wrong(error.to_string()))
 }
 
 /// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.

@@ -9,6 +9,7 @@ use super::progress::Screen;
 use super::{RunConfig, carry_out, setup};
 use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
+use crate::lab::sandbox::host;
 use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written_for, kinds};
 use crate::system::external::FILE_NAME;
@@ -37,8 +38,17 @@ pub fn enter(net: NetChoice) -> anyhow::Result<Entry> {
     Ok(Entry::Here(choice))
 }
 
+/// If the options name a Rust test, has it execute this process's command, and returns the exit code.
+pub(crate) fn delegate(options: &Options) -> anyhow::Result<Option<u8>> {
+    let test = options.test_bin.as_ref().zip(options.test.as_ref()).filter(|_| host::hosted().is_none());
+    test.map(|(executable, name)| host::delegate(executable, name)).transpose()
+}
+
 /// Like [`enter`], but Maelstrom nodes need no namespaces.
 pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Entry> {
+    if let Some(code) = delegate(options)? {
+        return Ok(Entry::Elsewhere(code));
+    }
     if !options.is_maelstrom() {
         return enter(net);
     }
@@ -116,7 +126,7 @@ impl Replay {
         check_written_for(&script.faults, &settings, &setup::nodes(&settings, &self.options)?)?;
         let node_bin = match &script.asked.node_bin {
             Some(path) => path.clone(),
-            None => std::env::current_exe()?,
+            None => host::ordeal_executable()?,
         };
         let order = RunConfig {
             written: Some(script.faults.clone()),

@@ -10,7 +10,7 @@ impl RunConfig {
     /// The settings as `set` lines, including the node's binary and arguments.
     #[doc(hidden)]
     pub fn asked(&self) -> Overrides {
-        let own = std::env::current_exe().ok();
+        let own = crate::lab::sandbox::host::ordeal_executable().ok();
         let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
         Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(&self.settings) }
     }

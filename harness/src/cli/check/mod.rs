@@ -18,10 +18,10 @@ use super::output::{print, print_json};
 use super::run::check_measurable;
 use super::{Done, Failure};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, RunVerdict, StoreError,
+    AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, RunVerdict, Store, StoreError,
 };
 use crate::exit::{Cause, code_of};
-use crate::plan::{FaultKind, Settings};
+use crate::plan::{FaultKind, Options, Settings};
 use crate::report::text::availability;
 use crate::run::progress::{explain, say};
 use crate::verdict::{
@@ -140,6 +140,14 @@ impl Refused<'_> {
 }
 
 pub(super) fn execute(args: &CheckArgs) -> Done {
+    // Only its test executable has the checker of a Rust workload. Without that, the stored answer is used.
+    let runs = args.what.iter().filter_map(|what| Store::at(&args.history.store.store).find(what).ok());
+    let is_built = |options: &Options| options.test_bin.as_ref().is_some_and(|path| path.is_file());
+    if let Some(options) = runs.filter_map(|run| run.read_options().ok()).find(is_built)
+        && let Some(code) = crate::run::replay::delegate(&options).map_err(Failure::of(Cause::SetUp))?
+    {
+        return Ok(code.into());
+    }
     match args.what.as_slice() {
         [one] => {
             let checked = match check(args, one) {

@@ -157,6 +157,10 @@ pub(crate) fn entering(choice: &Choice, arguments: &[OsString]) -> anyhow::Resul
         command.arg("--no-pids");
     }
     command.arg("--parent").arg(std::process::id().to_string());
+    if super::host::hosted().is_some() {
+        command.arg("--program").arg(std::env::current_exe()?);
+        super::host::pass_stdout(&mut command)?;
+    }
     command.arg("--").args(arguments);
     command.env(OUTSIDE, outside).env(CHOICE, serde_json::to_string(choice)?);
     Ok(command)

@@ -115,9 +115,12 @@ impl Launch<'_> {
     }
 }
 
-/// A command that runs this program again.
+/// A command that runs this program again, or the helper of a test executable.
 #[doc(hidden)]
 pub fn this_program() -> Command {
+    if let Some(request) = super::host::hosted() {
+        return Command::new(&request.helper);
+    }
     let mut command = Command::new(SELF);
     // `ps` shows the name under which we were called, not /proc/self/exe.
     if let Some(name) = std::env::args_os().next() {
@@ -155,6 +158,8 @@ struct Options {
     clocks: Option<OsString>,
     parent: Option<i32>,
     netns: Option<OsString>,
+    /// What to run in the sandbox, if not this program.
+    program: Option<OsString>,
     rest: Vec<OsString>,
 }
 
@@ -192,6 +197,7 @@ impl Options {
                 Some("--no-pids") => options.no_pids = true,
                 Some("--traced") => options.traced = true,
                 Some("--non-root") => options.non_root = true,
+                Some("--program") => options.program = Some(value()?),
                 Some("--dir") => options.dir = Some(value()?),
                 Some("--clocks") => options.clocks = Some(value()?),
                 Some("--netns") => options.netns = Some(value()?),
@@ -233,9 +239,12 @@ impl Options {
         command.arg("lab-exec");
         if self.no_pids {
             command.arg("--die-with-parent").arg(std::process::id().to_string());
-            command.args(["--", SELF]);
+            command.arg("--").arg(self.program.as_deref().unwrap_or(SELF.as_ref()));
         } else {
-            command.args(["init", "--parent"]).arg(std::process::id().to_string()).arg("--");
+            command.args(["init", "--parent"]).arg(std::process::id().to_string());
+            command
+                .args(self.program.iter().flat_map(|program| ["--program".as_ref(), program.as_os_str()]))
+                .arg("--");
         }
         command.args(self.rest);
         let forwarder = SignalForwarder::new()?;
@@ -256,7 +265,7 @@ impl Options {
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
         mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>)
             .context("mount a fresh /proc for the pid namespace")?;
-        let mut command = this_program();
+        let mut command = self.program.map_or_else(this_program, Command::new);
         command.args(self.rest);
         forwarder.wait(&command.spawn().with_context(|| format!("start {SELF}"))?, Reap::All)
     }

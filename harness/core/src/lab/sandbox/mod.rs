@@ -2,4 +2,6 @@
 
 pub mod enter;
 pub mod exec;
+#[doc(hidden)]
+pub mod host;
 pub mod probe;

@@ -1,0 +1,195 @@
+//! A test as a value, for running from an ordinary `#[test]`.
+//!
+//! A run needs namespaces and signal handlers of its own, which one thread of a test executable cannot have. So
+//! [`Test::run`] starts the executable again with only the calling test. There the same call registers the
+//! workload and acts as `ordeal run`. `replay`, `shrink`, `check` and `nightly` reach the workload the same way.
+
+use std::cell::RefCell;
+use std::io::{Read, Seek};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clap::{CommandFactory, FromArgMatches, Parser};
+
+use crate::artifacts::Summary;
+use crate::cli::HarnessCommand;
+use crate::exit::{Cause, explain};
+use crate::lab::sandbox::host::Request;
+use crate::run::nemesis::episodes;
+use crate::workload::registry;
+use crate::{Nemesis, Workload};
+
+thread_local! {
+    /// The results of this test's calls of [`Test::run`] so far.
+    static RESULTS: RefCell<Vec<Result<Summary, String>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A system, a workload and a nemesis. The methods correspond to the flags of `ordeal run`.
+///
+/// ```no_run
+/// let summary = ordeal_harness::Test::new("etcd").arg("--workload=set").faults("partition").run()?;
+/// assert_eq!(summary.exit, 0, "{}", summary.sentence);
+/// # anyhow::Ok(())
+/// ```
+#[must_use]
+#[derive(Default)]
+pub struct Test {
+    arguments: Vec<String>,
+    workload: Option<Arc<dyn Workload>>,
+    nemeses: Vec<Box<dyn Nemesis>>,
+    ordeal: Option<PathBuf>,
+}
+
+#[derive(Parser)]
+#[command(name = "ordeal", no_binary_name = true)]
+struct CommandLine {
+    #[command(subcommand)]
+    command: HarnessCommand,
+}
+
+impl Test {
+    /// Tests a preset or the system that a file describes. [`Test::default`] tests the built-in store.
+    pub fn new(system: impl AsRef<Path>) -> Test {
+        Test::default().arg(format!("--system={}", system.as_ref().display()))
+    }
+
+    /// Runs your own workload. Select a built-in one with `arg("--workload=NAME")`.
+    pub fn workload(self, workload: impl Workload + 'static) -> Test {
+        let test = self.arg(format!("--workload={}", workload.name()));
+        Test { workload: Some(Arc::new(workload)), ..test }
+    }
+
+    /// Runs your own episode in place of the built-in ones. It may be called for several.
+    pub fn nemesis(mut self, nemesis: impl Nemesis + 'static) -> Test {
+        self = self.arg(format!("--nemesis={}", nemesis.name()));
+        self.nemeses.push(Box::new(nemesis));
+        self
+    }
+
+    /// Allows only these fault kinds, such as `kill,partition`.
+    pub fn faults(self, kinds: &str) -> Test {
+        self.arg(format!("--faults={kinds}"))
+    }
+
+    /// Sets the duration of the workload and the faults.
+    pub fn time(self, time: Duration) -> Test {
+        self.arg(format!("--time={}ms", time.as_millis()))
+    }
+
+    /// Sets the seed of every random choice.
+    pub fn seed(self, seed: u64) -> Test {
+        self.arg(format!("--seed={seed}"))
+    }
+
+    /// Sets a parameter of the system file.
+    pub fn set(self, key: &str, value: &str) -> Test {
+        self.arg(format!("--set={key}={value}"))
+    }
+
+    /// Sets the directory where runs are kept.
+    pub fn store(self, dir: impl AsRef<Path>) -> Test {
+        self.arg(format!("--store={}", dir.as_ref().display()))
+    }
+
+    /// Adds any argument of `ordeal run`.
+    pub fn arg(mut self, argument: impl Into<String>) -> Test {
+        self.arguments.push(argument.into());
+        self
+    }
+
+    /// Names the `ordeal` executable, which sets up namespaces and starts nodes. By default it is `$ORDEAL_BIN`,
+    /// the one in Cargo's target directory, or the one on the `PATH`.
+    pub fn ordeal(self, executable: impl Into<PathBuf>) -> Test {
+        Test { ordeal: Some(executable.into()), ..self }
+    }
+
+    /// Runs the test. A violation is no error: the summary then has the exit code 10.
+    ///
+    /// Call it on the test's own thread. The test's code before this call also runs in child processes, so it
+    /// must make the same calls each time.
+    ///
+    /// # Errors
+    /// If the settings are invalid or the run cannot start.
+    pub fn run(self) -> anyhow::Result<Summary> {
+        let call = RESULTS.with_borrow(Vec::len) + 1;
+        let result = match Request::received() {
+            Some(request) if request.call == call => std::process::exit(self.serve(request).into()),
+            Some(request) => self.recall(&request, call),
+            None => self.launch(call, None).map_err(|error| explain(&error)),
+        };
+        RESULTS.with_borrow_mut(|results| results.push(result.clone()));
+        result.map_err(anyhow::Error::msg)
+    }
+
+    /// Returns the result of a call before the requested one, and runs it only if that result is not known.
+    fn recall(self, request: &Request, call: usize) -> Result<Summary, String> {
+        let path = request.dir.join(format!("{call}.json"));
+        let known = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        known.unwrap_or_else(|| {
+            let result = self.launch(call, Some(&request.helper)).map_err(|error| explain(&error));
+            // If this fails, the next process only has to run the call again.
+            let _ = std::fs::write(path, serde_json::to_vec(&result).unwrap_or_default());
+            result
+        })
+    }
+
+    fn launch(self, call: usize, helper: Option<&Path>) -> anyhow::Result<Summary> {
+        let test = std::thread::current().name().unwrap_or("main").to_owned();
+        let (executable, dir) = (std::env::current_exe()?, tempfile::tempdir()?);
+        for (number, result) in (1..).zip(RESULTS.with_borrow(Vec::clone)) {
+            std::fs::write(dir.path().join(format!("{number}.json")), serde_json::to_vec(&result)?)?;
+        }
+        let identity = [format!("--test-bin={}", executable.display()), format!("--test={test}#{call}")];
+        let request = Request {
+            helper: self.ordeal.or(helper.map(Path::to_owned)).unwrap_or_else(|| find_ordeal(&executable)),
+            test,
+            call,
+            arguments: [&["run".to_owned(), "--json".to_owned()], &identity[..], &self.arguments].concat(),
+            is_complete: true,
+            dir: dir.path().to_owned(),
+        };
+        let mut stdout = tempfile::tempfile()?;
+        let output =
+            request.command(&executable)?.stdin(stdout.try_clone()?).output().with_context(|| {
+                format!(
+                    "start {}\nhint: install `ordeal`, or name it in ORDEAL_BIN",
+                    request.helper.display()
+                )
+            })?;
+        let (mut json, stderr) = (String::new(), String::from_utf8_lossy(&output.stderr));
+        eprint!("{stderr}");
+        request.check_accepted(&executable)?;
+        stdout.rewind().and_then(|()| stdout.read_to_string(&mut json))?;
+        serde_json::from_str(&json).map_err(|_| anyhow!("the run did not start: {}", stderr.trim()))
+    }
+
+    /// Acts as `ordeal`, and returns the exit code.
+    fn serve(self, request: Request) -> u8 {
+        let mut arguments = request.arguments.clone();
+        let has_schedule = arguments.iter().any(|it| it == "--schedule" || it.starts_with("--schedule="));
+        if !request.is_complete && !has_schedule && arguments.first().is_some_and(|it| it == "run") {
+            // Later flags win, so the test's own are defaults.
+            arguments.splice(1..1, self.arguments);
+        }
+        let prepare = || {
+            request.accept()?;
+            self.workload.map_or(Ok(()), registry::register)?;
+            self.nemeses.into_iter().try_for_each(episodes::register)
+        };
+        if let Err(error) = prepare() {
+            eprintln!("error: {}", explain(&error));
+            return Cause::Usage.code();
+        }
+        let matches = CommandLine::command().args_override_self(true).get_matches_from(arguments);
+        let code = CommandLine::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()).command.execute();
+        (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap_or(Cause::SetUp.code())
+    }
+}
+
+fn find_ordeal(test_executable: &Path) -> PathBuf {
+    let built = || Some(test_executable.parent()?.with_file_name("ordeal")).filter(|path| path.is_file());
+    std::env::var_os("ORDEAL_BIN").map(PathBuf::from).or_else(built).unwrap_or_else(|| "ordeal".into())
+}
