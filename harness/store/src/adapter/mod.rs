@@ -157,11 +157,18 @@ impl System for OrdealSystem {
         routing: Routing,
     ) -> anyhow::Result<Box<dyn crate::op::Client>> {
         let config = self.config(&setup);
+        let transactions = (routing == Routing::Replica).then(|| self.client(setup.clone())).transpose()?;
+        let transactions = transactions.map(KeyValueClient::new);
         if routing == Routing::Replica && setup.read_level == ReadLevel::Linearizable {
             setup.read_level = ReadLevel::Follower;
         }
         let client = if routing == Routing::Any { self.client(setup) } else { self.pinned_client(setup) };
-        Ok(Box::new(streams::Operations { keys: KeyValueClient::new(client?), config, streams: None }))
+        Ok(Box::new(streams::Operations {
+            keys: KeyValueClient::new(client?),
+            transactions,
+            config,
+            streams: None,
+        }))
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -20,6 +20,8 @@ const WATCH_WAIT: Duration = Duration::from_millis(100);
 /// Performs the operations of any workload.
 pub(super) struct Operations {
     pub(super) keys: KeyValueClient,
+    /// Takes the transactions of a final reader, which only a leader serves.
+    pub(super) transactions: Option<KeyValueClient>,
     pub(super) config: ClientConfig,
     /// Only a leader serves listings and watches, so this client is never pinned. It is created on first use.
     pub(super) streams: Option<StoreClient>,
@@ -31,7 +33,12 @@ impl Client for Operations {
             "listing" | "watch" => {
                 self.perform(op).map_or_else(|error| Completion::of_error(&error), Completion::Ok)
             }
-            _ => self.keys.invoke(op, deadline),
+            _ => self
+                .transactions
+                .as_mut()
+                .filter(|_| op.f == "txn")
+                .unwrap_or(&mut self.keys)
+                .invoke(op, deadline),
         }
     }
 
