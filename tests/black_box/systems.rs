@@ -51,7 +51,7 @@ impl Example {
 
 #[test]
 fn every_preset_starts_and_answers_its_workloads() {
-    for preset in ["etcd", "redis", "zookeeper", "postgres"] {
+    for preset in ["etcd", "redis", "zookeeper", "postgres", "nats"] {
         if let Some(example) = Example::needing(preset) {
             example.run(&format!("system check {preset}")).exits(0);
         }
@@ -72,6 +72,25 @@ fn etcd_survives_a_power_loss_only_with_fsync() {
     assert!(example.read("ordeal-runs/latest/system.toml").contains("etcd Version: "));
     let stored = json(&example.run("system list ordeal-runs/latest --json").exits(0).stdout);
     assert_eq!(stored["systems"][0]["parameters"]["fsync"][0], "off");
+}
+
+#[test]
+fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
+    let Some(example) = Example::needing("nats") else { return };
+    let planned = example.run("run --faults power --dry-run");
+    if planned.code != Some(0) {
+        return println!("skipped: {}", planned.stderr);
+    }
+    for (fault, code) in [("kill", 0), ("power", 10)] {
+        fs::write(example.0.path().join("faults"), format!("1 {fault} n1 for 0\n")).expect("a schedule");
+        example.run("run --system nats --nodes 1 --time 2s --schedule faults").exits(code);
+    }
+}
+
+#[test]
+fn the_example_answers_its_workloads() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    example.run("system check system.toml").exits(0);
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub enum Strategy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[non_exhaustive]
 pub struct Options {
-    /// Test another system: a preset (etcd, postgres, redis, zookeeper), a system file (see `ordeal system`),
+    /// Test another system: a preset (etcd, nats, postgres, redis, zookeeper), a system file (see `ordeal system`),
     /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
     #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
     pub system: Option<String>,

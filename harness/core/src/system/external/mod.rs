@@ -42,8 +42,9 @@ use crate::op::Client;
 
 /// The embedded system files, by name.
 #[doc(hidden)]
-pub const PRESETS: [(&str, &str); 4] = [
+pub const PRESETS: [(&str, &str); 5] = [
     ("etcd", include_str!("presets/etcd.toml")),
+    ("nats", include_str!("presets/nats.toml")),
     ("postgres", include_str!("presets/postgres.toml")),
     ("redis", include_str!("presets/redis.toml")),
     ("zookeeper", include_str!("presets/zookeeper.toml")),

@@ -25,6 +25,13 @@ pub(super) struct Timed<R> {
 /// A buffered TCP connection with a deadline.
 pub(super) struct Socket(BufReader<Timed<TcpStream>>);
 
+/// The status and framing of an HTTP response.
+struct Head {
+    status: u16,
+    length: Option<usize>,
+    chunked: bool,
+}
+
 impl Socket {
     pub(super) fn connect(address: SocketAddr, deadline: Instant) -> io::Result<Socket> {
         let timeout = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
@@ -68,6 +75,35 @@ impl Socket {
 
     /// Sends a GET, or a POST if there is a body. Returns the status and the body of the response.
     pub(super) fn http(&mut self, path: &str, body: Option<&str>) -> anyhow::Result<(u16, Vec<u8>)> {
+        let Head { status, length, chunked } = self.http_head(path, body)?;
+        let mut body = Vec::new();
+        match length {
+            _ if chunked => while self.chunk(&mut body)? {},
+            Some(length) => body = self.exactly(length)?,
+            None => _ = self.take(MESSAGE_BYTES_MAX as u64).read_to_end(&mut body)?,
+        }
+        Ok((status, body))
+    }
+
+    /// Sends a POST whose response is a stream, which [`Socket::chunk`] then reads.
+    pub(super) fn http_stream(&mut self, path: &str, body: &str) -> anyhow::Result<()> {
+        let Head { status, chunked, .. } = self.http_head(path, Some(body))?;
+        ensure!(status == 200, "HTTP status {status}");
+        ensure!(chunked, "the response is not a stream");
+        Ok(())
+    }
+
+    /// Appends the next chunk of a response to `body`. Returns false at the end of the response.
+    pub(super) fn chunk(&mut self, body: &mut Vec<u8>) -> anyhow::Result<bool> {
+        let length = usize::from_str_radix(self.line()?.split(';').next().unwrap_or_default(), 16)?;
+        body.extend(self.exactly(length)?);
+        ensure!(body.len() <= MESSAGE_BYTES_MAX, "the response is too long");
+        // The end of the chunk or, after the last chunk, the trailers.
+        while !self.line()?.is_empty() {}
+        Ok(length > 0)
+    }
+
+    fn http_head(&mut self, path: &str, body: Option<&str>) -> anyhow::Result<Head> {
         let host = self.0.get_ref().inner.peer_addr()?;
         let request = match body {
             None => format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"),
@@ -88,27 +124,7 @@ impl Socket {
                 _ => {}
             }
         }
-        let mut body = Vec::new();
-        match length {
-            _ if chunked => body = self.chunks()?,
-            Some(length) => body = self.exactly(length)?,
-            None => _ = self.take(MESSAGE_BYTES_MAX as u64).read_to_end(&mut body)?,
-        }
-        Ok((status, body))
-    }
-
-    fn chunks(&mut self) -> anyhow::Result<Vec<u8>> {
-        let mut body = Vec::new();
-        loop {
-            let length = usize::from_str_radix(self.line()?.split(';').next().unwrap_or_default(), 16)?;
-            body.extend(self.exactly(length)?);
-            ensure!(body.len() <= MESSAGE_BYTES_MAX, "the response is too long");
-            // The end of the chunk or, after the last chunk, the trailers.
-            while !self.line()?.is_empty() {}
-            if length == 0 {
-                return Ok(body);
-            }
-        }
+        Ok(Head { status, length, chunked })
     }
 }
 

@@ -69,6 +69,14 @@ impl<'a> Scope<'a> {
         self
     }
 
+    /// Returns the size of the cluster, or 0 if the scope is not that of a node.
+    pub(super) fn node_count(&self) -> usize {
+        match self.variables.get("nodes") {
+            Some(Value::List(nodes)) => nodes.len(),
+            _ => 0,
+        }
+    }
+
     pub(super) fn render(&self, template: &str) -> anyhow::Result<String> {
         // JSON bodies contain `}}`, which the engine would reject as an unmatched tag.
         if !template.contains("{{") && !template.contains("{%") {

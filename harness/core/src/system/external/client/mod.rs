@@ -1,9 +1,10 @@
-//! Clients of external systems: four built-in protocols, and a process that speaks JSON lines.
+//! Clients of external systems: five built-in protocols, and a process that speaks JSON lines.
 //!
 //! No client ever resends a write. An operation has *failed* only if its write was never sent or the server
 //! definitely rejected it. After any other error its outcome is *unknown*.
 
 mod etcd;
+mod nats;
 mod postgres;
 pub(super) mod process;
 mod redis;
@@ -31,6 +32,7 @@ pub(super) enum Builtin {
     Redis,
     Zookeeper,
     Postgres,
+    Nats,
 }
 
 /// A client of one node. It connects on first use, and again after an error.
@@ -71,9 +73,10 @@ impl Builtin {
     /// Returns the workloads that the client can run, besides those that are emulated with its key-value calls.
     pub(super) fn workloads(self) -> &'static [&'static str] {
         match self {
-            Builtin::Etcd => &["mixed", "register", "cas", "append", "bank"],
+            Builtin::Etcd => &["mixed", "register", "cas", "append", "bank", "lock", "watch", "listing"],
             Builtin::Redis | Builtin::Zookeeper => &["mixed", "register", "cas", "append"],
-            Builtin::Postgres => &["list-append", "register", "append"],
+            Builtin::Postgres => &["list-append", "mixed", "register", "cas", "append", "bank"],
+            Builtin::Nats => &["log", "queue", "set"],
         }
     }
 
@@ -102,6 +105,7 @@ impl Builtin {
                 let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;
                 Box::new(postgres::Postgres { connection, isolation: level.replace('-', " ") })
             }
+            Builtin::Nats => Box::new(nats::Nats::new(connection, scope.node_count())),
         };
         ensure!(options.is_empty(), "unknown options {:?}", Vec::from_iter(options.keys()));
         Ok(client)
@@ -146,7 +150,7 @@ impl Connection {
     fn with<T>(
         &mut self,
         deadline: Instant,
-        handshake: fn(&mut Socket) -> anyhow::Result<()>,
+        handshake: impl FnOnce(&mut Socket) -> anyhow::Result<()>,
         exchange: impl FnOnce(&mut Socket) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let open = || {
@@ -172,6 +176,17 @@ fn mismatch(found: Option<Value>) -> Answer {
 /// Clients write only text, so the checker will report any other bytes as a value that was never written.
 fn text(bytes: &[u8]) -> Value {
     String::from_utf8_lossy(bytes).into_owned().into()
+}
+
+/// Parses a stored integer. Anything else stays text, which the checker will report as never written.
+fn element(bytes: &[u8]) -> Json {
+    let text = String::from_utf8_lossy(bytes);
+    text.parse::<i64>().map_or_else(|_| text.as_ref().into(), Json::from)
+}
+
+/// Returns an argument of an operation as an integer.
+fn integer(argument: &Json) -> anyhow::Result<i64> {
+    argument.as_i64().map_or_else(|| reject(format!("the argument {argument} is not an integer")), Ok)
 }
 
 /// Removes `count` bytes from the front of a message.

@@ -4,11 +4,14 @@
 
 use std::time::Instant;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use ordeal_history::models::{OpResult, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, KeyTxn, Value};
 
-use super::{Connection, NodeClient, Rejected, Socket, reject, take, take_i32, text, unsupported};
+use super::{
+    Connection, Json, Keys, NodeClient, Op, Rejected, Socket, integer, reject, take, take_i32, text,
+    unsupported,
+};
 
 /// The SQLSTATEs of a serialization failure and a deadlock. Both abort the transaction.
 const ABORTS: [&str; 2] = ["40001", "40P01"];
@@ -21,24 +24,93 @@ pub(super) struct Postgres {
 
 impl NodeClient for Postgres {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
+        self.in_transaction(deadline, |socket| match call {
+            Call::Read => select(socket, key).map(Answer::Value),
+            Call::Write(value) => put(socket, key, value).map(|()| Answer::Done),
+            Call::Append(value) => append(socket, key, value).map(|()| Answer::Done),
+            Call::Delete => delete(socket, key).map(|()| Answer::Done),
+            Call::Cas { expected, new } => cas(socket, key, expected.as_deref(), new),
+            Call::Txn(txn) if txn.compares.is_empty() => transact(socket, key, txn),
+            Call::Txn(_) => unsupported(),
+        })
+    }
+
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
+        if op.workload() != "bank" {
+            return op.emulate(Keys(&mut |key, call| self.call(key, call, deadline)));
+        }
+        // The balance of an account is the row BANK/ACCOUNT.
+        let bank = op.key_str();
+        self.in_transaction(deadline, |socket| match op.f.as_str() {
+            "open" => open(socket, bank, &op.value).map(|()| Json::Null),
+            "transfer" => transfer(socket, bank, &op.value).map(|()| Json::Null),
+            "read" => balances(socket, bank),
+            _ => unsupported(),
+        })
+    }
+}
+
+impl Postgres {
+    fn in_transaction<T>(
+        &mut self,
+        deadline: Instant,
+        statements: impl FnOnce(&mut Socket) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         self.connection.with(deadline, log_in, |socket| {
             query(socket, &format!("begin isolation level {}", self.isolation))?;
-            let answer = match call {
-                Call::Read => select(socket, key).map(Answer::Value),
-                Call::Write(value) => upsert(socket, key, value, "excluded.v").map(|()| Answer::Done),
-                Call::Append(value) => append(socket, key, value).map(|()| Answer::Done),
-                Call::Txn(txn) if txn.compares.is_empty() => transact(socket, key, txn),
-                Call::Txn(_) | Call::Cas { .. } | Call::Delete => unsupported(),
-            };
-            match &answer {
+            let result = statements(socket);
+            match &result {
                 Ok(_) => query(socket, "commit")?,
                 Err(error) if error.is::<Rejected>() => query(socket, "rollback")?,
                 // Closing the connection rolls the transaction back.
                 Err(_) => None,
             };
-            answer
+            result
         })
     }
+}
+
+fn open(socket: &mut Socket, bank: &str, balances: &Json) -> anyhow::Result<()> {
+    for (account, balance) in balances.as_object().into_iter().flatten() {
+        cas(socket, &format!("{bank}/{account}"), None, &balance.to_string())?;
+    }
+    Ok(())
+}
+
+/// Computes the new balances in the client, so that only the isolation level prevents a lost update.
+fn transfer(socket: &mut Socket, bank: &str, transfer: &Json) -> anyhow::Result<()> {
+    let amount = integer(&transfer["amount"])?;
+    for (side, change) in [("from", -amount), ("to", amount)] {
+        let key = format!("{bank}/{}", transfer[side].as_str().unwrap_or_default());
+        let Some(balance) = select(socket, &key)? else { return reject("no such account") };
+        let balance = balance.parse::<i64>()?.saturating_add(change);
+        if balance < 0 {
+            return reject("insufficient funds");
+        }
+        put(socket, &key, &balance.to_string())?;
+    }
+    Ok(())
+}
+
+fn balances(socket: &mut Socket, bank: &str) -> anyhow::Result<Json> {
+    // `0` is the character after `/`.
+    let (start, end) = (literal(&format!("{bank}/")), literal(&format!("{bank}0")));
+    let sql = format!(
+        "select coalesce(json_object_agg(substr(k, length({start}) + 1), v::bigint), '{{}}') \
+         from ordeal where k >= {start} and k < {end}"
+    );
+    Ok(serde_json::from_str(&query(socket, &sql)?.context("the reply has no row")?)?)
+}
+
+fn cas(socket: &mut Socket, key: &str, expected: Option<&str>, new: &str) -> anyhow::Result<Answer> {
+    let (key, new) = (literal(key), literal(new));
+    let sql = match expected.map(literal) {
+        Some(expected) => {
+            format!("update ordeal set v = {new} where k = {key} and v = {expected} returning k")
+        }
+        None => format!("insert into ordeal values ({key}, {new}) on conflict do nothing returning k"),
+    };
+    Ok(if query(socket, &sql)?.is_some() { Answer::CasDone } else { Answer::CasFailed(None) })
 }
 
 fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answer> {
@@ -47,7 +119,8 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
         match op {
             TxnOp::Get(_) => Ok(OpResult::Value(select(socket, key)?.map(|value| (value, None)))),
             TxnOp::Append(_, value) => append(socket, key, value).map(|()| OpResult::Made(None)),
-            TxnOp::Put(..) | TxnOp::Delete(_) => unsupported(),
+            TxnOp::Put(_, value) => put(socket, key, value).map(|()| OpResult::Made(None)),
+            TxnOp::Delete(_) => unsupported(),
         }
     });
     Ok(Answer::Txn(Box::new(TxnRet { succeeded: true, told: results.collect::<anyhow::Result<_>>()? })))
@@ -55,6 +128,14 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
 
 fn select(socket: &mut Socket, key: &str) -> anyhow::Result<Option<Value>> {
     query(socket, &format!("select v from ordeal where k = {}", literal(key)))
+}
+
+fn delete(socket: &mut Socket, key: &str) -> anyhow::Result<()> {
+    query(socket, &format!("delete from ordeal where k = {}", literal(key))).map(drop)
+}
+
+fn put(socket: &mut Socket, key: &str, value: &str) -> anyhow::Result<()> {
+    upsert(socket, key, value, "excluded.v")
 }
 
 fn append(socket: &mut Socket, key: &str, value: &str) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_history::{Answer, Call, Value};
 
-use super::{Connection, NodeClient, Socket, mismatch, reject, text, unsupported};
+use super::{Connection, Json, Keys, NodeClient, Op, Socket, element, mismatch, reject, text, unsupported};
 
 /// The name under which Sentinel monitors the master.
 const MASTER: &str = "ordeal";
@@ -30,6 +30,15 @@ impl Redis {
         Redis { master, sentinel, discovered: None }
     }
 
+    fn with_master<T>(
+        &mut self,
+        deadline: Instant,
+        exchange: impl FnOnce(&mut Socket) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.discover(deadline).or_else(|error| reject(format!("Sentinel: {error:#}")))?;
+        self.master.with(deadline, confirm_master, exchange)
+    }
+
     fn discover(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let is_fresh = self.discovered.is_some_and(|at| at.elapsed() < DISCOVERY_INTERVAL);
         let Some(sentinel) = self.sentinel.as_mut().filter(|_| !is_fresh) else { return Ok(()) };
@@ -48,8 +57,7 @@ impl Redis {
 
 impl NodeClient for Redis {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
-        self.discover(deadline).or_else(|error| reject(format!("Sentinel: {error:#}")))?;
-        self.master.with(deadline, confirm_master, |socket| match call {
+        self.with_master(deadline, |socket| match call {
             Call::Read => Ok(Answer::Value(command(socket, &["GET", key])?.pop())),
             Call::Write(value) => command(socket, &["SET", key, value]).map(|_| Answer::Done),
             Call::Append(value) => command(socket, &["APPEND", key, value]).map(|_| Answer::Done),
@@ -62,6 +70,20 @@ impl NodeClient for Redis {
             }
             Call::Txn(_) => unsupported(),
         })
+    }
+
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
+        let (key, argument) = (op.key_str(), &op.value.to_string());
+        let mut run = |words: &[&str]| self.with_master(deadline, |socket| command(socket, words));
+        match (op.workload(), op.f.as_str()) {
+            ("set", "add") => run(&["SADD", key, argument]).map(|_| Json::Null),
+            ("set", "read") => Ok(run(&["SMEMBERS", key])?.iter().map(|it| element(it.as_bytes())).collect()),
+            ("counter", "add") => run(&["INCRBY", key, argument]).map(|_| Json::Null),
+            ("counter", "read") => {
+                Ok(run(&["GET", key])?.pop().map_or(Ok(0), |sum| sum.parse::<i64>())?.into())
+            }
+            _ => op.emulate(Keys(&mut |key, call| self.call(key, call, deadline))),
+        }
     }
 
     fn redirected_to(&self) -> Option<IpAddr> {

@@ -1,21 +1,30 @@
 //! ZooKeeper's client protocol. Each key is a znode below the root, and each connection is a new session.
+//!
+//! A conditional write names the version that it read, but a znode that is deleted and created again starts
+//! over at version 0. Every delete therefore also raises the version of the root, which such a write checks.
 
 use std::time::Instant;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use ordeal_history::{Answer, Call, Value};
 
 use super::{Connection, NodeClient, Socket, reject, take, take_i32, text, unsupported};
 
 const CREATE: i32 = 1;
+const DELETE: i32 = 2;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
 const SYNC: i32 = 9;
+const CHECK: i32 = 13;
+const MULTI: i32 = 14;
+/// The type of a result in a `multi` that was not applied, and of the header that ends one.
+const ERROR: i32 = -1;
 
 const NO_NODE: i32 = -101;
 const BAD_VERSION: i32 = -103;
 const NODE_EXISTS: i32 = -110;
 
+const ROOT: &str = "/";
 const ANY_VERSION: i32 = -1;
 const ALL_PERMISSIONS: i32 = 31;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
@@ -26,6 +35,13 @@ pub(super) struct ZooKeeper {
     pub(super) connection: Connection,
     /// Whether each read is preceded by `sync`.
     pub(super) sync: bool,
+}
+
+/// The versions of a znode and of the root, which together change with every write to the znode.
+#[derive(Clone, Copy)]
+struct Versions {
+    znode: i32,
+    root: i32,
 }
 
 /// A record in ZooKeeper's Jute encoding.
@@ -50,19 +66,20 @@ impl NodeClient for ZooKeeper {
                 Ok(Answer::Done)
             }
             Call::Append(suffix) => {
-                let (old, version) = get(socket, path)?.unzip();
+                let (old, versions) = get_for_update(socket, path)?.unzip();
                 let new = format!("{}{suffix}", old.as_deref().unwrap_or_default());
-                replace(socket, path, version, &new).map(|()| Answer::Done)
+                replace(socket, path, versions, &new).map(|()| Answer::Done)
             }
             Call::Cas { expected, new } => {
-                let (old, version) = get(socket, path)?.unzip();
+                let (old, versions) = get_for_update(socket, path)?.unzip();
                 // This read may be stale, so a mismatch says nothing about the current value.
                 if old != *expected {
                     return reject("read another value");
                 }
-                replace(socket, path, version, new).map(|()| Answer::CasDone)
+                replace(socket, path, versions, new).map(|()| Answer::CasDone)
             }
-            Call::Delete | Call::Txn(_) => unsupported(),
+            Call::Delete => delete(socket, path).map(|()| Answer::Done),
+            Call::Txn(_) => unsupported(),
         })
     }
 }
@@ -84,17 +101,42 @@ fn get(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, i32)>> 
     Ok(Some((value, take_i32(body)?)))
 }
 
-/// Writes a znode if it has `version`, or creates it if `version` is `None`.
-fn replace(socket: &mut Socket, path: &str, version: Option<i32>, value: &str) -> anyhow::Result<()> {
-    let record = match version {
-        Some(version) => Record::request(SET_DATA, path).buffer(value.as_bytes()).int(version),
-        None => {
-            let create = Record::request(CREATE, path).buffer(value.as_bytes());
-            // An ACL of one entry, and no flags.
-            create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0)
-        }
+/// Reads the root first, so that its version predates any delete that the read of the znode misses.
+fn get_for_update(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, Versions)>> {
+    let (_, root) = get(socket, ROOT)?.context("the root does not exist")?;
+    Ok(get(socket, path)?.map(|(value, znode)| (value, Versions { znode, root })))
+}
+
+/// Writes a znode if it has `versions`, or creates it if `versions` is `None`.
+fn replace(socket: &mut Socket, path: &str, versions: Option<Versions>, value: &str) -> anyhow::Result<()> {
+    let Some(Versions { znode, root }) = versions else {
+        let create = Record::request(CREATE, path).buffer(value.as_bytes());
+        // An ACL of one entry, and no flags.
+        let create = create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0);
+        return request(socket, &create)?.map_or_else(|| reject("no such znode"), |_| Ok(()));
     };
-    request(socket, &record)?.map_or_else(|| reject("no such znode"), |_| Ok(()))
+    let set = Record::multi().step(SET_DATA, path).buffer(value.as_bytes()).int(znode);
+    match multi(socket, set.step(CHECK, ROOT).int(root))? {
+        None => Ok(()),
+        Some(_) => reject("conflict with another write"),
+    }
+}
+
+fn delete(socket: &mut Socket, path: &str) -> anyhow::Result<()> {
+    let delete = Record::multi().step(DELETE, path).int(ANY_VERSION);
+    match multi(socket, delete.step(SET_DATA, ROOT).buffer(b"").int(ANY_VERSION))? {
+        None | Some(NO_NODE) => Ok(()),
+        Some(code) => bail!("ZooKeeper error {code}"),
+    }
+}
+
+/// Applies all steps or none. If none, returns the error code of the first, which is 0 if a later one failed.
+fn multi(socket: &mut Socket, steps: Record) -> anyhow::Result<Option<i32>> {
+    let results = request(socket, &steps.int(ERROR).raw(&[1]).int(-1))?.context("no such znode")?;
+    let results = &mut &results[..];
+    let kind = take_i32(results)?;
+    let _is_last = take(results, 1)?;
+    Ok((kind == ERROR).then_some(take_i32(results)?))
 }
 
 /// Returns the body of the reply, or `None` if the znode does not exist.
@@ -120,6 +162,15 @@ fn exchange(socket: &mut Socket, record: &Record) -> anyhow::Result<Vec<u8>> {
 impl Record {
     fn request(opcode: i32, path: &str) -> Record {
         Record::default().int(XID).int(opcode).buffer(path.as_bytes())
+    }
+
+    fn multi() -> Record {
+        Record::default().int(XID).int(MULTI)
+    }
+
+    /// Begins a step of a `multi`: its type, that it is not the end, and an unused error code.
+    fn step(self, opcode: i32, path: &str) -> Record {
+        self.int(opcode).raw(&[0]).int(-1).buffer(path.as_bytes())
     }
 
     fn raw(mut self, bytes: &[u8]) -> Record {

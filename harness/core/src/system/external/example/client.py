@@ -13,7 +13,7 @@ TIMEOUT = int(sys.argv[3]) / 1000
 
 
 def perform(op: dict[str, Any]) -> dict[str, Any]:
-    """Performs a read, write, append or cas, and returns its outcome."""
+    """Performs an operation of any workload, and returns its outcome."""
     try:
         connection = socket.create_connection(ADDRESS, TIMEOUT)
     except OSError as error:

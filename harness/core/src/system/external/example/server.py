@@ -1,8 +1,12 @@
-"""A small key-value service. The primary logs every write; the other nodes forward requests to it."""
+"""A small store of strings, sets, logs and queues.
+
+The primary logs every write; the other nodes forward requests to it.
+"""
 
 import argparse
 import json
 import os
+import random
 import socket
 import socketserver
 import threading
@@ -12,7 +16,7 @@ from typing import Any
 CACHE_FALLBACK = False
 
 Request = dict[str, Any]
-Result = str | bool | None
+Result = object  # Any JSON value.
 
 
 class Primary:
@@ -21,7 +25,7 @@ class Primary:
     def __init__(self, fsync: bool) -> None:
         self.fsync = fsync
         self.lock = threading.Lock()
-        self.data: dict[str, str] = {}
+        self.data: dict[str, Any] = {}
         self.log = os.fdopen(os.open("log", os.O_RDWR | os.O_CREAT, 0o644), "r+b")
         end = 0
         for line in self.log:
@@ -35,16 +39,38 @@ class Primary:
 
     def execute(self, request: Request) -> Result:
         with self.lock:
-            old = self.data.get(request["key"])
-            if request["f"] == "read":
-                return old
-            if request["f"] == "cas" and old != request["expected"]:
-                return False
-            prefix = old if old and request["f"] == "append" else ""
-            self.store(request["key"], prefix + request["value"])
-            return True
+            if "workload" in request:
+                return self.execute_on_list(request)
+            return self.execute_on_string(request)
 
-    def store(self, key: str, value: str) -> None:
+    def execute_on_string(self, request: Request) -> Result:
+        old = self.data.get(request["key"])
+        if request["f"] == "read":
+            return old
+        if request["f"] == "cas" and old != request["expected"]:
+            return False
+        prefix = old if old and request["f"] == "append" else ""
+        self.store(request["key"], prefix + request["value"])
+        return True
+
+    def execute_on_list(self, request: Request) -> Result:
+        """A set, a log and a queue are each a list. An offset in a log is an index."""
+        f, key, value = request["f"], request["key"], request["value"]
+        items: list[int] = self.data.get(key, [])
+        if f in ("add", "append", "enqueue"):
+            self.store(key, [*items, value])
+            return len(items)
+        if f == "dequeue":
+            # A message stays in the queue until it is acknowledged.
+            return random.choice(items) if items else None
+        if f == "ack":
+            self.store(key, [item for item in items if item != value])
+            return None
+        if request["workload"] == "log":
+            return list(enumerate(items))[value:]
+        return items
+
+    def store(self, key: str, value: object) -> None:
         try:
             self.log.write(json.dumps({key: value}).encode() + b"\n")
             self.log.flush()
@@ -60,19 +86,20 @@ class Proxy:
 
     def __init__(self, primary: tuple[str, int]) -> None:
         self.primary = primary
-        self.cache: dict[str, Result] = {}
+        self.cache: dict[tuple[str, object], Result] = {}
 
     def execute(self, request: Request) -> Result:
+        query = request["key"], request.get("value")  # A read of a log names an offset.
         try:
             with socket.create_connection(self.primary, timeout=0.1) as connection:
                 connection.sendall(json.dumps(request).encode() + b"\n")
                 result: Result = json.loads(connection.makefile("rb").readline())
         except (OSError, ValueError):
             if CACHE_FALLBACK and request["f"] == "read":
-                return self.cache.get(request["key"])
+                return self.cache.get(query)
             raise
         if request["f"] == "read":
-            self.cache[request["key"]] = result
+            self.cache[query] = result
         return result
 
 

@@ -1,5 +1,8 @@
 //! etcd's v3 API through its JSON gateway, which omits false and empty fields.
 
+mod lock;
+mod watch;
+
 use std::time::Instant;
 
 use anyhow::{Context, bail};
@@ -9,7 +12,9 @@ use ordeal_history::models::{Compare, OpResult, Test, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, KeyTxn, Value};
 use serde_json::{Value as Json, json};
 
-use super::{Connection, NodeClient, Socket, mismatch, reject, text, unsupported};
+use super::{
+    Connection, Keys, NodeClient, Op, Socket, element, integer, mismatch, reject, text, unsupported,
+};
 
 pub(super) struct Etcd {
     pub(super) connection: Connection,
@@ -21,8 +26,8 @@ impl NodeClient for Etcd {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
         let exchange = |socket: &mut Socket| match call {
             Call::Read => read(socket, key, self.serializable).map(Answer::Value),
-            Call::Write(value) => post(socket, "put", &put(key, value)).map(|_| Answer::Done),
-            Call::Delete => post(socket, "deleterange", &range(key)).map(|_| Answer::Done),
+            Call::Write(value) => post(socket, "kv/put", &put(key, value)).map(|_| Answer::Done),
+            Call::Delete => post(socket, "kv/deleterange", &range(key)).map(|_| Answer::Done),
             Call::Cas { expected, new } => cas(socket, key, expected.as_ref(), new),
             // etcd has no append. The read may be stale, because the compare validates it.
             Call::Append(suffix) => {
@@ -37,10 +42,62 @@ impl NodeClient for Etcd {
         };
         self.connection.with(deadline, |_| Ok(()), exchange)
     }
+
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
+        let (connection, serializable) = (&mut self.connection, self.serializable);
+        match (op.workload(), op.f.as_str()) {
+            ("watch", "watch") => {
+                watch::events(connection.address, op.key_str(), integer(&op.value)?, deadline)
+                    .or_else(|error| reject(format!("{error:#}")))
+            }
+            ("watch", _) => connection.with(deadline, |_| Ok(()), |socket| watch::change(socket, op)),
+            ("lock", _) => connection.with(deadline, |_| Ok(()), |socket| lock::invoke(socket, op)),
+            ("listing", _) => {
+                connection.with(deadline, |_| Ok(()), |socket| listing(socket, op, serializable))
+            }
+            _ => op.emulate(Keys(&mut |key, call| self.call(key, call, deadline))),
+        }
+    }
+}
+
+fn listing(socket: &mut Socket, op: &Op, serializable: bool) -> anyhow::Result<Json> {
+    let (directory, argument) = (op.key_str(), integer(&op.value)?);
+    let key = format!("{directory}/{argument}");
+    match op.f.as_str() {
+        "add" => post(socket, "kv/put", &put(&key, &argument.to_string())).map(|_| Json::Null),
+        "remove" => post(socket, "kv/deleterange", &range(&key)).map(|_| Json::Null),
+        "list" => list(socket, directory, argument, serializable),
+        _ => unsupported(),
+    }
+}
+
+/// Lists the keys below `directory`. Every page is read at the revision of the first.
+fn list(socket: &mut Socket, directory: &str, page_size: i64, serializable: bool) -> anyhow::Result<Json> {
+    let prefix = format!("{directory}/");
+    let mut request = range(&prefix);
+    // `0` is the character after `/`.
+    request["range_end"] = STANDARD.encode(format!("{directory}0")).into();
+    request["limit"] = page_size.into();
+    request["serializable"] = serializable.into();
+    let mut elements = Vec::new();
+    loop {
+        let page = post(socket, "kv/range", &request)?;
+        for entry in page["kvs"].as_array().into_iter().flatten() {
+            let key = decode(&entry["key"])?;
+            elements.push(element(key.strip_prefix(prefix.as_bytes()).unwrap_or(&key)));
+            request["key"] = STANDARD.encode([&key[..], &[0]].concat()).into();
+        }
+        if page["more"] != true {
+            return Ok(elements.into());
+        }
+        if request["revision"].is_null() {
+            request["revision"] = revision(&page["header"]["revision"])?;
+        }
+    }
 }
 
 fn read(socket: &mut Socket, key: &str, serializable: bool) -> anyhow::Result<Option<Value>> {
-    value_of(&post(socket, "range", &json!({"key": STANDARD.encode(key), "serializable": serializable}))?)
+    value_of(&post(socket, "kv/range", &json!({"key": STANDARD.encode(key), "serializable": serializable}))?)
 }
 
 fn cas(socket: &mut Socket, key: &str, expected: Option<&Value>, new: &str) -> anyhow::Result<Answer> {
@@ -49,7 +106,7 @@ fn cas(socket: &mut Socket, key: &str, expected: Option<&Value>, new: &str) -> a
         "success": [{"request_put": put(key, new)}],
         "failure": [{"request_range": range(key)}],
     });
-    let reply = post(socket, "txn", &request)?;
+    let reply = post(socket, "kv/txn", &request)?;
     if reply["succeeded"] == true {
         return Ok(Answer::CasDone);
     }
@@ -69,7 +126,7 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
     let compare: Json = txn.compares.iter().map(compare).collect::<anyhow::Result<_>>()?;
     let success: Json = txn.then.iter().map(request).collect::<anyhow::Result<_>>()?;
     let failure: Json = txn.or_else.iter().map(request).collect::<anyhow::Result<_>>()?;
-    let reply = post(socket, "txn", &json!({"compare": compare, "success": success, "failure": failure}))?;
+    let reply = post(socket, "kv/txn", &json!({"compare": compare, "success": success, "failure": failure}))?;
     let succeeded = reply["succeeded"] == true;
     let results = txn.branch(succeeded).iter().enumerate().map(|(index, op)| match op {
         TxnOp::Get(_) => {
@@ -82,7 +139,7 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
 }
 
 fn post(socket: &mut Socket, method: &str, request: &Json) -> anyhow::Result<Json> {
-    let (status, body) = socket.http(&format!("/v3/kv/{method}"), Some(&request.to_string()))?;
+    let (status, body) = socket.http(&format!("/v3/{method}"), Some(&request.to_string()))?;
     let reply: Json = serde_json::from_slice(&body).with_context(|| format!("HTTP status {status}"))?;
     let message = reply["message"].as_str().unwrap_or_default();
     match status {
@@ -112,5 +169,14 @@ fn equals(key: &str, value: Option<&Value>) -> Json {
 fn value_of(range: &Json) -> anyhow::Result<Option<Value>> {
     anyhow::ensure!(range.is_object(), "the reply lacks a range response");
     let Some(entry) = range["kvs"].get(0) else { return Ok(None) };
-    Ok(Some(text(&STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)))
+    Ok(Some(text(&decode(&entry["value"])?)))
+}
+
+fn decode(bytes: &Json) -> anyhow::Result<Vec<u8>> {
+    Ok(STANDARD.decode(bytes.as_str().unwrap_or_default())?)
+}
+
+/// The gateway writes 64-bit integers as strings.
+fn revision(field: &Json) -> anyhow::Result<Json> {
+    Ok(field.as_str().context("the reply lacks a revision")?.parse::<i64>()?.into())
 }

@@ -1,0 +1,287 @@
+//! NATS JetStream, over the plain NATS protocol and JetStream's JSON API.
+//!
+//! Each log, set and queue is a subject of one of two replicated streams, which the first probe write
+//! creates. A log's offsets are its stream's sequence numbers. Queues are in a work-queue stream, which
+//! deletes a message once it is acknowledged, and each has a durable pull consumer.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ordeal_history::{Answer, Call};
+use serde_json::{Value as Json, json};
+
+use super::{Connection, NodeClient, Op, Rejected, Socket, element, integer, reject, unsupported};
+
+/// The stream of logs and sets. The preset's leader probe names it.
+const LOGS: Stream = Stream { name: "logs", retention: "limits" };
+const QUEUES: Stream = Stream { name: "queues", retention: "workqueue" };
+const REPLICAS_MAX: usize = 3;
+/// How long a consumer waits for an acknowledgement before it delivers a message again.
+const ACK_WAIT: Duration = Duration::from_secs(1);
+
+const CONSUMER_NOT_FOUND: u64 = 10014;
+const MESSAGE_NOT_FOUND: u64 = 10037;
+const STREAM_NOT_FOUND: u64 = 10059;
+
+pub(super) struct Nats {
+    connection: Connection,
+    inbox: Inbox,
+    replicas: usize,
+    /// The queues that are known to have a consumer.
+    consumers: BTreeSet<String>,
+    /// The last message that was dequeued, until it is acknowledged.
+    delivered: Option<Message>,
+}
+
+#[derive(Clone, Copy)]
+struct Stream {
+    name: &'static str,
+    retention: &'static str,
+}
+
+/// The source of reply subjects. No two requests share one, so a late reply is never taken for another.
+struct Inbox {
+    prefix: String,
+    requests: u64,
+}
+
+struct Message {
+    subject: String,
+    /// Where to acknowledge it, if a consumer delivered it.
+    reply_to: Option<String>,
+    /// The status in its headers, such as `404 No Messages`.
+    status: Option<String>,
+    payload: Vec<u8>,
+}
+
+/// An error reply of JetStream's API.
+#[derive(Debug, thiserror::Error)]
+#[error("{description}")]
+struct ApiError {
+    code: u64,
+    description: String,
+}
+
+impl NodeClient for Nats {
+    /// NATS has only the probe write, which succeeds if both streams take a message.
+    fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
+        let Call::Write(value) = call else { return unsupported() };
+        for stream in [LOGS, QUEUES] {
+            match self.api(&stream.subject(key), value, deadline) {
+                // Nothing listens on the subject, so the message has been dropped.
+                Err(error) if error.is::<Rejected>() => {
+                    self.create_stream(stream, deadline)?;
+                    self.api(&stream.subject(key), value, deadline)?
+                }
+                result => result?,
+            };
+        }
+        Ok(Answer::Done)
+    }
+
+    fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
+        let key = op.key_str();
+        let values = |messages: Vec<(u64, Json)>| messages.into_iter().map(|(_, value)| value).collect();
+        match (op.workload(), op.f.as_str()) {
+            ("log", "append") => self.publish(LOGS, op, deadline).map(Json::from),
+            ("log", "read") => Ok(json!(self.scan(LOGS, key, integer(&op.value)?.try_into()?, deadline)?)),
+            ("set", "add") => self.publish(LOGS, op, deadline).map(|_| Json::Null),
+            ("set", "read") => self.scan(LOGS, key, 0, deadline).map(values),
+            ("queue", "enqueue") => self.publish(QUEUES, op, deadline).map(|_| Json::Null),
+            ("queue", "dequeue") => self.dequeue(key, deadline),
+            ("queue", "ack") => self.acknowledge(op, deadline).map(|()| Json::Null),
+            ("queue", "drain") => self.scan(QUEUES, key, 0, deadline).map(values),
+            _ => unsupported(),
+        }
+    }
+}
+
+impl Nats {
+    pub(super) fn new(connection: Connection, nodes: usize) -> Nats {
+        static CLIENTS: AtomicU64 = AtomicU64::new(0);
+        let prefix = format!("_INBOX.{}-{}", std::process::id(), CLIENTS.fetch_add(1, Ordering::Relaxed));
+        let (inbox, replicas) = (Inbox { prefix, requests: 0 }, nodes.min(REPLICAS_MAX));
+        Nats { connection, inbox, replicas, consumers: BTreeSet::new(), delivered: None }
+    }
+
+    /// Publishes the operation's value, and returns its sequence number.
+    fn publish(&mut self, stream: Stream, op: &Op, deadline: Instant) -> anyhow::Result<u64> {
+        let ack = self.api(&stream.subject(op.key_str()), &op.value.to_string(), deadline)?;
+        ack["seq"].as_u64().context("the acknowledgement lacks a sequence number")
+    }
+
+    /// Asks the stream's leader for each message of a key, from the sequence number `from` on.
+    fn scan(
+        &mut self,
+        stream: Stream,
+        key: &str,
+        from: u64,
+        deadline: Instant,
+    ) -> anyhow::Result<Vec<(u64, Json)>> {
+        let get = format!("$JS.API.STREAM.MSG.GET.{}", stream.name);
+        let (mut messages, mut next) = (Vec::new(), from.max(1));
+        loop {
+            let request = json!({"seq": next, "next_by_subj": stream.subject(key)});
+            let reply = match self.api(&get, &request.to_string(), deadline) {
+                Err(error) if has_code(&error, MESSAGE_NOT_FOUND) => return Ok(messages),
+                reply => reply.or_else(|error| reject(format!("{error:#}")))?,
+            };
+            let sequence = reply["message"]["seq"].as_u64().context("the reply lacks a message")?;
+            let data = STANDARD.decode(reply["message"]["data"].as_str().unwrap_or_default())?;
+            messages.push((sequence, element(&data)));
+            next = sequence.max(next).saturating_add(1);
+        }
+    }
+
+    fn dequeue(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Json> {
+        if !self.consumers.contains(key) {
+            self.create_consumer(key, deadline).or_else(|error| reject(format!("consumer: {error:#}")))?;
+            self.consumers.insert(key.to_owned());
+        }
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{key}", QUEUES.name);
+        let message =
+            self.request(&next, r#"{"batch":1,"no_wait":true}"#, Some(&QUEUES.subject(key)), deadline)?;
+        match &message.status {
+            // No message is available, or other requests wait for all that are.
+            Some(status) if status.starts_with("404") || status.starts_with("408") => Ok(Json::Null),
+            None if message.reply_to.is_some() => Ok(element(&self.delivered.insert(message).payload)),
+            status => bail!("unexpected reply: {}", status.as_deref().unwrap_or("no status")),
+        }
+    }
+
+    fn acknowledge(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<()> {
+        let is_meant =
+            |it: &Message| it.subject == QUEUES.subject(op.key_str()) && element(&it.payload) == op.value;
+        let Some(subject) = self.delivered.take().filter(is_meant).and_then(|it| it.reply_to) else {
+            return reject("the message was not delivered to this client");
+        };
+        self.request(&subject, "+ACK", None, deadline).map(drop)
+    }
+
+    fn create_stream(&mut self, stream: Stream, deadline: Instant) -> anyhow::Result<()> {
+        let Stream { name, retention } = stream;
+        if self.exists(&format!("$JS.API.STREAM.INFO.{name}"), STREAM_NOT_FOUND, deadline)? {
+            return Ok(());
+        }
+        let config = json!({
+            "name": name,
+            "subjects": [stream.subject(">")],
+            "retention": retention,
+            "storage": "file",
+            "num_replicas": self.replicas,
+        });
+        self.api(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string(), deadline).map(drop)
+    }
+
+    fn create_consumer(&mut self, key: &str, deadline: Instant) -> anyhow::Result<()> {
+        let name = format!("{}.{key}", QUEUES.name);
+        if self.exists(&format!("$JS.API.CONSUMER.INFO.{name}"), CONSUMER_NOT_FOUND, deadline)? {
+            return Ok(());
+        }
+        let config = json!({
+            "durable_name": key,
+            "filter_subject": QUEUES.subject(key),
+            "deliver_policy": "all",
+            "ack_policy": "explicit",
+            "ack_wait": u64::try_from(ACK_WAIT.as_nanos())?,
+        });
+        let request = json!({"stream_name": QUEUES.name, "config": config});
+        self.api(&format!("$JS.API.CONSUMER.DURABLE.CREATE.{name}"), &request.to_string(), deadline).map(drop)
+    }
+
+    fn exists(&mut self, info: &str, not_found: u64, deadline: Instant) -> anyhow::Result<bool> {
+        match self.api(info, "", deadline) {
+            Err(error) if has_code(&error, not_found) => Ok(false),
+            reply => reply.map(|_| true),
+        }
+    }
+
+    /// Sends a request to JetStream. An error reply does not prove that a message was not stored.
+    fn api(&mut self, subject: &str, payload: &str, deadline: Instant) -> anyhow::Result<Json> {
+        let message = self.request(subject, payload, None, deadline)?;
+        let reply: Json = serde_json::from_slice(&message.payload).context("the reply is not JSON")?;
+        let Some(error) = reply.get("error") else { return Ok(reply) };
+        let description = error["description"].as_str().unwrap_or("JetStream error").to_owned();
+        Err(ApiError { code: error["err_code"].as_u64().unwrap_or(0), description }.into())
+    }
+
+    /// Returns the reply to a request, or a delivery with the subject `delivery`.
+    fn request(
+        &mut self,
+        subject: &str,
+        payload: &str,
+        delivery: Option<&str>,
+        deadline: Instant,
+    ) -> anyhow::Result<Message> {
+        let reply_to = self.inbox.next_subject();
+        let handshake = |socket: &mut Socket| self.inbox.subscribe(socket);
+        self.connection.with(deadline, handshake, |socket| {
+            socket.send(format!("PUB {subject} {reply_to} {}\r\n{payload}\r\n", payload.len()).as_bytes())?;
+            loop {
+                let message = receive(socket)?;
+                if message.subject != reply_to && Some(message.subject.as_str()) != delivery {
+                    continue;
+                }
+                // The server had no subscriber to pass the request to.
+                let is_dropped = message.status.as_ref().is_some_and(|status| status.starts_with("503"));
+                return if is_dropped { reject("no responders") } else { Ok(message) };
+            }
+        })
+    }
+}
+
+impl Stream {
+    fn subject(self, key: &str) -> String {
+        format!("{}.{key}", self.name)
+    }
+}
+
+impl Inbox {
+    fn next_subject(&mut self) -> String {
+        self.requests += 1;
+        format!("{}.{}", self.prefix, self.requests)
+    }
+
+    fn subscribe(&self, socket: &mut Socket) -> anyhow::Result<()> {
+        ensure!(socket.line()?.starts_with("INFO "), "the server does not speak NATS");
+        let options = json!({"verbose": false, "headers": true, "no_responders": true});
+        Ok(socket.send(format!("CONNECT {options}\r\nSUB {}.* 1\r\n", self.prefix).as_bytes())?)
+    }
+}
+
+fn has_code(error: &anyhow::Error, code: u64) -> bool {
+    error.downcast_ref::<ApiError>().is_some_and(|error| error.code == code)
+}
+
+/// Reads up to the next message, and answers the server's pings.
+fn receive(socket: &mut Socket) -> anyhow::Result<Message> {
+    loop {
+        let line = socket.line()?;
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (subject, reply_to, header_bytes, total_bytes) = match words[..] {
+            ["MSG", subject, _, ref reply_to @ .., total] => (subject, reply_to, "0", total),
+            ["HMSG", subject, _, ref reply_to @ .., header, total] => (subject, reply_to, header, total),
+            ["PING"] => {
+                socket.send(b"PONG\r\n")?;
+                continue;
+            }
+            ["INFO", ..] => continue,
+            _ => bail!("{line}"),
+        };
+        let bytes = socket.exactly(total_bytes.parse()?)?;
+        socket.line()?;
+        let (headers, payload) = bytes.split_at_checked(header_bytes.parse()?).context("truncated reply")?;
+        let headers = String::from_utf8_lossy(headers);
+        let status = headers.lines().next().and_then(|line| line.strip_prefix("NATS/1.0 "));
+        return Ok(Message {
+            subject: subject.to_owned(),
+            reply_to: reply_to.first().map(|&subject| subject.to_owned()),
+            status: status.map(str::to_owned),
+            payload: payload.to_vec(),
+        });
+    }
+}
