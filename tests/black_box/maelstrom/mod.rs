@@ -1,5 +1,6 @@
 //! `ordeal maelstrom test` with the nodes of `examples/maelstrom`, and with nodes that break the protocol.
 
+mod cases;
 mod commands;
 mod faults;
 mod protocol;

@@ -1,0 +1,25 @@
+#!/usr/bin/env python3
+"""Half of the commits are refused with error 11; everything else is correct."""
+
+import collections
+import json
+import sys
+
+logs, marks, sends = collections.defaultdict(list), {}, 0
+for line in sys.stdin:
+    m = json.loads(line)
+    q = m["body"]
+    r = {"type": q["type"] + "_ok"}
+    if q["type"] == "send":
+        logs[q["key"]].append(q["msg"])
+        r["offset"] = len(logs[q["key"]]) - 1
+    elif q["type"] == "poll":
+        r["msgs"] = {k: list(enumerate(logs[k]))[at:] for k, at in q["offsets"].items()}
+    elif q["type"] == "commit_offsets" and (sends := sends + 1) % 2:
+        r = {"type": "error", "code": 11}
+    elif q["type"] == "commit_offsets":
+        for k, at in q["offsets"].items():
+            marks[k] = max(at, marks.get(k, 0))
+    elif q["type"] == "list_committed_offsets":
+        r["offsets"] = {k: marks[k] for k in q["keys"] if k in marks}
+    print(json.dumps({"src": m["dest"], "dest": m["src"], "body": {**r, "in_reply_to": q["msg_id"]}}), flush=True)
