@@ -171,9 +171,13 @@ impl TestArgs {
             format!("--faults={}", faults(&parameters.nemesis, nodes)),
             format!("--strategy={}", if is_aimed { "aimed" } else { "uniform" }),
         ];
-        // A whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
-        flags
-            .extend(parameters.rate.take_if(|rate| rate.fract() == 0.0).map(|rate| format!("--rate={rate}")));
+        // A positive whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
+        flags.extend(
+            parameters
+                .rate
+                .take_if(|rate| *rate > 0.0 && rate.fract() == 0.0)
+                .map(|rate| format!("--rate={rate}")),
+        );
         flags.extend(self.key_count.map(|count| format!("--keys={count}")));
         let models = self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels());
         flags.extend(models.map(|model| format!("--consistency-models={}", model.trim())));

@@ -1,8 +1,11 @@
 //! Each workload passes its example and fails the example's bug, and the Gossip Glomers command lines run.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{Fixture, concurrently};
+use crate::json;
 
 /// For each workload: flags with which its example's bug shows, and words of the counterexample.
 const WORKLOADS: [(&str, &str, &str); 10] = [
@@ -23,6 +26,46 @@ fn challenge(fixture: &Fixture, workload: &str, flags: &str) -> Value {
     let is_long = std::env::var_os("ORDEAL_LONG").is_some();
     let time = if is_long { "--recovery-time 10" } else { "--time-limit 2 --recovery-time 3" };
     fixture.example(workload, &format!("--rate 5 --time-limit 20 {flags} {time}"), 0)["maelstrom"].take()
+}
+
+/// Returns the events of the latest history that have a type, without the final reads.
+fn events(fixture: &Fixture, kind: &str) -> Vec<Value> {
+    let history = fixture.latest("history.jsonl");
+    history.lines().map(json).filter(|event| event["type"] == kind && event["final?"] != true).collect()
+}
+
+#[test]
+fn every_node_gets_every_kind_of_operation() {
+    let cases = [
+        ("lin-kv", "--node-count 6 --concurrency 2n", 6 * 3),
+        ("lin-kv", "--node-count 6", 6 * 3),
+        ("lin-kv", "--concurrency 4", 3 * 3),
+        ("lin-kv", "--concurrency 1", 3 * 3),
+        ("kafka", "--concurrency 1 --key-count 1 --max-writes-per-key 1000", 3 * 4),
+    ];
+    concurrently(cases, |fixture, (workload, flags, count)| {
+        fixture.example(workload, &format!("{flags} --rate 500 --time-limit 3 --recovery-time 0"), 0);
+        let pairs = BTreeSet::from_iter(
+            events(fixture, "invoke").iter().map(|it| format!("{} {}", it["node"], it["f"])),
+        );
+        assert_eq!(pairs.len(), count, "{workload} {flags}: {pairs:?}");
+    });
+}
+
+#[test]
+fn a_counter_that_only_grows_gets_two_reads_for_each_add() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.example("g-counter", "--node-count 1 --rate 1000 --recovery-time 0", 0);
+    let events = events(&fixture, "invoke");
+    let percent = 100 * events.iter().filter(|event| event["f"] == "read").count() / events.len();
+    assert!((58..76).contains(&percent), "{percent}% of {}", events.len());
+}
+
+#[test]
+fn a_rate_of_zero_sends_only_the_final_reads() {
+    let Some(fixture) = Fixture::new() else { return };
+    fixture.run("maelstrom test -w g-set --bin examples/g_set.py --rate 0 --node-count 2 --time-limit 1 --recovery-time 0");
+    assert_eq!((events(&fixture, "invoke").len(), fixture.latest("history.jsonl").lines().count()), (0, 4));
 }
 
 #[test]

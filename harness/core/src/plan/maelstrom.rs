@@ -36,8 +36,8 @@ pub struct Parameters {
     #[arg(long, short, visible_alias = "node", value_name = "NAMES", value_delimiter = ',', value_parser = node_name)]
     #[doc(hidden)]
     pub nodes: Vec<String>,
-    /// Requests per second over all clients [default: 5]
-    #[arg(long, value_name = "RATE", value_parser = |text: &str| number(text, 0.001, 100_000.0))]
+    /// Requests per second over all clients; 0 sends none [default: 5]
+    #[arg(long, value_name = "RATE", value_parser = rate)]
     #[doc(hidden)]
     pub rate: Option<f64>,
     /// Mean latency of messages that involve no client, in milliseconds
@@ -303,18 +303,28 @@ impl Nemesis {
 }
 
 impl Topology {
-    /// Returns whether two different nodes, given by position, are neighbours in a cluster of `count`.
-    pub(crate) fn connects(self, one: usize, other: usize, count: usize) -> bool {
-        let (low, high) = (one.min(other), one.max(other));
-        let row = (count - 1).isqrt() + 1;
-        match self {
-            Topology::Grid => high - low == row || (high - low == 1 && !high.is_multiple_of(row)),
-            Topology::Line => high - low == 1,
-            Topology::Total => true,
-            Topology::Tree => (high - 1) / 2 == low,
-            Topology::Tree3 => (high - 1) / 3 == low,
-            Topology::Tree4 => (high - 1) / 4 == low,
-        }
+    /// Returns the positions of a node's neighbours in a cluster of `count`, in Maelstrom's order.
+    pub(crate) fn neighbours(self, node: usize, count: usize) -> Vec<usize> {
+        let tree = |width: usize| {
+            let parent = node.checked_sub(1).map(|it| it / width);
+            Vec::from_iter(parent.into_iter().chain(node * width + 1..=node * width + width))
+        };
+        let mut neighbours = match self {
+            Topology::Grid => {
+                let side = (count - 1).isqrt() + 1;
+                let (down, up) = (Some(node + side), node.checked_sub(side));
+                let right = (node % side + 1 < side).then_some(node + 1);
+                let left = (!node.is_multiple_of(side)).then(|| node - 1);
+                [down, up, right, left].into_iter().flatten().collect()
+            }
+            Topology::Line => tree(1),
+            Topology::Total => (0..count).collect(),
+            Topology::Tree => tree(2),
+            Topology::Tree3 => tree(3),
+            Topology::Tree4 => tree(4),
+        };
+        neighbours.retain(|other| *other != node && *other < count);
+        neighbours
     }
 }
 
@@ -342,6 +352,13 @@ pub fn number(text: &str, low: f64, high: f64) -> Result<f64, String> {
     };
     let number = number.filter(|number| (low..=high).contains(number));
     number.ok_or_else(|| format!("expected a number from {low} to {high}"))
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    number(text, 0.0, 0.0)
+        .map(f64::abs)
+        .or_else(|_| number(text, 0.001, 100_000.0))
+        .map_err(|error| error + ", or 0")
 }
 
 fn share(text: &str) -> Result<f64, String> {
@@ -411,17 +428,20 @@ mod tests {
     #[test]
     fn topologies() {
         for (topology, count, node, expected) in [
-            (Topology::Grid, 5, 1, vec![0, 2, 4]),
+            (Topology::Grid, 5, 1, vec![4, 2, 0]),
             (Topology::Grid, 5, 3, vec![0, 4]),
-            (Topology::Grid, 25, 12, vec![7, 11, 13, 17]),
+            (Topology::Grid, 5, 2, vec![1]),
+            (Topology::Grid, 4, 0, vec![2, 1]),
+            (Topology::Grid, 1, 0, vec![]),
+            (Topology::Line, 5, 2, vec![1, 3]),
+            (Topology::Tree3, 6, 1, vec![0, 4, 5]),
+            (Topology::Grid, 25, 12, vec![17, 7, 13, 11]),
             (Topology::Line, 5, 4, vec![3]),
             (Topology::Total, 3, 1, vec![0, 2]),
             (Topology::Tree, 7, 1, vec![0, 3, 4]),
             (Topology::Tree4, 7, 1, vec![0, 5, 6]),
         ] {
-            let found =
-                Vec::from_iter((0..count).filter(|&it| it != node && topology.connects(node, it, count)));
-            assert_eq!(found, expected, "{topology:?}");
+            assert_eq!(topology.neighbours(node, count), expected, "{topology:?}");
         }
     }
 }

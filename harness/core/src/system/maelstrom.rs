@@ -201,7 +201,7 @@ impl Handshake {
                 Ok((client, Reply::Stray(origin))) => {
                     self.waiting.entry(client).and_modify(|(.., stray)| *stray = Some(origin));
                 }
-                Ok((_, Reply::Refused)) | Err(_) => {}
+                Ok((_, Reply::Refused | Reply::Lost)) | Err(_) => {}
             }
             router.check()?;
             self.waiting.values().try_for_each(|(node, ..)| check(*node))?;

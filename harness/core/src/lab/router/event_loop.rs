@@ -339,6 +339,10 @@ impl EventLoop {
         let waiting = node.gate.take().unwrap_or_default().waiting;
         std::mem::take(&mut node.inbox).iter().for_each(|message| self.release(message));
         waiting.iter().for_each(|message| self.discard(message, "down"));
+        let id = self.config.nodes[index].0;
+        for (request, _) in self.calls.values().filter(|(request, _)| request.node == id) {
+            let _ = request.replies.send((request.client, Reply::Lost));
+        }
     }
 }
 

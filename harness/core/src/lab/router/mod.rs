@@ -86,6 +86,8 @@ pub(crate) enum Reply {
     Stray(Origin),
     /// The request was not sent, because the node is down.
     Refused,
+    /// The node's process ended before it replied.
+    Lost,
 }
 
 /// The callbacks through which the cluster supervises a node. They run on the router's thread.

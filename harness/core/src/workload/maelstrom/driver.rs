@@ -3,6 +3,8 @@
 //! Requests arrive at the given rate and go to a random idle client. After an unknown outcome a client
 //! continues under a new name, as in Jepsen. The names below the number of nodes belong to the start-up of
 //! the nodes.
+//!
+//! Every node has a client. If fewer clients were asked for, that number limits the open requests instead.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, mpsc};
@@ -24,6 +26,9 @@ use crate::system::maelstrom::stray_reply;
 use crate::workload::journal::Sender;
 use crate::workload::observers::Role;
 use crate::workload::{Clients, Context, Observers, Part, Stopped, Tally};
+
+/// The error of a request to a node that is not running.
+pub(super) const NODE_DOWN: &str = "node-down";
 
 /// The longest wait before the driver looks at its stop flag and at the nemesis's requests.
 const TICK: Duration = Duration::from_millis(5);
@@ -50,9 +55,10 @@ pub(crate) struct Driver {
     observers: Arc<Observers>,
     tally: Arc<Tally>,
     rng: Pcg64Mcg,
-    /// At least one for each node, so that the final reads reach all nodes.
+    /// At least one for each node, so that every kind of operation reaches all nodes.
     clients: Vec<Client>,
     idle: Vec<usize>,
+    open_max: usize,
     /// The clients with open requests, by name and by deadline.
     open: HashMap<u64, Open>,
     deadlines: BTreeSet<(Instant, u64)>,
@@ -97,7 +103,8 @@ impl MaelstromClients {
             observers: Arc::clone(&observers),
             tally: Arc::clone(&tally),
             rng: generator(settings.seed, Stream::Lane(0)),
-            idle: (0..settings.clients as usize).collect(),
+            idle: (0..settings.clients.max(settings.nodes) as usize).collect(),
+            open_max: settings.clients as usize,
             open: HashMap::new(),
             deadlines: BTreeSet::new(),
             replies: mpsc::channel(),
@@ -109,7 +116,8 @@ impl MaelstromClients {
             is_final: false,
             router,
         };
-        let interval = Duration::from_secs_f64(1.0 / parameters.rate.unwrap_or(settings.rate.into()));
+        let rate = parameters.rate.unwrap_or(settings.rate.into());
+        let interval = (rate > 0.0).then(|| Duration::from_secs_f64(1.0 / rate));
         let stop = Arc::new(Latch::new());
         let stopped = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name("clients".to_owned());
@@ -179,7 +187,14 @@ impl Stopped for Driver {
 }
 
 impl Driver {
-    fn run(&mut self, interval: Duration, stop: &Latch) -> anyhow::Result<()> {
+    /// Starts an operation once per `interval` on average, or none without one.
+    fn run(&mut self, interval: Option<Duration>, stop: &Latch) -> anyhow::Result<()> {
+        let Some(interval) = interval else {
+            while !stop.is_set() {
+                self.step(TICK)?;
+            }
+            return Ok(());
+        };
         let (mut due, mut bursts_due) = (Instant::now(), Instant::now());
         while !stop.is_set() {
             let now = Instant::now();
@@ -187,7 +202,7 @@ impl Driver {
                 bursts_due = now + TICK;
                 self.send_bursts()?;
             }
-            if now >= due && !self.idle.is_empty() {
+            if now >= due && !self.is_busy() {
                 let at = self.rng.random_range(0..self.idle.len());
                 let node = self.clients[self.idle[at]].node.0;
                 if !self.observers.pacers[&Role::Pinned(node)].is_deferred(now) {
@@ -196,7 +211,7 @@ impl Driver {
                 let earliest = now.checked_sub(CATCH_UP_MAX).unwrap_or(due);
                 due = due.max(earliest) + interval.mul_f64(self.rng.random_range(0.0..2.0));
             }
-            let wait = if self.idle.is_empty() { TICK } else { TICK.min(due.saturating_duration_since(now)) };
+            let wait = if self.is_busy() { TICK } else { TICK.min(due.saturating_duration_since(now)) };
             let ended = self.step(wait)?;
             self.idle.extend(ended.map(|(client, _)| client));
         }
@@ -209,10 +224,14 @@ impl Driver {
             for _ in 0..pacer.take_burst() {
                 let at =
                     self.idle.iter().rposition(|&client| role.node() == Some(self.clients[client].node.0));
-                at.map_or(Ok(()), |at| self.start_idle(at))?;
+                at.filter(|_| !self.is_busy()).map_or(Ok(()), |at| self.start_idle(at))?;
             }
         }
         Ok(())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.idle.is_empty() || self.open.len() >= self.open_max
     }
 
     fn start_idle(&mut self, at: usize) -> anyhow::Result<()> {
@@ -263,7 +282,12 @@ impl Driver {
                 let problem = format!("sent a malformed reply to `{}`: {problem}", open.operation.f);
                 origin.error(&problem, &reply::schema(&open.operation))
             }),
-            Some(Reply::Refused) => Ok(unanswered(Completion::Failed("node-down".to_owned()))),
+            Some(Reply::Refused) => Ok(unanswered(Completion::Failed(NODE_DOWN.to_owned()))),
+            Some(Reply::Lost) if self.stops_nodes => {
+                Ok(unanswered(Completion::Unknown(NODE_DOWN.to_owned())))
+            }
+            // The node has crashed, which ends the run and is reported as such.
+            Some(Reply::Lost) => return Ok(None),
             None => match &open.stray {
                 Some(origin) => Err(stray_reply(origin, &open.operation.f)),
                 None => Ok(unanswered(Completion::Unknown("timeout".to_owned()))),

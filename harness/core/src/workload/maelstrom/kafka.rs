@@ -10,13 +10,15 @@ use std::time::Duration;
 use rand::RngExt;
 use serde_json::{Value, json};
 
+use super::driver::NODE_DOWN;
 use super::keyed::Keys;
 use crate::op::{Completion, Op, Shape};
 use crate::workload::{Context, Generator};
 
-/// One operation in this many changes the assignment.
-const OPERATIONS_PER_ASSIGNMENT: u32 = 16;
-const KEYS_PER_ASSIGNMENT_MAX: u32 = 4;
+/// The mix of Maelstrom 0.2.3: one operation in eight assigns a single key, and one assignment in three adds the
+/// keys with messages that no client has polled.
+const OPERATIONS_PER_ASSIGNMENT: u32 = 8;
+const ASSIGNMENTS_PER_CATCH_UP: u32 = 3;
 /// The keys in one final poll, and the pause after one that returned nothing.
 const FINAL_KEYS_MAX: usize = 8;
 const FINAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -78,9 +80,16 @@ impl Generator for Kafka {
         let (client, rng) = (context.client, &mut *context.rng);
         let assignment = self.assignments.entry(client).or_default();
         if assignment.is_empty() || rng.random_ratio(1, OPERATIONS_PER_ASSIGNMENT) {
-            let keys =
-                (0..rng.random_range(1..=KEYS_PER_ASSIGNMENT_MAX)).map(|_| self.keys.read(rng).to_string());
-            *assignment = keys.map(|key| (key.clone(), assignment.get(&key).copied().unwrap_or(0))).collect();
+            let mut keys = vec![self.keys.read(rng).to_string()];
+            if rng.random_ratio(1, ASSIGNMENTS_PER_CATCH_UP) {
+                let unseen =
+                    self.acknowledged.iter().filter(|(key, last)| self.polled.get(*key) < Some(*last));
+                keys.extend(unseen.map(|(key, _)| key.clone()));
+            }
+            *assignment = keys
+                .into_iter()
+                .map(|key| (key.clone(), assignment.get(&key).copied().unwrap_or(0)))
+                .collect();
             let keys = json!({"keys": Vec::from_iter(assignment.keys())});
             return Ok(Op::new("list_committed_offsets", keys).returning(OFFSETS));
         }
@@ -97,6 +106,8 @@ impl Generator for Kafka {
             ("send", Completion::Ok(offset)) => {
                 raise(&mut self.acknowledged, operation.key_str(), offset.as_i64()?);
             }
+            // A restarted node gets every kind of request, even in a short test.
+            (_, Completion::Failed(error)) if error == NODE_DOWN => drop(self.assignments.remove(&client)),
             // The client continues under a new name, which has no assignment.
             (_, Completion::Unknown(_)) => drop(self.assignments.remove(&client)),
             _ => {}

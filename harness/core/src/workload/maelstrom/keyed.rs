@@ -1,5 +1,7 @@
 //! The workloads on integer keys: linearizable registers and transactions.
 
+use std::collections::HashMap;
+
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Value, json};
@@ -9,9 +11,9 @@ use crate::plan::Settings;
 use crate::workload::rw_register::COMPLETED;
 use crate::workload::{Context, Generator};
 
-/// The limits of one register, which keep its search short: clients, operations, and writes with unknown
+/// The limits of one register, which keep its search short: open operations, all operations, and writes with unknown
 /// outcomes.
-const GROUP_MAX: usize = 10;
+const OPEN_MAX: u32 = 10;
 const OPERATIONS_MAX: u32 = 128;
 const UNKNOWN_MAX: u32 = 6;
 
@@ -77,36 +79,56 @@ impl Generator for Transactions {
     }
 }
 
-/// Groups of two clients per node share a key. In a full group half of them only read.
+/// Groups of two clients per node share a key. As in Maelstrom, one client of each node only reads, so that stuck
+/// writes cannot hide a stale read, and the other only writes. A client without a partner does both.
 pub(super) struct Registers {
     clients: usize,
-    group_size: usize,
-    /// For each group: its key, and that key's numbers of operations and of unknown writes.
-    groups: Vec<(usize, u32, u32)>,
+    nodes: usize,
+    /// The registers of each group. It uses the first that has room for another open operation.
+    groups: HashMap<usize, Vec<Register>>,
+    /// For each client with an open operation, the position of its register in the group.
+    open: HashMap<usize, usize>,
+    next_key: u64,
+}
+
+#[derive(Default)]
+struct Register {
+    key: u64,
+    open: u32,
+    operations: u32,
+    unknown: u32,
 }
 
 impl Registers {
     pub(super) fn new(settings: &Settings) -> Registers {
-        let (clients, group_size) = (settings.clients as usize, GROUP_MAX.min(2 * settings.nodes as usize));
-        Registers {
-            clients,
-            group_size,
-            groups: (0..clients.div_ceil(group_size)).map(|key| (key, 0, 0)).collect(),
+        let (clients, nodes) = (settings.clients as usize, settings.nodes as usize);
+        Registers { clients, nodes, groups: HashMap::new(), open: HashMap::new(), next_key: 0 }
+    }
+
+    /// Counts an operation of a client, and returns its key.
+    fn acquire(&mut self, client: usize) -> u64 {
+        let group = self.groups.entry(client / (2 * self.nodes)).or_default();
+        let at = group.iter().position(|register| register.open < OPEN_MAX).unwrap_or(group.len());
+        if at == group.len() {
+            group.push(Register::default());
         }
+        let register = &mut group[at];
+        if [0, OPERATIONS_MAX].contains(&register.operations) || register.unknown >= UNKNOWN_MAX {
+            *register = Register { key: self.next_key, open: register.open, ..Register::default() };
+            self.next_key += 1;
+        }
+        register.open += 1;
+        register.operations += 1;
+        self.open.insert(client, at);
+        register.key
     }
 }
 
 impl Generator for Registers {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let (client, rng) = (context.client, &mut *context.rng);
-        let (group, count) = (client / self.group_size, self.groups.len());
-        let (key, operations, unknown) = &mut self.groups[group];
-        if *operations == OPERATIONS_MAX || *unknown >= UNKNOWN_MAX {
-            (*key, *operations, *unknown) = (*key + count, 0, 0);
-        }
-        *operations += 1;
-        let is_full = (group + 1) * self.group_size <= self.clients;
-        let reads = if is_full { client % self.group_size < self.group_size / 2 } else { rng.random() };
+        let is_first = client % (2 * self.nodes) < self.nodes;
+        let reads = is_first && (client + self.nodes < self.clients || rng.random());
         let [from, to] = [(); 2].map(|()| rng.random_range(0..5));
         let op = if reads {
             Op::new("read", ()).returning(Shape::VALUE)
@@ -115,13 +137,14 @@ impl Generator for Registers {
         } else {
             Op::write("cas", json!([from, to]))
         };
-        Ok(op.on(*key))
+        Ok(op.on(self.acquire(client)))
     }
 
     fn complete(&mut self, client: usize, operation: &Op, completion: &Completion) -> Option<Op> {
-        let (key, _, unknown) = &mut self.groups[client / self.group_size];
-        let is_open = matches!(completion, Completion::Unknown(_)) && !operation.is_read();
-        *unknown += u32::from(is_open && operation.key == *key);
+        let register = &mut self.groups.get_mut(&(client / (2 * self.nodes)))?[self.open.remove(&client)?];
+        let is_unknown = matches!(completion, Completion::Unknown(_)) && !operation.is_read();
+        register.open -= 1;
+        register.unknown += u32::from(is_unknown && operation.key == register.key);
         None
     }
 }

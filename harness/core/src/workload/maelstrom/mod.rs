@@ -86,9 +86,9 @@ pub(super) const WORKLOADS: &[Builtin] = &[
 #[doc(hidden)]
 pub fn topology(workload: WorkloadKind, parameters: &Parameters, names: &[&str]) -> Option<Value> {
     let neighbours = |node: usize| {
-        let is_next =
-            |other: &usize| *other != node && parameters.topology.connects(node, *other, names.len());
-        Value::from_iter((0..names.len()).filter(is_next).map(|other| names[other]))
+        Value::from_iter(
+            parameters.topology.neighbours(node, names.len()).into_iter().map(|other| names[other]),
+        )
     };
     let map = || names.iter().enumerate().map(|(node, name)| (*name, neighbours(node))).collect();
     (workload == WorkloadKind::Broadcast).then(map)

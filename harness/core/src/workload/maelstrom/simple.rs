@@ -50,15 +50,21 @@ impl Generator for Set {
     }
 }
 
-/// Adds deltas from a range.
+/// Adds deltas from a range. As in Maelstrom, half of all draws are adds of -5 to 4, and one that is outside the
+/// range is drawn again. A counter that only grows therefore gets two reads for each add.
 pub(super) struct Counter(pub(super) Range<i64>);
 
 impl Generator for Counter {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
-        Ok(match context.rng.random() {
-            true => read(Shape::INTEGER),
-            false => Op::write("add", context.rng.random_range(self.0.clone())),
-        })
+        loop {
+            if context.rng.random() {
+                return Ok(read(Shape::INTEGER));
+            }
+            let delta = context.rng.random_range(-5..5_i64);
+            if self.0.contains(&delta) {
+                return Ok(Op::write("add", delta));
+            }
+        }
     }
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
