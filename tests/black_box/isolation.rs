@@ -37,7 +37,10 @@ fn the_documented_write_skew_is_explained_and_drawn() {
 fn a_list_append_run_keeps_its_consistency_models() {
     let dir = tempfile::tempdir().unwrap();
     let here = |line: &str| done(ordeal(line.split(' ')).current_dir(&dir));
-    here("run --workload register --consistency-models serializable").exits(2).explains("list-append");
+    here("run --workload register --consistency-models serializable")
+        .exits(2)
+        .explains("register")
+        .says("list-append");
     let words = "run --workload list-append --consistency-models snapshot-isolation --strategy uniform";
     let summary =
         json(&here(&format!("{words} --faults none --nodes 3 --time 2s --rate 300 --json")).exits(0).stdout);

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::{ORDEAL, done};
+use crate::{ORDEAL, done, json, ordeal};
 
 #[test]
 fn every_released_archive_opens() {
@@ -15,6 +15,19 @@ fn every_released_archive_opens() {
     for archive in archives {
         let checked = done(Command::new("bash").arg(dir.join("compat.sh")).arg(ORDEAL).arg(archive)).exits(0);
         assert!(checked.stdout.ends_with("of 200: 200\n"), "{}", checked.stdout);
+    }
+}
+
+#[test]
+fn runs_with_version_1_of_the_workload_file_open() {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), "tests/releases/workload-1/runs.tar.xz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
+    done(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+    for (run, code) in [("mixed", 0), ("log", 0), ("tickets", 10)] {
+        let command = |words: &[&str]| done(ordeal(words).arg(dir.path().join(run)));
+        assert_eq!(json(&command(&["show", "--json"]).exits(0).stdout)["settings"]["workload"], run);
+        command(&["report", "--again"]).exits(0);
+        command(&["check"]).exits(code);
     }
 }
 

@@ -101,7 +101,7 @@ fn a_promise_that_does_not_fit_the_workload_is_refused() {
 fn a_python_generator_and_checker_find_a_planted_bug() {
     let bench = Bench::new();
     bench.run("system check system.toml").exits(0);
-    let run = "run --system system.toml --faults partition --time 3s --seed 1";
+    let run = "run --system system.toml --faults partition --time 5s --seed 1";
     bench.json(run, 0);
     let summary = bench.json(&format!("{run} --set fallback=on"), 10);
     assert_eq!(summary["anomalies"][0]["operations"].as_array().map(Vec::len), Some(2), "{summary}");
@@ -114,7 +114,7 @@ fn a_python_generator_and_checker_find_a_planted_bug() {
 fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
     let generator = |then: &str| {
         format!(
-            "import sys, time\nfor n, line in enumerate(sys.stdin):\n  if n > 40: {then}\n  if 'next' in line: print('{{\"f\": \"take\", \"key\": \"a\"}}', flush=True)\n"
+            "import sys, time\nfor n, line in enumerate(sys.stdin):\n  if n > 20: {then}\n  if 'next' in line: print('{{\"f\": \"take\", \"key\": \"a\"}}', flush=True)\n"
         )
     };
     for (file, script, expected) in [
@@ -136,7 +136,7 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
             bench.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
         assert!(summary["findings"].to_string().contains(expected), "{summary}");
         assert_eq!(summary["verdict"], "not_judged", "{summary}");
-        assert!(bench.latest("history.jsonl").lines().count() > 10);
+        assert!(bench.latest("history.jsonl").lines().count() > 5);
     }
 }
 

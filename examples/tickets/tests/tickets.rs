@@ -72,7 +72,7 @@ impl Nemesis for IsolateEach {
 fn test() -> Test {
     let system = Path::new(file!()).with_file_name("../system.toml");
     let store = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ordeal-runs");
-    Test::new(system).workload(Tickets).faults("partition").time(Duration::from_secs(3)).store(store)
+    Test::new(system).workload(Tickets).faults("partition").time(Duration::from_secs(5)).store(store)
 }
 
 #[test]

@@ -133,10 +133,10 @@ impl Run<'_> {
             false => session.interrupt.asked() || session.check_clients().is_err() || session.has_findings(),
         };
         // Clients are stopped and the cluster is healed even after an error.
-        let counts = load.tally().counts();
+        let tally = Arc::clone(load.tally());
         let stopped = load.stop(&is_over);
         if stopped.is_ok() && session.check_clients().is_ok() && (probes || self.options.is_aimed()) {
-            session.report_error(self.require_progress(counts));
+            session.report_error(self.require_progress(tally.counts()));
         }
         self.heal(cluster)?;
         let (stopped, pending) = (stopped?, watched??);

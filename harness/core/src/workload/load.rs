@@ -159,7 +159,7 @@ impl Clients for Load {
         self.0[0].observers()
     }
 
-    fn tally(&self) -> &Tally {
+    fn tally(&self) -> &Arc<Tally> {
         self.0[0].tally()
     }
 

@@ -38,6 +38,7 @@ pub mod workers;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -159,7 +160,7 @@ impl Context<'_> {
 pub(crate) trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
-    fn tally(&self) -> &Tally;
+    fn tally(&self) -> &Arc<Tally>;
 
     /// Whether they have stopped by themselves, because the generator is broken or the history cannot be
     /// recorded.

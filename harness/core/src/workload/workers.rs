@@ -175,7 +175,7 @@ impl Clients for Workers {
         &self.observers
     }
 
-    fn tally(&self) -> &Tally {
+    fn tally(&self) -> &Arc<Tally> {
         &self.tally
     }
 

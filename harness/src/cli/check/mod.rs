@@ -283,7 +283,8 @@ impl Checked {
             late: Vec::new(),
             warnings: analysis.warnings,
             check_ms: analysis.elapsed_ms,
-            has_violations: !analysis.violations.is_empty(),
+            has_violations: !analysis.violations.is_empty()
+                || (subject.own.is_some() && verdict == RunVerdict::NotLinearizable),
         }
     }
 

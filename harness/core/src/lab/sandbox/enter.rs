@@ -157,7 +157,8 @@ pub(crate) fn entering(choice: &Choice, arguments: &[OsString]) -> anyhow::Resul
         command.arg("--no-pids");
     }
     command.arg("--parent").arg(std::process::id().to_string());
-    if super::host::hosted().is_some() {
+    // The helper of a test executable runs `lab-exec` itself.
+    if super::host::hosted().is_some() && arguments.first().is_none_or(|word| word != "lab-exec") {
         command.arg("--program").arg(std::env::current_exe()?);
         super::host::pass_stdout(&mut command)?;
     }

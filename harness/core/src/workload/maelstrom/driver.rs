@@ -131,7 +131,7 @@ impl Clients for MaelstromClients {
         &self.observers
     }
 
-    fn tally(&self) -> &Tally {
+    fn tally(&self) -> &Arc<Tally> {
         &self.tally
     }
 
