@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use rustc_hash::FxHashMap;
 
-/// An operation by its index in the history, or, beyond those, the end of a version.
+/// An operation by its index in the history, or, beyond those, the end of a version or a moment in time.
 pub(super) type Node = usize;
 /// An index into [`Problem::versions`].
 pub(super) type VersionId = usize;
@@ -26,7 +26,7 @@ pub(super) type VersionId = usize;
 const ALTERNATIVES_MAX: usize = 3;
 
 /// The operations and versions of a history.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Problem {
     pub(super) steps: Vec<Step>,
     pub(super) versions: Vec<Version>,
@@ -61,6 +61,7 @@ pub(super) enum Need {
     OtherThan(usize),
 }
 
+#[derive(Clone)]
 pub(super) struct Version {
     /// `None` for an initial state.
     pub(super) writer: Option<Node>,
@@ -82,14 +83,23 @@ pub(super) enum Failure {
     Timeout,
 }
 
+/// What the scheduler assumes besides the dependencies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Nothing. Needs that name no version are ignored.
+    Refute,
+    Guess,
+    /// Updates also keep their order in real time, as they do in most systems. A wrong guess then fails soon.
+    GuessInRealTime,
+}
+
 /// Returns the order of the operations, or the failure and the number of operations that were in order.
-/// Without `may_guess`, needs that name no version are ignored.
 pub(super) fn schedule(
     problem: &Problem,
-    may_guess: bool,
+    mode: Mode,
     deadline: Instant,
 ) -> Result<Vec<Node>, (Failure, usize)> {
-    let mut scheduler = Scheduler::new(problem, may_guess).map_err(|failure| (failure, 0))?;
+    let mut scheduler = Scheduler::new(problem, mode).map_err(|failure| (failure, 0))?;
     scheduler.run(deadline).map_err(|failure| (failure, scheduler.cursor))?;
     let mut order: Vec<Node> = scheduler.log.iter().map(|(node, _)| *node).collect();
     order.retain(|&node| node < problem.steps.len());
@@ -155,9 +165,9 @@ struct Scheduler<'a> {
 }
 
 impl<'a> Scheduler<'a> {
-    fn new(problem: &'a Problem, may_guess: bool) -> Result<Self, Failure> {
+    fn new(problem: &'a Problem, mode: Mode) -> Result<Self, Failure> {
         let Problem { steps, versions, keys, .. } = problem;
-        let (nodes, end) = (steps.len() + versions.len(), |version| steps.len() + version);
+        let (mut nodes, end) = (steps.len() + versions.len(), |version| steps.len() + version);
         let (mut dependencies, mut successors) = (Vec::new(), vec![None; versions.len()]);
         for (node, step) in steps.iter().enumerate() {
             dependencies.extend(step.previous.map(|previous| (node, previous)));
@@ -168,6 +178,21 @@ impl<'a> Scheduler<'a> {
             if let Some(rival) = step.makes.and_then(|made| successors[found].replace(made)) {
                 return Err(Failure::Fork(node, versions[rival].writer.expect("a successor has a writer")));
             }
+        }
+        if mode == Mode::GuessInRealTime {
+            // Each update that took effect adds a moment, which follows it and the previous moment.
+            let updates: Vec<Node> =
+                problem.required.iter().copied().filter(|&it| steps[it].makes.is_some()).collect();
+            for (moment, &update) in (nodes..).zip(&updates) {
+                dependencies.push((moment, update));
+                dependencies.extend((moment > nodes).then_some((moment, moment - 1)));
+            }
+            for writer in versions.iter().filter_map(|version| version.writer) {
+                let earlier =
+                    updates.partition_point(|&it| steps[it].effective_ns < steps[writer].invoked_ns);
+                dependencies.extend(earlier.checked_sub(1).map(|last| (writer, nodes + last)));
+            }
+            nodes += updates.len();
         }
         dependencies.sort_unstable();
         let mut starts = vec![0; nodes + 1];
@@ -183,7 +208,7 @@ impl<'a> Scheduler<'a> {
         }
         Ok(Scheduler {
             problem,
-            may_guess,
+            may_guess: mode != Mode::Refute,
             dependencies,
             starts,
             successors,

@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use super::exhaustive::{self, Outcome};
 use super::findings::{Findings, Kind, shown};
 use super::key::{Key, NEVER, Origin, Role, TextId, shifted};
-use super::schedule::{Failure, Need, Node, Problem, Step, Version, VersionId, schedule};
+use super::schedule::{Failure, Mode, Need, Node, Problem, Step, Version, VersionId, schedule};
 use crate::check::Budget;
 use crate::display::{deed, observed};
 use crate::history::History;
@@ -43,14 +43,18 @@ pub(super) fn check(
         findings.violation(Kind::NotSequential, cited, || claim.to_owned());
         Ok(())
     };
-    let mut problem = match Builder::build(operations, keys) {
+    let problem = match Builder::build(operations, keys) {
         Ok(problem) => problem,
         Err(nodes) => return report(&nodes, &contradiction(operations, &nodes)),
     };
-    match schedule(&problem, false, deadline) {
+    match schedule(&problem, Mode::Refute, deadline) {
         Ok(order) if is_legal(operations, &problem, &order) => return Ok(()),
         Ok(_) => {
-            if guess(&mut problem, deadline).is_some_and(|order| is_legal(operations, &problem, &order)) {
+            let is_proven = |mode| {
+                guess(problem.clone(), mode, deadline)
+                    .is_some_and(|order| is_legal(operations, &problem, &order))
+            };
+            if is_proven(Mode::GuessInRealTime) || is_proven(Mode::Guess) {
                 return Ok(());
             }
         }
@@ -97,12 +101,12 @@ pub(super) fn check(
 }
 
 /// Schedules with guesses. An operation whose guess fails is tied to each of its alternatives in turn.
-fn guess(problem: &mut Problem, deadline: Instant) -> Option<Vec<Node>> {
+fn guess(mut problem: Problem, mode: Mode, deadline: Instant) -> Option<Vec<Node>> {
     // The needs that each such operation can take, and the number of its revisions.
     let mut revised: FxHashMap<Node, (Vec<Need>, usize)> = FxHashMap::default();
     let (mut furthest, mut stalls) = (0, 0);
     while stalls < STALLS_MAX {
-        let (failure, progress) = match schedule(problem, true, deadline) {
+        let (failure, progress) = match schedule(&problem, mode, deadline) {
             Ok(order) => return Some(order),
             Err(failure) => failure,
         };

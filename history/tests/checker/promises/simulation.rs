@@ -175,9 +175,15 @@ fn lagging_replicas_are_durable_whatever_the_values() {
 
 #[test]
 fn long_histories_of_lagging_replicas_are_sequential() {
-    for (seed, (clients, keys, lag, has_deletes)) in
-        (0..).zip([(5, 3, 10, false), (15, 5, 50, false), (30, 1, 20, false), (20, 40, 500, false)])
-    {
+    for (seed, (clients, keys, lag, has_deletes)) in (0..).zip([
+        (5, 3, 10, false),
+        (15, 5, 50, false),
+        (30, 1, 20, false),
+        (20, 40, 500, false),
+        (5, 3, 10, true),
+        (15, 5, 50, true),
+        (20, 40, 500, true),
+    ]) {
         let shape = Shape {
             operations: 20_000,
             clients,
