@@ -17,6 +17,7 @@ pub(crate) mod guarantees;
 pub mod isolation;
 mod maelstrom;
 pub mod objects;
+mod observed;
 pub mod online;
 mod pipeline;
 mod problem;

@@ -10,9 +10,11 @@ use std::str::FromStr;
 
 use rayon::prelude::*;
 
+use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
-use super::{Analysis, Budget, CheckError, Pipeline, etcd};
+use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd};
+use crate::display::{moment, printable};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
@@ -172,17 +174,32 @@ impl<'a> Objects<'a> {
             )
         };
         let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
-        Ok(Analysis { counts, keys: objects.len(), warnings, ..worst(problems)?.unwrap_or_else(valid) })
+        let mut analysis = worst(problems)?.unwrap_or_else(valid);
+        if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
+            analysis.doubt(NOTHING_OBSERVED);
+        }
+        Ok(Analysis { counts, keys: objects.len(), warnings, ..analysis })
     }
 
-    /// Returns the result of the first read, as the candidate for an initial value.
+    /// Returns the result of the first read, as the candidate for an initial value. A read of a whole object
+    /// may be torn, so it counts only if it ended before any update began, and for a bank only with the given
+    /// total.
     pub(super) fn initial_candidates(&self) -> Vec<String> {
+        let updates = self.ops.iter().filter(|op| op.function != Function::Read);
+        let first_update_ns = updates.map(|op| op.invoked_ns.unwrap_or(0)).min().unwrap_or(u64::MAX);
+        let total = |balances: &[u64]| balances.iter().copied().map(u128::from).sum::<u128>();
+        let is_intact = |op: &Op, result: &Form, model: &ModelKind| match model {
+            _ if op.returned_ns >= Some(first_update_ns) => false,
+            ModelKind::Bank(given) => decode::balances(result, given.len())
+                .is_ok_and(|read| read.len() == given.len() && total(&read) == total(given)),
+            _ => true,
+        };
         let seen = |op: &'a Op| match (op.function, &self.pipeline.model) {
             (Function::Txn, _) => {
                 Some(txn::micro_ops(op).ok()?.flatten().find(|micro| micro.function == Function::Read)?.value)
             }
             (Function::Read, ModelKind::VersionedRegister) => Some(op.ok()?.pair()?.1),
-            (Function::Read, _) => op.ok(),
+            (Function::Read, model) => op.ok().filter(|result| is_intact(op, result, model)),
             _ => None,
         };
         let first = self.ops.iter().filter(|op| op.ok().is_some()).find_map(seen);
@@ -233,7 +250,10 @@ impl<'a> Objects<'a> {
                     let message = "a bank needs initial balances that are not negative and whose sum fits 64 bits\nhint: write them as in --model bank=10,10,10";
                     return Err(CheckError::Options(message.to_owned()));
                 }
-                self.simple(&bank, ops, |op| decode::bank(op, bank.0.len()))
+                match self.impossible_balances(ops, bank.0.len()) {
+                    None => self.simple(&bank, ops, |op| decode::bank(op, bank.0.len())),
+                    analysis => Ok(analysis),
+                }
             }
             ModelKind::VersionedRegister => {
                 // If the store assigns the versions and starts at 1, they count the writes.
@@ -249,6 +269,23 @@ impl<'a> Objects<'a> {
             }
             _ => self.transactions(initial, ops),
         }
+    }
+
+    /// Returns the result for a bank with a read that no state explains, whatever the order.
+    fn impossible_balances(&self, ops: &[&'a Op], accounts: usize) -> Option<Analysis> {
+        let reads = ops.iter().filter(|op| op.function == Function::Read);
+        let mut flaws = reads.filter_map(|op| Some((op, decode::flaw_of_balances(op.ok()?, accounts)?)));
+        let (op, (kind, flaw)) = flaws.next()?;
+        let time = moment(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
+        let sentence = printable(&format!("the read #{} (c{} at {time}) returned {flaw}", op.id, op.client));
+        let described = format!("{kind}: {sentence}");
+        let count = 1 + flaws.filter(|(_, (other, _))| *other == kind).count();
+        Some(Analysis {
+            counterexample: vec![op.id],
+            violations: vec![Violation { kind, sentence, operations: vec![op.id], count }],
+            explanation: vec![described.clone()],
+            ..Analysis::new(Verdict::Invalid, &described)
+        })
     }
 
     fn simple<M: Model>(

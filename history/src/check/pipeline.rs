@@ -1,14 +1,16 @@
 //! The path from a file to a verdict, for every model: format, operations, checker, counterexample,
 //! explanation.
 //!
-//! Two rules apply at its end. If the reader had to leave out anything that could change the verdict, `valid`
-//! becomes `unknown`. If an initial value would make an invalid history valid, a hint names it.
+//! Two rules apply at its end. If the reader had to leave out anything that could change the verdict, or if
+//! nothing was observed, `valid` becomes `unknown`.
+//! If an initial value would make an invalid history valid, a hint names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::isolation::ConsistencyModel;
 use super::objects::Objects;
+use super::observed::{self, NOTHING_OBSERVED};
 use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Progress, Strictness, maelstrom, transactions};
@@ -141,6 +143,9 @@ impl Pipeline {
         }
         let mut report = super::check(history, &self.budget, progress);
         caveats.apply(history, &mut report);
+        if !observed::in_history(history) {
+            report.doubt(NOTHING_OBSERVED);
+        }
         if report.verdict == Verdict::Invalid {
             imported.loaded.warnings.extend(self.initial_hint(initial_candidates(history, &report)));
         } else if self.strictness == Strictness::Maelstrom {
@@ -238,13 +243,12 @@ impl Pipeline {
                 (analysis, remarks, candidates)
             }
         };
-        match (analysis.verdict, remarks.caveats.incompleteness()) {
-            (Verdict::Valid, Some(reason)) => {
-                (analysis.verdict, analysis.sentence, analysis.isolation) =
-                    (Verdict::Unknown, format!("unknown: {reason}"), None);
-            }
-            (Verdict::Invalid, _) => analysis.warnings.extend(self.initial_hint(candidates)),
-            _ => {}
+        if analysis.verdict == Verdict::Invalid {
+            analysis.warnings.extend(self.initial_hint(candidates));
+        } else if let Some(reason) = remarks.caveats.incompleteness() {
+            analysis.doubt(&reason);
+        } else if analysis.counts.ok == 0 {
+            analysis.doubt(NOTHING_OBSERVED);
         }
         if !self.keys.is_empty() && (self.model.is_transactional() || self.model == ModelKind::Etcd) {
             analysis.warnings.push("transactions tie the keys together, so all keys were checked".to_owned());
@@ -312,8 +316,8 @@ impl Pipeline {
             None => FinalReads::Marked(&caveats.final_times),
         };
         let mut analysis = promises::check(history, promise, final_reads, Some(&self.budget));
-        if let (Verdict::Valid, Some(reason)) = (analysis.verdict, caveats.incompleteness()) {
-            (analysis.verdict, analysis.sentence) = (Verdict::Unknown, format!("unknown: {reason}"));
+        if let Some(reason) = caveats.incompleteness() {
+            analysis.doubt(&reason);
         }
         if caveats.has_initial_writes {
             // Those writes also shift the ids. Keys that were not selected have them too.

@@ -242,6 +242,7 @@ impl Report {
                     several => format!("invalid: {first} (and {} more)", several - 1),
                 }
             }
+            Verdict::Unknown if keys == 0 => "unknown: the history has no operations".to_owned(),
             Verdict::Unknown => {
                 let undecided: Vec<&KeyReport> =
                     self.keys.iter().filter(|key| key.verdict == Verdict::Unknown).collect();

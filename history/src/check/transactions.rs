@@ -2,6 +2,7 @@
 //! transaction.
 
 use super::isolation::{self, Atom, Header, InputError, Transactions};
+use super::observed::{self, NOTHING_OBSERVED};
 use super::{Analysis, CheckError, Pipeline, Strictness, maelstrom};
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
@@ -16,13 +17,15 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
     let is_own = matches!(pipeline.input.detected_format()?, Format::Ordeal | Format::Binary);
     if is_own && pipeline.model != ModelKind::Txn && pipeline.input.initial.is_none() {
         let (Imported { loaded, faults, .. }, caveats) = pipeline.input.load()?;
-        let analysis = analyze(&Transactions::from_history(&loaded.history)?, pipeline)?;
+        let txns = Transactions::from_history(&loaded.history)?;
+        let analysis = analyze(&txns, observed::in_history(&loaded.history), pipeline)?;
         return Ok((analysis, Remarks { faults, warnings: loaded.warnings, caveats }, Vec::new()));
     }
     let mut feeder = Feeder {
         txns: Transactions::default(),
         model: &pipeline.model,
         elements: Vec::new(),
+        is_observed: false,
         early_read: None,
         written: Vec::new(),
     };
@@ -42,7 +45,7 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
         }
     }
     let remarks = pipeline.input.scan(true, |op, _| feeder.add(op))?;
-    Ok((analyze(&feeder.txns, pipeline)?, remarks, Vec::from_iter(feeder.early_read)))
+    Ok((analyze(&feeder.txns, feeder.is_observed, pipeline)?, remarks, Vec::from_iter(feeder.early_read)))
 }
 
 /// Decides a key-value history that consists of list-append transactions, which are too hard for the search.
@@ -53,7 +56,7 @@ pub(super) fn check_lists(history: &History, pipeline: &Pipeline) -> Option<Anal
         has_append |= txn.then.iter().any(|op| matches!(op, TxnOp::Append(..)));
     }
     let txns = has_append.then(|| Transactions::from_history(history).ok())??;
-    analyze(&txns, pipeline).ok()
+    analyze(&txns, observed::in_history(history), pipeline).ok()
 }
 
 impl From<InputError> for CheckError {
@@ -62,7 +65,15 @@ impl From<InputError> for CheckError {
     }
 }
 
-fn analyze(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis, InputError> {
+fn analyze(txns: &Transactions, is_observed: bool, pipeline: &Pipeline) -> Result<Analysis, InputError> {
+    let mut analysis = check_isolation(txns, pipeline)?;
+    if !is_observed {
+        analysis.doubt(NOTHING_OBSERVED);
+    }
+    Ok(analysis)
+}
+
+fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis, InputError> {
     let (models, strictness) = (&pipeline.consistency_models, pipeline.strictness);
     let mut report = isolation::check_with(txns, models, &pipeline.budget, strictness)?;
     let mut analysis = Analysis::new(report.verdict, &report.summary());
@@ -93,6 +104,8 @@ struct Feeder<'a> {
     txns: Transactions,
     model: &'a ModelKind,
     elements: Vec<Atom>,
+    /// Whether a committed transaction has read anything.
+    is_observed: bool,
     /// The first value that was read before it was written, among the first [`EARLY_WRITES`] writes.
     early_read: Option<String>,
     written: Vec<(Atom, Atom)>,
@@ -107,6 +120,7 @@ impl Feeder<'_> {
             Status::Failed => isolation::Status::Aborted,
             Status::Unknown => isolation::Status::Unknown,
         };
+        self.is_observed = self.is_observed || observed::by_op(op, self.model);
         let process = (!op.process.is_nil()).then(|| atom(&mut self.txns, &op.process));
         let completed = op.returned_ns.unwrap_or(u64::MAX);
         self.txns.begin(Header { id: op.id, process, status, invoked: op.invoked_ns, completed });

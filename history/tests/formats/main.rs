@@ -4,6 +4,7 @@ mod binary;
 mod corpus;
 mod damage;
 mod mutations;
+mod recorded;
 mod round_trips;
 mod samples;
 mod semantics;

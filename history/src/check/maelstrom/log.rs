@@ -8,12 +8,17 @@
 //! | `list_committed_offsets` | `{keys}` | `{key: offset}` |
 //!
 //! A client lists the committed offsets when it is assigned other keys, so its next poll may start anywhere.
+//!
+//! Jepsen and Maelstrom record `send`, `poll` and `txn` as lists of `[:send key [offset message]]` and
+//! `[:poll {key [[offset message]]}]`, with `assign` or `subscribe` to change the keys. The keys of a subscriber
+//! may be rebalanced between any two operations.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
 use super::{Checker, Findings, Witness, brief, function, no_final_read, unexpected};
 use crate::check::Analysis;
+use crate::check::observed::NOTHING_OBSERVED;
 use crate::check::report::Verdict;
 use crate::display::Status;
 use crate::formats::Form;
@@ -28,7 +33,12 @@ pub(super) struct Logs {
     logs: BTreeMap<String, Log>,
     /// For each client, the last offset that it polled on each key of its assignment.
     polled: HashMap<u32, HashMap<String, Position>>,
+    subscribers: HashSet<u32>,
+    /// Whether a poll has succeeded.
+    has_poll: bool,
+    /// Whether a final poll was attempted.
     has_final_poll: bool,
+    has_micro_ops: bool,
 }
 
 #[derive(Default)]
@@ -40,8 +50,8 @@ struct Log {
     /// For each client, the offset of its last acknowledged send.
     sent: HashMap<u32, Position>,
     gaps: Vec<Gap>,
-    /// The last final poll that returned nothing, and the offset that it asked for.
-    exhausted: Option<Position>,
+    /// The last final poll that asked for this key.
+    final_poll: Option<Rc<Witness>>,
     commits: Vec<Position>,
     listings: Vec<(Option<i64>, Rc<Witness>)>,
 }
@@ -63,21 +73,34 @@ struct Gap {
 }
 
 impl Checker for Logs {
-    fn add(&mut self, op: &Op, _: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
+    fn add(&mut self, op: &Op, line: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
         let at = Rc::new(at);
         match (function(op), op.ok()) {
+            ("send" | "poll" | "txn", _) if op.key.is_none() && op.argument.parts().is_some() => {
+                self.add_micro_ops(op, &at, findings)?;
+            }
+            ("assign" | "subscribe", _) => self.assign(op, line),
+            ("crash", _) => drop(self.polled.remove(&at.client)),
+            ("debug-topic-partitions", _) => {}
             ("send", result) => {
-                let log = self.log(op.key.as_ref().and_then(Form::name).ok_or("a send needs a key")?);
-                log.sends.insert(op.argument.clone(), (op.status, Rc::clone(&at)));
+                let log = self.log(&key_name(op.key.as_ref().ok_or("a send needs a key")?));
+                log.send(&op.argument, op.status, &at);
                 if let Some(result) = result {
                     log.acknowledge(offset(result.get("offset"))?, &op.argument, &at, findings);
                 }
             }
-            ("poll", Some(result)) => self.poll(&op.argument, result, &at, findings)?,
-            ("poll", None) => {}
+            ("poll", result) => {
+                self.has_final_poll |= at.is_final;
+                for (key, _) in by_key(&op.argument)?.filter(|_| at.is_final) {
+                    self.log(&key).final_poll = Some(Rc::clone(&at));
+                }
+                if let Some(result) = result {
+                    self.poll(Some(&op.argument), result, &at, findings)?;
+                }
+            }
             ("commit_offsets", _) => {
                 for (key, value) in by_key(&op.argument)? {
-                    self.log(key).commits.push((offset(value)?, Rc::clone(&at)));
+                    self.log(&key).commits.push((offset(value)?, Rc::clone(&at)));
                 }
             }
             ("list_committed_offsets", result) => {
@@ -87,29 +110,34 @@ impl Checker for Logs {
                     self.log(key).listings.push((listed.integer(), Rc::clone(&at)));
                 }
             }
-            _ => return Err(unexpected(op, "send, poll, commit_offsets or list_committed_offsets")),
+            _ => {
+                return Err(unexpected(
+                    op,
+                    "send, poll, txn, assign, subscribe, commit_offsets or list_committed_offsets",
+                ));
+            }
         }
         Ok(())
     }
 
     fn finish(&mut self, findings: &mut Findings) -> Analysis {
-        let (mut acknowledged, mut unchecked) = (0, 0);
+        // Jepsen's histories end with polls until all messages are seen, but do not mark them.
+        let is_complete = self.has_poll && (self.has_micro_ops || self.has_final_poll);
+        let mut acknowledged = 0;
         for log in self.logs.values() {
             acknowledged += log.entries.values().filter(|entry| entry.acknowledged.is_some()).count();
-            unchecked += log.check_entries(findings);
+            log.check_entries(is_complete, findings);
             log.check_gaps(findings);
             log.check_listings(findings);
         }
         let keys = self.logs.len();
-        let mut analysis = match self.has_final_poll {
-            true => {
+        let analysis = match (self.has_poll, is_complete) {
+            (false, _) => Analysis::new(Verdict::Unknown, NOTHING_OBSERVED),
+            (true, false) => no_final_read(),
+            (true, true) => {
                 Analysis::new(Verdict::Valid, &format!("{acknowledged} messages on {keys} keys are in order"))
             }
-            false => no_final_read(),
         };
-        if unchecked > 0 && self.has_final_poll {
-            analysis.warnings.push(format!("the final polls ended before they reached {unchecked} messages"));
-        }
         Analysis { keys, ..analysis }
     }
 }
@@ -119,23 +147,21 @@ impl Logs {
         self.logs.entry(key.to_owned()).or_insert_with(|| Log { key: brief(key), ..Log::default() })
     }
 
+    /// Takes the result of a poll. `asked` holds the offsets that it asked for, if they were recorded.
     fn poll(
         &mut self,
-        asked: &Form,
+        asked: Option<&Form>,
         result: &Form,
         at: &Rc<Witness>,
         findings: &mut Findings,
     ) -> Result<(), String> {
-        self.has_final_poll |= at.is_final;
-        for (key, from) in by_key(asked)? {
-            if at.is_final && result.get(key).parts().is_none_or(<[Form]>::is_empty) {
-                self.log(key).exhausted = Some((offset(from)?, Rc::clone(at)));
-            }
-        }
+        self.has_poll = true;
+        let asked: Option<HashMap<String, &Form>> = asked.map(by_key).transpose()?.map(Iterator::collect);
         for (key, pairs) in by_key(result)? {
-            let from = asked.get(key).integer();
-            let mut last = from.and_then(|_| self.polled.get(&at.client)?.get(key).cloned());
-            let log = self.log(key);
+            let from = asked.as_ref().and_then(|asked| asked.get(&key)?.integer());
+            let last = self.polled.get(&at.client).and_then(|polled| polled.get(&key));
+            let mut last = last.filter(|_| asked.is_none() || from.is_some()).cloned();
+            let log = self.log(&key);
             for pair in pairs.parts().unwrap_or_default() {
                 let (position, message) = pair.pair().ok_or("a poll returns pairs of offset and message")?;
                 let position = offset(position)?;
@@ -143,13 +169,61 @@ impl Logs {
                 log.observe(position, message, at, findings).polled.get_or_insert_with(|| Rc::clone(at));
                 last = Some((position, Rc::clone(at)));
             }
-            self.polled.entry(at.client).or_default().extend(last.map(|last| (key.to_owned(), last)));
+            self.polled.entry(at.client).or_default().extend(last.map(|last| (key, last)));
         }
         Ok(())
+    }
+
+    /// Takes an operation in the form that Jepsen records.
+    fn add_micro_ops(&mut self, op: &Op, at: &Rc<Witness>, findings: &mut Findings) -> Result<(), String> {
+        self.has_micro_ops = true;
+        let micro_ops = op.ok().unwrap_or(&op.argument);
+        for micro_op in micro_ops.parts().unwrap_or_default() {
+            match micro_op.parts().unwrap_or_default() {
+                [f, key, value] if f.name() == Some("send") => {
+                    let (position, message) = op.ok().and(value.pair()).unwrap_or((&Form::Nil, value));
+                    let log = self.log(&key_name(key));
+                    log.send(message, op.status, at);
+                    if !position.is_nil() {
+                        log.acknowledge(offset(position)?, message, at, findings);
+                    }
+                }
+                [f, result] if f.name() == Some("poll") && op.ok().is_some() => {
+                    self.poll(None, result, at, findings)?;
+                }
+                // The consumer may have moved on without a record of it.
+                [f, ..] if f.name() == Some("poll") => drop(self.polled.remove(&at.client)),
+                _ => return Err(format!("{} is neither [:send key message] nor [:poll]", brief(micro_op))),
+            }
+        }
+        if self.subscribers.contains(&at.client) {
+            self.polled.remove(&at.client);
+        }
+        Ok(())
+    }
+
+    /// A consumer keeps its position only in the keys that stay assigned to it.
+    fn assign(&mut self, op: &Op, line: &Line) {
+        let is_subscription = function(op) == "subscribe";
+        let is_kept = !is_subscription && line.other("seek-to-beginning?") != Some(&Form::Bool(true));
+        let keys: HashSet<String> = op.argument.parts().unwrap_or_default().iter().map(key_name).collect();
+        self.polled.entry(op.client).or_default().retain(|key, _| is_kept && keys.contains(key));
+        if is_subscription {
+            self.subscribers.insert(op.client);
+        } else if op.ok().is_some() {
+            self.subscribers.remove(&op.client);
+        }
     }
 }
 
 impl Log {
+    /// Records a send. A message that was sent again is refused only if every attempt was.
+    fn send(&mut self, message: &Form, status: Status, at: &Rc<Witness>) {
+        if status != Status::Failed || !self.sends.contains_key(message) {
+            self.sends.insert(message.clone(), (status, Rc::clone(at)));
+        }
+    }
+
     fn acknowledge(&mut self, offset: i64, message: &Form, at: &Rc<Witness>, findings: &mut Findings) {
         self.observe(offset, message, at, findings).acknowledged.get_or_insert_with(|| Rc::clone(at));
         if let Some((before, earlier)) = self.sent.insert(at.client, (offset, Rc::clone(at)))
@@ -232,12 +306,11 @@ impl Log {
         }
     }
 
-    /// Checks that acknowledged messages were polled and polled ones were sent. Returns the number of messages
-    /// that no poll got far enough to return.
-    fn check_entries(&self, findings: &mut Findings) -> usize {
+    /// Checks that acknowledged messages were polled and polled ones were sent. Unless the history
+    /// `is_complete`, its polls need not reach the end of the log.
+    fn check_entries(&self, is_complete: bool, findings: &mut Findings) {
         let last =
             self.entries.iter().rev().find_map(|(offset, entry)| Some((*offset, entry.polled.as_ref()?)));
-        let mut unchecked = 0;
         for (&offset, entry) in &self.entries {
             let what = || format!("message {} at offset {offset} of key {}", brief(&entry.message), self.key);
             match (&entry.polled, &entry.acknowledged, self.sends.get(&entry.message)) {
@@ -246,9 +319,9 @@ impl Log {
                 }),
                 (Some(poll), _, Some((Status::Failed, send))) => {
                     let sentence = || format!("{poll} polled {}, although its send {send} failed", what());
-                    findings.strict("failed send visible", &[poll, send], sentence);
+                    findings.violation("failed send visible", &[poll, send], sentence);
                 }
-                (None, Some(send), _) => match (last, &self.exhausted) {
+                (None, Some(send), _) => match (last, &self.final_poll) {
                     (Some((later, poll)), _) if later > offset => {
                         findings.violation("lost message", &[send, poll], || {
                             format!(
@@ -257,17 +330,22 @@ impl Log {
                             )
                         });
                     }
-                    (_, Some((from, poll))) if *from <= offset => {
+                    _ if !is_complete => {}
+                    (_, Some(poll)) => {
                         findings.violation("unseen message", &[send, poll], || {
-                            format!("{}, sent by {send}, is missing from the final poll {poll}", what())
+                            format!(
+                                "{}, sent by {send}, was still not polled after the final poll {poll}",
+                                what()
+                            )
                         });
                     }
-                    _ => unchecked += 1,
+                    (_, None) => findings.violation("unseen message", &[send], || {
+                        format!("{}, sent by {send}, was never polled", what())
+                    }),
                 },
                 _ => {}
             }
         }
-        unchecked
     }
 
     /// Checks that each listed offset was committed, and not superseded by a higher commit before the listing.
@@ -300,11 +378,16 @@ fn offset(form: &Form) -> Result<i64, String> {
     form.integer().ok_or_else(|| format!("{} is not an offset", brief(form)))
 }
 
-fn by_key(form: &Form) -> Result<impl Iterator<Item = (&str, &Form)>, String> {
+fn by_key(form: &Form) -> Result<impl Iterator<Item = (String, &Form)>, String> {
     let entries: &[(Form, Form)] = match form {
         Form::Map(entries) => entries,
         Form::Nil => &[],
         _ => return Err(format!("{} is not a map of keys", brief(form))),
     };
-    Ok(entries.iter().filter_map(|(key, value)| Some((key.name()?, value))))
+    Ok(entries.iter().map(|(key, value)| (key_name(key), value)))
+}
+
+/// The keys of a JSON object are strings, so `4` and `"4"` name the same log.
+fn key_name(key: &Form) -> String {
+    key.name().map_or_else(|| key.to_string(), str::to_owned)
 }

@@ -6,6 +6,7 @@ use std::collections::hash_map::Entry;
 use super::{Checker, Findings, Witness, brief, function, unexpected};
 use crate::check::Analysis;
 use crate::check::report::Verdict;
+use crate::formats::Form;
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 
@@ -18,7 +19,7 @@ impl Checker for Echo {
         }
         let sent = || format!("{at} sent {}", brief(&op.argument));
         match (op.ok(), line.other("error")) {
-            (Some(result), _) if !result.equals(&op.argument) => {
+            (Some(result), _) if !is_echo(result, &op.argument) => {
                 findings.violation("wrong echo", &[&at], || format!("{} and got {}", sent(), brief(result)));
             }
             // A node that was killed or paused cannot reply.
@@ -33,6 +34,13 @@ impl Checker for Echo {
     fn finish(&mut self, _: &mut Findings) -> Analysis {
         Analysis::new(Verdict::Valid, "every echo returned its payload")
     }
+}
+
+/// Whether a result is the payload, or, as Maelstrom records it, a whole reply that holds the payload.
+fn is_echo(result: &Form, payload: &Form) -> bool {
+    let is_reply =
+        matches!(result, Form::Map(_)) && result.get("type").name().is_none_or(|kind| kind == "echo_ok");
+    result.equals(payload) || (is_reply && !payload.is_nil() && result.get("echo").equals(payload))
 }
 
 #[derive(Default)]

@@ -167,9 +167,9 @@ fn errors_of_a_register_are_observations_only_if_strict() {
     check(
         "cas-register",
         &[
-            (&format!("{missing}; ok write 3 3 'key':0; {mismatch}"), "valid"),
-            (&format!("ok write 1 1 'key':0; {missing}"), "strict: "),
-            (&format!("ok write 1 1 'key':0; {mismatch}"), "strict: "),
+            (&format!("{missing}; ok write 3 3 'key':0; {mismatch}; ok read null 3 'key':0"), "valid"),
+            (&format!("ok write 1 1 'key':0; {missing}; ok read null 1 'key':0"), "strict: "),
+            (&format!("ok write 1 1 'key':0; {mismatch}; ok read null 1 'key':0"), "strict: "),
         ],
     );
 }

@@ -295,6 +295,7 @@ impl Decoder {
                 _ => return Ok(Outcome::Failed(reason())),
             },
             (Status::Ok, Function::Read) => Answer::Value(self.value(self.unversioned(&op.result)?)),
+            (Status::Ok, Function::Cas) if op.result == Form::Bool(false) => Answer::CasFailed(None),
             (Status::Ok, Function::Cas) => Answer::CasDone,
             (Status::Ok, Function::Txn) => match sole_micro_op(op)? {
                 MicroOp { function: Function::Read, value, .. } if self.has_vector_writes => {

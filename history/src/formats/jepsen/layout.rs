@@ -54,7 +54,9 @@ impl Layout {
         let (mut layout, mut line) = (Layout::default(), Line::default());
         while lines.read(&mut line).unwrap_or(false) {
             if !is_nemesis(&line.process) {
-                layout.observe(&line, Function::of(&line.f));
+                let function = Function::of(&line.f);
+                line.nest_cas(function);
+                layout.observe(&line, function);
             }
         }
         layout

@@ -193,6 +193,16 @@ impl Line {
         self.others.iter().find(|(other, form)| other == name && !form.is_nil()).map(|(_, form)| form)
     }
 
+    /// Rewrites a cas of `[key old new]` as `[key [old new]]`.
+    pub(super) fn nest_cas(&mut self, function: Function) {
+        if let (Function::Cas, Some(Form::Vector(parts))) = (function, &mut self.value)
+            && parts.len() == 3
+        {
+            let change = parts.split_off(1);
+            parts.push(Form::Vector(change));
+        }
+    }
+
     /// Whether the line belongs to a read that ran after the system had healed.
     pub(super) fn is_final(&self) -> bool {
         self.other("final?") == Some(&Form::Bool(true)) || self.f.name() == Some("final-read")

@@ -102,11 +102,35 @@ pub(crate) fn balances(form: &Form, accounts: usize) -> Result<Vec<u64>, String>
     };
     let mut balances = vec![0; accounts];
     for (account, value) in entries {
-        let number = account.integer().or_else(|| account.name()?.parse().ok());
-        *number.and_then(|number| balances.get_mut(usize::try_from(number).ok()?)).ok_or_else(invalid)? =
+        *account_number(account).and_then(|number| balances.get_mut(number)).ok_or_else(invalid)? =
             balance(value)?;
     }
     Ok(balances)
+}
+
+/// Returns the kind and the description of a nil balance or an unexpected account in the result of a read.
+pub(crate) fn flaw_of_balances(form: &Form, accounts: usize) -> Option<(&'static str, String)> {
+    let flaw = |account: &dyn std::fmt::Display, number: Option<usize>, balance: &Form| match number {
+        Some(number) if number < accounts => {
+            balance.is_nil().then(|| ("missing balance", format!("nil for the account {account}")))
+        }
+        _ => Some(("unexpected account", format!("the account {account}, which the bank does not have"))),
+    };
+    match form {
+        Form::Nil => Some(("missing balance", "no balances".to_owned())),
+        Form::Map(entries) => {
+            entries.iter().find_map(|(account, balance)| flaw(account, account_number(account), balance))
+        }
+        _ => form
+            .parts()?
+            .iter()
+            .enumerate()
+            .find_map(|(number, balance)| flaw(&number, Some(number), balance)),
+    }
+}
+
+fn account_number(account: &Form) -> Option<usize> {
+    usize::try_from(account.integer().or_else(|| account.name()?.parse().ok())?).ok()
 }
 
 pub(crate) fn versioned_register(op: &Op) -> Result<Typed<Versioned>, String> {

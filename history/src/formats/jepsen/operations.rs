@@ -220,6 +220,7 @@ impl Matcher {
             function = Function::Txn;
         } else {
             let had_keys = self.rules.has_keys();
+            self.line.nest_cas(function);
             self.rules.layout.observe(&self.line, function);
             if self.has_seen_pair && had_keys != self.rules.has_keys() {
                 return Err(
@@ -335,6 +336,13 @@ impl Matcher {
             return Err(format!("{} has no :value field (an absent value is written nil, or null)", op.f));
         }
         let mut value = self.line.value.take().unwrap_or_default();
+        if is_ok && is_refusal(op, &value) {
+            // A cas that compared and found another value has observed its key. Versions cannot express that.
+            let has_compared = function == Function::Cas && !self.rules.is_versioned;
+            (op.status, op.result) =
+                (if has_compared { Status::Ok } else { Status::Failed }, Form::Bool(false));
+            return Ok(());
+        }
         // An `:info` can only supply a missing argument. Old versions of Jepsen put the error in its value.
         if !is_ok && (!op.argument.is_nil() || !function.has_argument() || matches!(value, Form::Keyword(_)))
         {
@@ -374,6 +382,17 @@ impl Matcher {
         }
         Ok(())
     }
+}
+
+/// Whether the value of an `:ok` is `false` or `[key false]`, for an operation whose condition may not hold.
+fn is_refusal(op: &Op, value: &Form) -> bool {
+    let value = match (value.pair(), &op.key) {
+        (Some((named, inner)), Some(key)) if op.has_tuple && named.equals(key) => inner,
+        _ => value,
+    };
+    *value == Form::Bool(false)
+        && matches!(op.function, Function::Cas | Function::Acquire | Function::Release | Function::Transfer)
+        && op.argument != *value
 }
 
 /// Whether a completion's value says what was really written, as Knossos assumes, and is not a mere
