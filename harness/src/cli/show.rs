@@ -295,6 +295,14 @@ impl View<'_> {
                             .then(|| prose(format!("… and {hidden} earlier operations: raise --limit"))),
                     );
                 }
+                text.extend(
+                    analysis
+                        .violations
+                        .iter()
+                        .skip(1)
+                        .map(|it| prose(format!("{}: {}", it.kind, it.sentence))),
+                );
+                text.extend(super::check::permitted(&analysis.permitted).map(prose));
                 let anomalies = analysis.isolation.map(|report| report.to_string()).unwrap_or_default();
                 text.extend(anomalies.lines().skip(1).map(str::to_owned).map(prose));
                 analysis.verdict

@@ -5,6 +5,8 @@ mod spill;
 mod tests;
 mod total;
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
@@ -42,12 +44,14 @@ const PRINTED_MAX: usize = 10;
       check a Jepsen test whose registers start at 0
   ordeal check history.edn --model list-append -c snapshot-isolation
       look for the anomalies that snapshot isolation forbids
+  ordeal check latest -c durable
+      allow stale reads, and look for lost writes and replicas that diverge
   ordeal check history.jsonl --key k1 --key k7 --timeout 10m --json
       check two keys, with ten minutes to search
   ordeal check latest --require \"recover<5s\" --require \"kill.lost<30%\"
       exit with 15 if a fault of that run kept clients waiting for longer
 
-Models (docs/checking.md):
+Models (docs/checking.md, docs/models.md):
   key-value                 read, write, cas, append, delete (the default)
   register, cas-register    read, write; the second also cas
   append                    read, append
@@ -56,11 +60,21 @@ Models (docs/checking.md):
   queue                     enqueue, dequeue, drain
   mutex, lock               acquire, release; a lock only by its holder
   bank=10,10,10             transfer, read; with the initial balances
+  set-full, log             add or append, read; no element may be lost
+  total-queue               at-least-once delivery, in any order
+  counter-bounds            reads between the acknowledged and the attempted sum
+  fenced-lock, watch        fencing tokens; changes watched from a revision
+  bank-total[=SUM]          the balances always have the same sum
   list-append, rw-register  Elle's transactions, at any isolation level
   txn                       transactions that may have guards or repeat values
   etcd                      the report of an etcd robustness test
   echo, unique-ids, g-set,  Maelstrom's workloads (docs/maelstrom.md)
   pn-counter, kafka
+
+Promises (-c), for key-value, set, counter, queue and log histories:
+  linearizable              one order that keeps real time
+  sequential                durable, and one order that keeps each client's order
+  durable                   reads may be stale, but no acknowledged write is lost
 
 Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
 damaged, 2 a flag is wrong or a key does not occur. For several files, the first of 10, 15, 11, 3, 2, 0 that applies.")]
@@ -102,6 +116,9 @@ struct Checked {
     /// The counterexample of any other model, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     core: Vec<String>,
+    /// The number of anomalies of each kind that the promise allows.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    permitted: BTreeMap<&'static str, usize>,
     /// The ids of the operations of the counterexample, the culprit first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     counterexample: Vec<u64>,
@@ -218,8 +235,13 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
     let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
-        let (gathered, warnings) = spill::check(&subject, shards)?;
-        Checked::of_keys(&subject, gathered, warnings)
+        let (gathered, warnings, observed) = spill::check(&subject, shards)?;
+        let (mut checked, requests) = Checked::of_keys(&subject, gathered, warnings);
+        if let Some(reason) = observed.warning().filter(|_| checked.verdict == RunVerdict::Valid) {
+            (checked.verdict, checked.sentence) = (RunVerdict::Unknown, format!("unknown: {reason}"));
+            checked.warnings.push(reason);
+        }
+        (checked, requests)
     } else {
         match subject.check()? {
             check::Checked::Keys(imported, _, report) => {
@@ -277,6 +299,7 @@ impl Checked {
             failing: Vec::new(),
             promises: None,
             core: analysis.explanation,
+            permitted: analysis.permitted,
             counterexample: analysis.counterexample,
             isolation: analysis.isolation,
             availability: None,
@@ -344,6 +367,7 @@ impl Checked {
         }
         details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
         details.extend(self.core.iter().map(|line| format!("  {line}")));
+        details.extend(permitted(&self.permitted));
         details.extend(
             self.promises
                 .iter()
@@ -357,6 +381,12 @@ impl Checked {
         let late = self.late.iter().map(|late| format!("availability: {late}\n"));
         details.chain([self.line() + "\n"]).chain(late).collect()
     }
+}
+
+/// Returns the line that counts the anomalies which the promise allows, if there are any.
+pub(super) fn permitted(counts: &BTreeMap<&str, usize>) -> Option<String> {
+    let counts: Vec<String> = counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
+    (!counts.is_empty()).then(|| format!("permitted: {}", counts.join(", ")))
 }
 
 /// Adds requirements to those stored with the run.

@@ -19,13 +19,21 @@ const PART_OF_MEMORY: usize = 2;
 
 pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
     let bytes = pipeline.input.bytes_in_memory().map_err(Failure::of(Cause::BadInput))?;
+    // Only linearizability is checked in parts. Sequential consistency, for one, is not local.
+    let is_linearizability = pipeline.weaker_promise().is_none()
+        && pipeline.consistency_models.iter().all(|model| model.consistency().is_some());
     Ok(pipeline.model.is_key_value()
+        && is_linearizability
+        && !pipeline.negative_balances
         && pipeline.strictness == Strictness::Standard
         && bytes > pipeline.budget.memory_bytes / PART_OF_MEMORY)
 }
 
-/// Returns the result and the warnings.
-pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(PartialCheck, Vec<String>), Failure> {
+/// Returns the result, the warnings, and what the history observed.
+pub(super) fn check(
+    subject: &Subject,
+    shards: Option<u32>,
+) -> Result<(PartialCheck, Vec<String>, Observations), Failure> {
     let (parts, spans, budget) = (divide(subject)?, &subject.spans, &subject.pipeline.budget);
     let screen = Screen::new();
     let mut checker = PartChecker {
@@ -56,8 +64,8 @@ pub(super) fn check(subject: &Subject, shards: Option<u32>) -> Result<(PartialCh
     screen.clear();
     let mut whole = PartialCheck::default();
     gathered.into_iter().for_each(|part| whole.join(part));
-    let observed = checker.observed.warning();
-    Ok((whole, parts.warnings.into_iter().chain(observed).collect()))
+    let observed = checker.observed;
+    Ok((whole, parts.warnings, observed))
 }
 
 /// Writes the operations on the selected keys to parts.
