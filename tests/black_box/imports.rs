@@ -33,7 +33,8 @@ fn every_case_has_its_verdict_in_every_command() {
         if code == 3 {
             continue;
         }
-        let failing = run("show", &file, &format!("{args} --failing --json")).exits(0).stdout;
+        let failing = run("show", &file, &format!("{args} --failing --json"));
+        let failing = failing.exits(if code == 11 { 11 } else { 0 }).stdout;
         assert_eq!(failing.lines().any(|line| json(line)["named"] == true), code == 10, "{failing}");
         assert!(run("report", &file, &format!("{args} -o -")).exits(0).stdout.contains("</html>"));
         for copy in ["copy.edn", "copy.json"].map(|name| dir.path().join(name)) {
