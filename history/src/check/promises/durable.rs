@@ -136,7 +136,7 @@ impl<'a> Checker<'a> {
             Origin::Refused(refused) => {
                 self.findings.violation(Kind::FailedWriteVisible, [culprit, *refused], || {
                     format!("{}, although {} was refused", what(), deed(refused))
-                })
+                });
             }
             Origin::Doubled(piece) => {
                 let text = &key.texts[*piece];

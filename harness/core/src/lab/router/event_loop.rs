@@ -359,7 +359,7 @@ impl EventLoop {
             match (&mut self.nodes[index].gate, to) {
                 (Some(gate), Address::Service(_)) => gate.has_called_service = true,
                 (Some(gate), Address::Node(peer)) if peer != index => {
-                    _ = gate.called_peer_at.get_or_insert(self.now)
+                    _ = gate.called_peer_at.get_or_insert(self.now);
                 }
                 _ => {}
             }
