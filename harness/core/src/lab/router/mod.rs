@@ -4,7 +4,7 @@
 //! latency and faults (`links`), answers for the `services`, and logs every message (`journal`). Other threads
 //! send it commands through a [`Router`].
 //!
-//! Every queue is bounded. A node that breaks the protocol or exceeds a bound sets [`Router::check`]'s error, and
+//! Every queue is bounded. A node that breaks the protocol or exceeds a bound sets `Router::check`'s error, and
 //! nothing is routed after that.
 
 mod envelope;

@@ -1,5 +1,5 @@
 //! Maelstrom's workloads, and the transport to its nodes. One `driver` thread runs all clients: it sends each
-//! operation through the router as a [`message`], and checks the `reply`.
+//! operation through the router as a `message`, and checks the `reply`.
 
 mod driver;
 mod kafka;
