@@ -46,8 +46,9 @@ fn history_files() {
     check("good", good.clone()).exits(0);
     let found = check("bad", bad).exits(10);
     assert!(found.stdout.contains("not linearizable"), "{}", found.stdout);
-    let torn = check("torn", good[..good.len() - 9].to_owned()).exits(0);
-    assert!(torn.stderr.contains("warning"), "a torn end is a warning: {}", torn.stderr);
+    // Without the reply to its only read, the history observes nothing.
+    let torn = check("torn", good[..good.len() - 9].to_owned()).exits(11);
+    assert!(torn.stderr.contains("torn ("), "a torn end is a warning: {}", torn.stderr);
     check("damaged", good.replacen("\"client\":1", "\"client\"1", 1)).exits(3).explains("line 2");
     let uncalled = format!("{HEADER}{{\"return\":{{\"op\":7,\"time_ns\":2000,\"ok\":\"done\"}}}}\n");
     check("uncalled", uncalled).exits(3).explains("uncalled");

@@ -172,7 +172,7 @@ fn operations_are_shown_as_a_table() {
 #[test]
 fn a_history_is_checked_from_a_pipe() {
     let history =
-        "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 1}\n";
+        "{:process 0, :type :invoke, :f :read, :value nil}\n{:process 0, :type :ok, :f :read, :value nil}\n";
     for name in ["-", "/dev/stdin"] {
         let mut command = ordeal(["check", name]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
