@@ -130,6 +130,8 @@ fn public_histories_get_the_verdicts_of_their_own_checkers() {
         let code = match &row[3] {
             // Elle overlooks that this file reads a value that was never written.
             _ if row[0].contains("elle/rw-register.") => 10,
+            // This file has no read. Jepsen's counter checker passes it, although nothing was tested.
+            _ if row[0].contains("jepsen/counter.") => 11,
             verdict if verdict.starts_with("invalid") => 10,
             verdict if verdict.starts_with("valid") => 0,
             _ => continue,
