@@ -17,8 +17,6 @@ use std::time::Instant;
 
 use rustc_hash::FxHashMap;
 
-use super::key::NEVER;
-
 /// An operation by its index in the history, or, beyond those, the end of a version or a moment in time.
 pub(super) type Node = usize;
 /// An index into [`Problem::versions`].
@@ -278,8 +276,6 @@ impl<'a> Scheduler<'a> {
         };
         if self.may_guess && step.need != Need::Nothing && self.guess(step).is_none() {
             let writer = self.unscheduled_fits(step).first().and_then(|&it| self.problem.versions[it].writer);
-            // An update that may never have happened can explain only one state, so it is the last resort.
-            let writer = writer.filter(|&writer| self.problem.steps[writer].effective_ns != NEVER);
             let writer = writer.ok_or_else(|| Failure::Guesses(vec![(node, self.alternatives(step))]))?;
             return Ok(Some((writer, Wait::Guess)));
         }
@@ -428,23 +424,10 @@ impl<'a> Scheduler<'a> {
         fits.into_iter().map(|(_, version)| version).collect()
     }
 
-    /// Returns the fitting versions nearest to the end of the schedule, past and future ones in turn, and then
-    /// some that may never have happened.
+    /// Returns the fitting versions nearest to the end of the schedule, past and future ones in turn.
     fn alternatives(&self, step: &Step) -> Vec<VersionId> {
         let mut past = self.timelines[step.key].iter().rev().copied().filter(|&it| self.fits(step, it));
-        let writer =
-            |version: &VersionId| self.problem.versions[*version].writer.map(|it| &self.problem.steps[it]);
-        let (unknown, future): (Vec<_>, Vec<_>) = self
-            .unscheduled_fits(step)
-            .into_iter()
-            .partition(|version| writer(version).is_some_and(|writer| writer.effective_ns == NEVER));
-        let (blind, guarded): (Vec<_>, Vec<_>) = unknown
-            .into_iter()
-            .partition(|version| writer(version).is_some_and(|it| it.need == Need::Nothing));
-        let mut future = future.into_iter();
-        let near = (0..ALTERNATIVES_MAX).flat_map(|_| [past.next(), future.next()]).flatten();
-        near.chain(blind.into_iter().take(1))
-            .chain(guarded.into_iter().rev().take(ALTERNATIVES_MAX))
-            .collect()
+        let mut future = self.unscheduled_fits(step).into_iter();
+        (0..ALTERNATIVES_MAX).flat_map(|_| [past.next(), future.next()]).flatten().collect()
     }
 }
