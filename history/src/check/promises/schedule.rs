@@ -17,6 +17,8 @@ use std::time::Instant;
 
 use rustc_hash::FxHashMap;
 
+use super::key::NEVER;
+
 /// An operation by its index in the history, or, beyond those, the end of a version or a moment in time.
 pub(super) type Node = usize;
 /// An index into [`Problem::versions`].
@@ -418,10 +420,16 @@ impl<'a> Scheduler<'a> {
             .filter(|&version| self.fits(step, version))
             .filter_map(|version| Some((versions[version].writer?, version)))
             .filter(|&(writer, _)| !self.is_done(writer) && steps[writer].invoked_ns <= step.effective_ns)
+            .filter(|&(writer, _)| self.may_happen(&steps[writer]))
             .map(|(writer, version)| (steps[writer].effective_ns, version))
             .collect();
         fits.sort_unstable();
         fits.into_iter().map(|(_, version)| version).collect()
+    }
+
+    /// Whether an update is known to have taken effect, or could do so now.
+    fn may_happen(&self, step: &Step) -> bool {
+        step.effective_ns != NEVER || step.need == Need::Nothing || self.guess(step).is_some()
     }
 
     /// Returns the fitting versions nearest to the end of the schedule, past and future ones in turn.

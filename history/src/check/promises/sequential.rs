@@ -6,6 +6,8 @@
 //! history or finds an order. If values repeat, it runs again with guesses, and a small history finally gets an
 //! exhaustive search. An order counts only after it has been replayed.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
@@ -100,36 +102,40 @@ pub(super) fn check(
     }
 }
 
-/// Schedules with guesses. An operation whose guess fails is tied to each of its alternatives in turn.
+/// Schedules with guesses. Where one fails, its operation is tied to each of its alternatives in turn. The
+/// search over these ties always continues from the attempt that got furthest.
 fn guess(mut problem: Problem, mode: Mode, deadline: Instant) -> Option<Vec<Node>> {
-    // The needs that each such operation can take, and the number of its revisions.
-    let mut revised: FxHashMap<Node, (Vec<Need>, usize)> = FxHashMap::default();
+    // Each attempt adds one tie to those of an earlier attempt.
+    let mut attempts: Vec<(Option<usize>, Node, VersionId)> = Vec::new();
+    let (mut pending, mut attempt) = (BinaryHeap::new(), None);
     let (mut furthest, mut stalls) = (0, 0);
     while stalls < STALLS_MAX {
-        let (failure, progress) = match schedule(&problem, mode, deadline) {
+        let mut untied = Vec::new();
+        for index in std::iter::successors(attempt, |&index: &usize| attempts[index].0) {
+            let (_, node, version) = attempts[index];
+            untied.push((node, std::mem::replace(&mut problem.steps[node].need, Need::Version(version))));
+        }
+        let result = schedule(&problem, mode, deadline);
+        untied.into_iter().for_each(|(node, need)| problem.steps[node].need = need);
+        stalls += 1;
+        match result {
             Ok(order) => return Some(order),
-            Err(failure) => failure,
-        };
-        (furthest, stalls) = if progress > furthest { (progress, 0) } else { (furthest, stalls + 1) };
-        let suspects = match failure {
-            Failure::Timeout => return None,
-            Failure::Fork(one, other) => vec![one, other],
-            Failure::Cycles { cycles, .. } => cycles.concat(),
-            Failure::Guesses(guesses) => {
-                for (node, versions) in &guesses {
-                    let (needs, _) =
-                        revised.entry(*node).or_insert_with(|| (vec![problem.steps[*node].need], 0));
-                    needs.truncate(1);
-                    needs.extend(versions.iter().copied().map(Need::Version));
+            Err((Failure::Timeout, _)) => return None,
+            Err((Failure::Fork(..) | Failure::Cycles { .. }, _)) => {}
+            Err((Failure::Guesses(guesses), progress)) => {
+                if progress > furthest {
+                    (furthest, stalls) = (progress, 0);
                 }
-                guesses.into_iter().map(|(node, _)| node).collect()
+                for (node, versions) in guesses {
+                    for version in versions {
+                        pending.push((progress, Reverse(attempts.len())));
+                        attempts.push((attempt, node, version));
+                    }
+                }
             }
-        };
-        let suspects = suspects.into_iter().filter_map(|node| Some((revised.get(&node)?.1, node)));
-        let (_, node) = suspects.min()?;
-        let (needs, revisions) = revised.get_mut(&node)?;
-        *revisions += 1;
-        problem.steps[node].need = needs[*revisions % needs.len()];
+        }
+        let (_, Reverse(next)) = pending.pop()?;
+        attempt = Some(next);
     }
     None
 }

@@ -183,6 +183,7 @@ fn long_histories_of_lagging_replicas_are_sequential() {
         (5, 3, 10, true),
         (15, 5, 50, true),
         (20, 40, 500, true),
+        (12, 2, 2000, true),
     ]) {
         let shape = Shape {
             operations: 20_000,
