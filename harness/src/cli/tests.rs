@@ -33,6 +33,8 @@ const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
 const WRITE_A: &str = "{\"invoke\":{\"op\":0,\"client\":1,\"key\":\"k\",\"time_ns\":1000,\"call\":{\"write\":\"a\"}}}\n\
     {\"return\":{\"op\":0,\"time_ns\":2000,\"ok\":\"done\"}}\n";
 
+const TORN: &str = "{\"invoke\":{\"op\":2,\"cli";
+
 fn read_at_3000(answer: &str) -> String {
     format!(
         "{{\"invoke\":{{\"op\":1,\"client\":2,\"key\":\"k\",\"time_ns\":3000,\"call\":\"read\"}}}}\n\
@@ -60,7 +62,9 @@ fn check_accepts_minimal_histories() {
 #[test]
 fn check_accepts_a_torn_tail_and_rejects_other_damage() {
     let good = format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\""));
-    checks(&good[..good.len() - 20], 0);
+    checks(&format!("{good}{TORN}"), 0);
+    // Without the reply to its only read, the history observes nothing.
+    checks(&good[..good.len() - 20], 11);
     checks(&good.replacen("\"op\":0", "\"op\"0", 1), 3);
     checks(&good.replacen("{\"invoke\"", "{\"invented\"", 1), 3);
     checks("", 3);
@@ -81,21 +85,21 @@ fn check_reads_the_formats_of_other_tools() {
     checks("[]", 11);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("history");
-    fs::write(&file, EDN).unwrap();
+    fs::write(&file, format!("{EDN}{{:process 1, :type :ok, :f :read, :value 3}}\n")).unwrap();
     exits(&["check", file.to_str().unwrap(), "--format", "maelstrom"], 0);
     exits(&["check", file.to_str().unwrap(), "--format", "elle"], 3);
 }
 
 /// A system that never replied has an unknown verdict. One that rejected every request is valid.
 #[test]
-fn check_is_unknown_without_a_known_outcome() {
+fn check_is_unknown_without_an_observation() {
     let write = |kind: &str| {
         format!(
             "{{:process 0, :type :invoke, :f :write, :value 3}}\n{{:process 0, :type :{kind}, :f :write, :value 3}}\n"
         )
     };
-    checks(&write("ok"), 0);
-    checks(&write("fail"), 0);
+    checks(&write("ok"), 11);
+    checks(&write("fail"), 11);
     checks(&write("info"), 11);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("history.edn");
@@ -137,7 +141,7 @@ fn an_unwritable_report_suggests_another_path() {
 fn convert_writes_whole_files_or_none() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    fs::write(path("a.edn"), EDN).unwrap();
+    fs::write(path("a.edn"), format!("{EDN}{{:process 1, :type :ok, :f :read, :value 3}}\n")).unwrap();
     for (from, to) in [("a.edn", "b.ohb"), ("b.ohb", "c.jsonl"), ("c.jsonl", "d.edn"), ("d.edn", "e.json")] {
         exits(&["convert", &path(from), &path(to)], 0);
         exits(&["convert", &path(from), &path(to)], 2);
@@ -224,7 +228,6 @@ fn wrong_flags_are_usage_errors() {
         ["run", "--seed", "soon"],
         ["run", "--time", "30"],
         ["run", "--faults", "fire"],
-        ["run", "--workload", "queue"],
         ["run", "--net", "ether"],
         ["check", "x", "--fast"],
         ["check", "x", "--format=rot13"],
@@ -234,6 +237,7 @@ fn wrong_flags_are_usage_errors() {
         let error = Top::try_parse_from([&["ordeal"], &words[..]].concat()).err().expect("a wrong flag");
         assert_eq!(error.exit_code(), 2, "{words:?}");
     }
+    exits(&["run", "--workload", "stack", "--dry-run"], 2);
     exits(&["run", "--nodes", "0", "--dry-run"], 2);
     exits(&["run", "--nodes", "1", "--faults", "partition", "--dry-run"], 2);
     exits(&["run", "--keys", "1", "--clients", "10", "--dry-run"], 2);
@@ -338,8 +342,8 @@ fn a_killed_run_can_be_listed_shown_checked_and_reported() {
     let store = dir.path().to_str().unwrap();
     exits(&["list", "--store", store], 0);
     exits(&["show", "--store", store], 3);
-    let good = format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\""));
-    let run = interrupted(dir.path(), &good[..good.len() - 20]);
+    let torn = format!("{HEADER}{WRITE_A}{}{TORN}", read_at_3000("\"a\""));
+    let run = interrupted(dir.path(), &torn);
     for words in [
         ["list", "--json"],
         ["show", "--json"],
