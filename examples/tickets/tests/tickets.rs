@@ -70,7 +70,7 @@ impl Nemesis for IsolateEach {
 }
 
 fn test() -> Test {
-    let system = Path::new(file!()).with_file_name("../system.toml");
+    let system = Path::new(env!("CARGO_MANIFEST_DIR")).join(file!()).with_file_name("../system.toml");
     let store = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ordeal-runs");
     Test::new(system).workload(Tickets).faults("partition").time(Duration::from_secs(5)).store(store)
 }
