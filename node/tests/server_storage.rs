@@ -296,6 +296,26 @@ fn a_missing_snapshot_is_fetched_from_peers_if_there_are_any() {
     assert!(error.to_string().ends_with("g1-10-1.snap: is missing, but the log refers to it"), "{error}");
 }
 
+#[test]
+fn the_old_snapshot_stays_until_the_log_refers_to_the_new_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open(dir.path());
+    let mut rng = Pcg64::seed_from_u64(1);
+    let mut model = Model::default();
+    for number in 1..3 {
+        let persist = model.draw_appends(&mut rng, 10, (number == 2).then_some(0));
+        storage.persist(&batch(number, vec![(GroupId(1), persist)])).unwrap();
+    }
+    let durable = model.recovered.clone();
+    // The second group's snapshot has no data, so the batch fails between the first file and the frame.
+    let newer = model.draw_appends(&mut rng, 1, Some(0));
+    let snapshot = newer.snapshot.clone().map(|snapshot| Snapshot { data: None, ..snapshot });
+    let failing = Persist { snapshot, ..newer.clone() };
+    storage.persist(&batch(3, vec![(GroupId(1), newer), (GroupId(2), failing)])).unwrap_err();
+    drop(storage);
+    assert_eq!(open(dir.path()).1[&GroupId(1)], durable);
+}
+
 /// Writes three entries and then corrupts the second on disk.
 fn with_a_damaged_entry(dir: &Path, payload: &Payload, found_by: &[u8]) -> Vec<Entry> {
     let (mut storage, _) = open(dir);

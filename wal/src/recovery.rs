@@ -99,6 +99,10 @@ pub(crate) fn survey(media: &dyn Media, asker: Asker) -> Result<Survey, WalError
         read_segments(media, &headers, (evidence, scanned), &mut replay)?;
     }
     replay.finish();
+    if let Some(torn) = replay.report.torn.as_ref().filter(|_| mutant("torn-tail-refused")) {
+        let path = media.path(&segment_name(torn.segment));
+        return Err(WalError::Damaged { path, offset: torn.offset, what: torn.what });
+    }
     let finds_hole = replay.report.groups_may_be_missing && !had_hole;
     replay.report.groups_may_be_missing |= had_hole;
     let header = SegmentHeader {

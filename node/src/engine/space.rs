@@ -9,6 +9,7 @@ use ordeal_client::wire::{GroupId, RefusalReason, Reply};
 
 use super::backoff::Backoff;
 use super::node::Engine;
+use crate::mutant::mutant;
 use crate::raft::{Raft, Role};
 
 /// Backoff between leadership transfers on a full disk, from 30 s to an hour. Each costs a term and reserved
@@ -51,7 +52,9 @@ impl Engine {
         self.space.is_full = false;
         self.space.rest.forget();
         for group in self.groups.iter_mut() {
-            group.raft.accept_entries();
+            if !mutant("entries-refused-after-full-disk") {
+                group.raft.accept_entries();
+            }
             group.no_space = Backoff::default();
         }
     }

@@ -117,6 +117,9 @@ impl Kv {
             Turn::Past if mutant("late-duplicate-applied") => self.effect(version, key, op, command),
             Turn::Past => Reply::Refused(RefusalReason::SequencePast),
             Turn::Ahead => Reply::Refused(RefusalReason::WindowFull { limit: SESSION_WINDOW_MAX }),
+            Turn::Again(Reply::CasFailed { found }) if mutant("retried-cas-reported-as-success") => {
+                Reply::Written { made: version, replaced: found.map(|(_, version)| version) }
+            }
             Turn::Again(reply) => reply,
             Turn::Fresh => self.effect(version, key, op, command),
         };

@@ -181,6 +181,11 @@ impl Raft {
             return;
         }
         if latest.is_joint() {
+            if mutant("inherited-joint-never-left")
+                && self.log.term_at(self.memberships.latest_index()) != Some(self.hard_state.term)
+            {
+                return;
+            }
             // "Once C_old,new has been committed … it is now safe for the leader to create a log entry
             // describing C_new" (§6).
             let next = latest.leaving_joint();

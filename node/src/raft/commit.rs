@@ -14,6 +14,7 @@ impl Raft {
             return;
         }
         let (own, durable) = (self.config.id, self.durability.durable());
+        let durable = if mutant("leader-counts-unsynced-entries") { self.log.last().index } else { durable };
         let reached = self.membership().reached(|node| match leader.followers.get(&node) {
             Some(follower) if mutant("commit-by-next-index") => follower.next_index - 1,
             Some(follower) => follower.match_index,

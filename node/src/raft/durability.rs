@@ -195,6 +195,7 @@ impl Durability {
             .map_or(0, |(snapshot, _)| log.trailing_from(snapshot.last.index, config).min(needed_from));
         self.first = self.first.max(log.first()).max(kept_from);
         let vote = hard_state.vote.filter(|_| !mutant("vote-not-persisted"));
+        let changed = changed && !(mutant("term-persisted-only-with-vote") && vote.is_none());
         let persist = Persist {
             ticket: self.ticket,
             hard_state: changed.then_some(HardState { vote, ..hard_state }),

@@ -110,6 +110,10 @@ impl Raft {
         match self.log.last() {
             own if mutant("vote-by-index-only") => last.index >= own.index,
             own if mutant("vote-by-term-only") => last.term >= own.term,
+            own if mutant("lost-entries-ignored-by-voter") => {
+                let intact = self.log.first_lost().map_or(own.index, |lost| lost - 1);
+                self.log.term_at(intact).is_none_or(|term| last >= LogId::new(intact, term))
+            }
             own => last >= own,
         }
     }

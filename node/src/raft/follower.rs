@@ -27,6 +27,9 @@ impl Raft {
         // pre-vote and CheckQuorum, this is the only way for a node with a higher term to rejoin (thesis
         // §9.6).
         let is_stale = term < self.hard_state.term;
+        if is_stale && mutant("stale-leader-not-answered") {
+            return;
+        }
         if is_stale && !mutant("stale-leader-accepted") {
             return self.refuse_append(from, previous);
         }
@@ -63,7 +66,8 @@ impl Raft {
         let result = AppendResult::Matched { upto };
         // Wait for the disk even if no entry was new: an earlier write may still be in progress.
         let reply = Message::AppendEntriesReply { term: self.hard_state.term, result };
-        if mutant("append-not-awaited") {
+        let is_duplicate = self.log.last() == before;
+        if mutant("append-not-awaited") || (mutant("duplicate-append-not-awaited") && is_duplicate) {
             return self.output.send_now(from, reply);
         }
         self.output.send_after_persist(from, reply);
@@ -151,6 +155,9 @@ impl Raft {
     /// Handles a heartbeat. The leader has already capped `commit` at our match index.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, term: Term, commit: Index, round: u64, rest: bool) {
         if term < self.hard_state.term {
+            if mutant("stale-leader-not-answered") {
+                return;
+            }
             // Round 0 reports our term without confirming any read.
             let term = self.hard_state.term;
             let reply = Message::HeartbeatReply { term, round: 0, rest: false, promise: 0 };

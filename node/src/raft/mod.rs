@@ -308,6 +308,10 @@ impl Raft {
     /// If this is not the leader, or too many reads are pending. No event follows.
     pub fn read(&mut self, token: u64) -> Result<(), ProposeError> {
         self.as_leader()?;
+        if mutant("quiesced-read-unconfirmed") && self.is_at_rest() {
+            self.output.emit(Event::ReadReady { token });
+            return Ok(());
+        }
         self.queue_read(Reader::Here(token))?;
         self.wake();
         self.finish();
@@ -344,7 +348,8 @@ impl Raft {
         let newest = self.snapshot_index().max(self.durability.newest_snapshot_index());
         if last.index > newest {
             assert!(self.log.holds(last), "a snapshot at {last} belongs to another log");
-            let membership = Arc::clone(self.memberships.at(last.index));
+            let at = if mutant("snapshot-takes-latest-membership") { Index::MAX } else { last.index };
+            let membership = Arc::clone(self.memberships.at(at));
             if !membership.is_empty() {
                 self.durability.taken(Snapshot { last, membership, data });
             }

@@ -124,6 +124,10 @@ impl Raft {
     /// Handles a follower's request for a read index. The follower retries if we drop it.
     pub(super) fn on_read_index(&mut self, from: NodeId, term: Term, number: u64) {
         if self.accept_follower(from, term) {
+            if mutant("follower-read-unconfirmed") && self.committed_own_term() {
+                let reply = Message::ReadIndexReply { term, number, index: self.commit, commit: 0 };
+                return self.output.send_now(from, reply);
+            }
             let _busy_or_deposed = self.queue_read(Reader::Member(from, number));
         }
     }

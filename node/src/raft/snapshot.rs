@@ -314,7 +314,8 @@ impl Raft {
             return self.commit_by_counting();
         }
         // A duplicate reply must not cause a duplicate chunk.
-        if received != transfer.offset {
+        let is_ignored = mutant("snapshot-transfer-never-rewound") && received < transfer.offset;
+        if received != transfer.offset && !is_ignored {
             transfer.offset = received;
             follower.stalled_ticks = 0;
             let part = transfer.part(self.hard_state.term, self.config.chunk_bytes);

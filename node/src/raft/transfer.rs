@@ -7,6 +7,7 @@
 use ordeal_client::wire::NodeId;
 
 use super::{Message, ProposeError, Raft, State, Term};
+use crate::mutant::mutant;
 
 /// A transfer in progress.
 #[derive(Debug, Clone)]
@@ -117,7 +118,8 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else { return };
         leader.handover = leader.handover.take().and_then(|handover| {
             let elapsed = handover.elapsed + 1;
-            (elapsed < patience).then_some(Handover { elapsed, ..handover })
+            (elapsed < patience || mutant("transfer-never-aborted"))
+                .then_some(Handover { elapsed, ..handover })
         });
     }
 

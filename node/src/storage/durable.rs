@@ -50,7 +50,8 @@ pub(super) fn write_throttled<T>(
         private_file().truncate(true).open(&aside).map_err(io_error("create", &aside))?,
         is_waiting,
     );
-    let written = content(&mut file).and_then(|given| file.end().map(|()| given));
+    let skip_sync = mutant("snapshot-data-not-synced") && name.ends_with(".snap");
+    let written = content(&mut file).and_then(|given| file.end(skip_sync).map(|()| given));
     let written = written.map_err(io_error("write", &aside));
     if written.as_ref().is_err_and(StorageError::is_no_space) {
         // Free the space. If this fails, the next start removes the file.
@@ -105,15 +106,15 @@ impl<'a> Portions<'a> {
         Ok(())
     }
 
-    /// Writes the remainder and syncs.
-    fn end(mut self) -> io::Result<()> {
+    /// Writes the remainder and syncs. Only a mutant skips the sync.
+    fn end(mut self, skip_sync: bool) -> io::Result<()> {
         if self.put == 0 {
             self.file.write_all(&self.room[self.begin..][..self.filled])?;
         } else {
             self.put()?;
             self.file.set_len(self.put)?;
         }
-        self.file.sync_all()
+        if skip_sync { Ok(()) } else { self.file.sync_all() }
     }
 }
 

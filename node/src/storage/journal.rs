@@ -16,6 +16,7 @@ use super::error::unless_full;
 use super::recovery::{self, Memory};
 use super::{SnapshotFiles, StorageError, entry};
 use crate::engine::Batch;
+use crate::mutant::mutant;
 use crate::raft::{Entry, LogId, Payload, Persist, Recovered};
 
 /// A turn with more than this is written in several frames, so that they fit into segments of the usual
@@ -159,6 +160,9 @@ impl<S: SnapshotFiles> Journal<S> {
         for (count, (group, persist)) in (1..).zip(writes()).skip(self.written) {
             if let Some(snapshot) = &persist.snapshot {
                 self.snapshots.write(*group, snapshot)?;
+                if mutant("old-snapshot-removed-early") {
+                    unless_full(self.snapshots.remove_before(*group, snapshot.last))?;
+                }
             }
             self.put(*group, persist);
             if self.frame.bytes() > FRAME_BYTES {

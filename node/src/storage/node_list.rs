@@ -10,15 +10,16 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::str::FromStr;
 
 use ordeal_client::wire::NodeId;
 
 use super::StorageError;
-use super::durable::write_durably;
+use super::durable::{private_file, sync_dir, write_durably};
 use super::error::io_error;
+use crate::mutant::mutant;
 
 /// A file's name and title line.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +51,13 @@ impl NodeList {
         dir: &Path,
         nodes: &BTreeMap<NodeId, T>,
     ) -> Result<(), StorageError> {
+        if mutant("node-list-written-in-place") {
+            let path = dir.join(self.file);
+            let mut file = private_file().truncate(true).open(&path).map_err(io_error("create", &path))?;
+            file.write_all(self.render(nodes).as_bytes()).map_err(io_error("write", &path))?;
+            file.sync_all().map_err(io_error("sync", &path))?;
+            return sync_dir(dir);
+        }
         write_durably(dir, self.file, |to| to.write_all(self.render(nodes).as_bytes()))
     }
 
@@ -77,6 +85,19 @@ impl NodeList {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A crash could leave a file that is overwritten in place empty.
+    #[test]
+    fn a_list_is_replaced_and_never_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let list = NodeList { file: "list", title: "some nodes" };
+        let (old, new) = (BTreeMap::from([(NodeId(1), 1)]), BTreeMap::from([(NodeId(2), 2)]));
+        list.write(dir.path(), &old).unwrap();
+        let opened = fs::File::open(dir.path().join("list")).unwrap();
+        list.write(dir.path(), &new).unwrap();
+        assert_eq!(list.parse(&io::read_to_string(opened).unwrap()), Some(old));
+        assert_eq!(list.read(dir.path()).unwrap(), Some(new));
+    }
 
     #[test]
     fn a_file_with_any_changed_byte_is_refused() {

@@ -24,6 +24,7 @@ use ordeal_wal::media::{unlink, unlink_at_once};
 use super::durable::{create_dir_durably, sync_dir, write_throttled};
 use super::error::io_error;
 use super::{StorageError, check_space};
+use crate::mutant::mutant;
 use crate::raft::{LogId, Snapshot};
 
 const MAGIC: &[u8; 8] = b"ORDSNAP3";
@@ -210,7 +211,8 @@ impl SnapshotFiles for Snapshots {
         read(&mut sum)?;
         let mut hasher = Hasher::new();
         [&head[..], &membership, &data].into_iter().for_each(|piece| hasher.update(piece));
-        if header(group, last, &membership) != head || hasher.finalize().to_le_bytes() != sum {
+        let is_intact = hasher.finalize().to_le_bytes() == sum || mutant("snapshot-checksum-ignored");
+        if header(group, last, &membership) != head || !is_intact {
             return Err(damaged("does not match its header and checksum"));
         }
         let Ok(membership) = decode(&membership) else {
@@ -347,6 +349,16 @@ mod tests {
             to.write_all(&[2; PORTION])
         });
         assert!(stopped.unwrap_err().to_string().contains("the node is shutting down"));
+        assert!(!dir.path().join("g1-42-5.snap").exists());
+    }
+
+    #[test]
+    fn a_snapshot_that_cannot_be_synced_is_not_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
+        // A FIFO accepts a small write, and fails every sync.
+        nix::unistd::mkfifo(&dir.path().join("g1-42-5.snap.tmp"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        snapshots.write(GroupId(1), &example()).unwrap_err();
         assert!(!dir.path().join("g1-42-5.snap").exists());
     }
 

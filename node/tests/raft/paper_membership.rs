@@ -442,6 +442,22 @@ fn a_snapshot_carries_the_configuration() {
     }
 }
 
+/// A later configuration may still be truncated, so it must stay out of the snapshot.
+#[test]
+fn a_snapshot_omits_configurations_after_its_last_entry() {
+    let mut member = Member::lone_with(config(2, 3), 1, &[1, 1]);
+    let uncommitted = Entry { id: id(3, 1), payload: Payload::Membership(voters(4).into()) };
+    member.step(n(1), append(1, id(2, 1), vec![uncommitted], 2));
+    member.flush();
+    member.compact();
+    member.flush();
+    assert_eq!(member.status().snapshot, id(2, 1));
+    member.step(n(3), append(2, id(2, 1), vec![Entry { id: id(3, 2), payload: Payload::Noop }], 2));
+    member.flush();
+    member.crash(0, None);
+    assert_eq!(members(&member), "n1 n2 n3");
+}
+
 /// A joining node learns the configuration from the log. A snapshot taken before then would record an empty
 /// one.
 #[test]

@@ -217,7 +217,9 @@ impl Wal {
         head.payload_bytes = batch.payload.len();
         let checksum = head.encode(self.current.salt, &batch.directory, &mut self.scratch);
         let written = self.file.write(head.offset, &head.spans(&self.scratch, &batch.payload));
-        written.map_err(|error| self.failed("write", error))?;
+        if !mutant("frame-write-error-ignored") {
+            written.map_err(|error| self.failed("write", error))?;
+        }
         self.last_checksum = checksum;
         self.next += 1;
         self.end += bytes;

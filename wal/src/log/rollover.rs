@@ -67,6 +67,12 @@ impl Wal {
         for copy in [0, BLOCK] {
             self.file.write(copy, &[Span::Bytes(&header)]).map_err(failed("write"))?;
         }
+        if mutant("segment-published-before-sync") {
+            self.media.rename(&unfinished, &name).map_err(failed("rename"))?;
+            self.media.sync_names().map_err(failed("sync name of"))?;
+            self.file.syncer(self.next).sync(0, self.end).map_err(failed("sync"))?;
+            return self.free_before(self.oldest);
+        }
         self.file.syncer(self.next).sync(0, self.end).map_err(failed("sync"))?;
         self.media.rename(&unfinished, &name).map_err(failed("rename"))?;
         if !mutant("wal-directory-not-synced") {
