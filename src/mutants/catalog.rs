@@ -25,6 +25,11 @@ impl Mutant {
         self.area == "controls"
     }
 
+    /// Whether this bug is in the held-out set, on which the harness is never tuned.
+    pub fn is_frozen(&self) -> bool {
+        self.area == "frozen"
+    }
+
     /// The value of `ORDEAL_MUTANT` that selects this mutant.
     pub fn selector(&self) -> &'static str {
         if self.name == UNMODIFIED { "" } else { self.name }
@@ -75,5 +80,18 @@ fn matches(mutant: &Mutant, pattern: &str) -> bool {
         Some(prefix) => mutant.name.starts_with(prefix),
         None if pattern == "bugs" => !mutant.is_control(),
         None => pattern == mutant.name || pattern == mutant.area,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_frozen_set_has_twenty_reachable_bugs() {
+        let frozen = select(&["frozen".to_owned()]);
+        assert_eq!(frozen.len(), 20);
+        assert!(frozen.iter().all(|mutant| mutant.is_frozen() && mutant.flags.is_some()));
+        assert_eq!(select(&["bugs".to_owned()]).iter().filter(|mutant| mutant.is_frozen()).count(), 20);
     }
 }

@@ -55,7 +55,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Selection {
-    /// Mutant names, prefixes such as 'wal-*', areas, `bugs` or `controls` [default: all]
+    /// Mutant names, prefixes such as 'wal-*', areas, `bugs`, `frozen` or `controls` [default: all]
     #[arg(value_name = "MUTANT", value_parser = catalog::pattern)]
     patterns: Vec<String>,
 }

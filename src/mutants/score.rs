@@ -3,6 +3,8 @@
 //! Every mutant first gets `--seeds` runs, from which the detection rate is computed. With `--budget`,
 //! survivors then get further runs. Those stop at the first detection and would bias the rate, so they count
 //! only towards the time to detection.
+//!
+//! The frozen set is reported apart from the rest of the catalogue, on which the harness was tuned.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -29,6 +31,7 @@ const ERRORS_MAX: usize = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ordeal mutants score --jobs 2 --budget 5m\n  \
+    ordeal mutants score frozen --seeds 3\n  \
     ordeal mutants score elections --seeds 3 -- --nodes 3\n\n\
     Exit codes: 0 scored, 1 false alarm on a control, 13 set-up failed or no run reached a verdict,\n\
     14 fewer mutants caught than --require-caught.")]

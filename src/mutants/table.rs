@@ -121,12 +121,59 @@ pub(super) struct Score {
     budget_seconds: Option<f64>,
     /// Bugs in code that no run executes. They are not run and count in no total.
     unreachable: Vec<&'static str>,
+    /// The bugs outside the frozen set. With `frozen`, they add up to `bugs`, `tested` and `caught`.
+    catalogue: SetScore,
+    /// The held-out bugs.
+    frozen: SetScore,
     mutants: Vec<Row>,
+}
+
+/// The score of a set of bugs, split by whether a run needs flags to reach them.
+#[derive(Debug, Default, Serialize)]
+struct SetScore {
+    all: Tally,
+    without_flags: Tally,
+    with_flags: Tally,
+}
+
+/// Totals over some bugs. `bugs`, `tested` and `caught` are defined as in [`Score`].
+#[derive(Debug, Default, Serialize)]
+struct Tally {
+    bugs: Counts,
+    tested: usize,
+    caught: usize,
+    /// Those of `caught` with a rejected history. A lower bound, because a budget's runs stop at the first
+    /// detection by any oracle.
+    caught_by_history: usize,
+}
+
+impl SetScore {
+    /// The tallies that a bug with these flags counts in.
+    fn tallies_for(&mut self, flags: &str) -> [&mut Tally; 2] {
+        [&mut self.all, if flags.is_empty() { &mut self.without_flags } else { &mut self.with_flags }]
+    }
+}
+
+impl Tally {
+    /// Adds one bug, given all of its runs in order.
+    fn add(&mut self, trials: &[&Trial], seeds: u32, budget_seconds: Option<f64>) {
+        trials.iter().filter(|trial| trial.round < seeds).for_each(|trial| self.bugs.add(trial.outcome));
+        let mut seconds = 0.0;
+        let in_budget = trials.iter().take_while(|trial| {
+            seconds += trial.seconds;
+            budget_seconds.is_none_or(|budget| seconds <= budget)
+        });
+        let outcomes: Vec<Outcome> = in_budget.map(|trial| trial.outcome).collect();
+        self.tested += usize::from(!trials.is_empty());
+        self.caught += usize::from(outcomes.iter().any(|outcome| outcome.is_detection()));
+        self.caught_by_history += usize::from(outcomes.contains(&Outcome::History));
+    }
 }
 
 #[derive(Debug, Default, Serialize)]
 struct Row {
     name: &'static str,
+    frozen: bool,
     flags: &'static str,
     /// All runs, including those of the budget.
     outcomes: Counts,
@@ -138,6 +185,7 @@ impl Score {
     pub fn new(mutants: &[Mutant], trials: &[Trial], seeds: u32, budget: Option<Duration>) -> Score {
         let budget_seconds = budget.map(|budget| budget.as_secs_f64());
         let mut score = Score { version: JSON_VERSION, budget_seconds, ..Score::default() };
+        let mut total = Tally::default();
         for mutant in mutants {
             let Some(flags) = mutant.flags else {
                 score.unreachable.push(mutant.name);
@@ -150,66 +198,91 @@ impl Score {
                 outcomes.add(trial.outcome);
                 if mutant.is_control() {
                     score.controls.add(trial.outcome);
-                } else if trial.round < seeds {
-                    score.bugs.add(trial.outcome);
                 }
                 seconds += trial.seconds;
                 if trial.outcome.is_detection() {
                     times.push(std::mem::take(&mut seconds));
                 }
             }
-            if !mutant.is_control() && !own.is_empty() {
-                let limit = budget_seconds.unwrap_or(f64::INFINITY);
-                score.tested += 1;
-                score.caught += usize::from(times.first().is_some_and(|&first| first <= limit));
+            let frozen = mutant.is_frozen();
+            if !mutant.is_control() {
+                let set = if frozen { &mut score.frozen } else { &mut score.catalogue };
+                for tally in set.tallies_for(flags).into_iter().chain([&mut total]) {
+                    tally.add(&own, seeds, budget_seconds);
+                }
             }
-            score.mutants.push(Row { name: mutant.name, flags, outcomes, median_seconds: median(times) });
+            let median_seconds = median(times);
+            score.mutants.push(Row { name: mutant.name, frozen, flags, outcomes, median_seconds });
         }
-        score
+        Score { bugs: total.bugs, tested: total.tested, caught: total.caught, ..score }
+    }
+
+    /// Writes the table of the frozen mutants, or of the others, unless it is empty.
+    fn write_mutants(&self, f: &mut fmt::Formatter<'_>, frozen: bool) -> fmt::Result {
+        let rows: Vec<&Row> = self.mutants.iter().filter(|row| row.frozen == frozen).collect();
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let title = if frozen { "Frozen mutant" } else { "Mutant" };
+        writeln!(f, "| {title} | Detected | Median time | Outcomes | Flags |")?;
+        writeln!(f, "| --- | ---: | ---: | --- | --- |")?;
+        for Row { name, flags, outcomes, median_seconds, .. } in rows {
+            let time = median_seconds.map_or(String::new(), |seconds| format!("{seconds:.0} s"));
+            let flags = if flags.is_empty() { String::new() } else { format!("`{flags}`") };
+            let (detected, runs) = (outcomes.detected(), outcomes.runs());
+            writeln!(f, "| {name} | {detected}/{runs} | {time} | {outcomes} | {flags} |")?;
+        }
+        writeln!(f)
+    }
+
+    /// Writes the totals of each set, omitting those without a tested bug.
+    fn write_sets(&self, f: &mut fmt::Formatter<'_>, within: &str) -> fmt::Result {
+        writeln!(
+            f,
+            "| Bugs | Single runs that caught their bug | By history | By reported state | By crash/liveness \
+             | Bugs caught{within} | Bugs caught by history |"
+        )?;
+        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: |")?;
+        for (name, set) in [("Catalogue", &self.catalogue), ("Frozen", &self.frozen)] {
+            let parts =
+                [("all", &set.all), ("without flags", &set.without_flags), ("with flags", &set.with_flags)];
+            for (part, tally) in parts.into_iter().filter(|(_, tally)| tally.tested > 0) {
+                let Tally { bugs, tested, caught, caught_by_history } = tally;
+                let [history, state, crash] = [Outcome::History, Outcome::State, Outcome::Crash]
+                    .map(|oracle| bugs.count(|outcome| outcome == oracle));
+                let (runs, caught) = (share(bugs.detected(), bugs.runs()), share(*caught, *tested));
+                writeln!(
+                    f,
+                    "| {name}, {part} | {runs} | {history} | {state} | {crash} | {caught} | {caught_by_history} |"
+                )?;
+            }
+        }
+        writeln!(f)
     }
 }
 
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "| Mutant | Detected | Median time | Outcomes | Flags |\n| --- | ---: | ---: | --- | --- |"
-        )?;
-        for Row { name, flags, outcomes, median_seconds } in &self.mutants {
-            let time = median_seconds.map_or(String::new(), |seconds| format!("{seconds:.0} s"));
-            let flags = if flags.is_empty() { String::new() } else { format!("`{flags}`") };
-            writeln!(
-                f,
-                "| {name} | {}/{} | {time} | {outcomes} | {flags} |",
-                outcomes.detected(),
-                outcomes.runs()
-            )?;
-        }
+        self.write_mutants(f, false)?;
+        self.write_mutants(f, true)?;
         let Score { bugs, controls, .. } = self;
+        let mut notes = Vec::new();
         if self.tested > 0 {
-            write!(
-                f,
-                "\n- Single runs that caught their bug: {}: {bugs}.",
-                share(bugs.detected(), bugs.runs())
-            )?;
             let within = self.budget_seconds.map_or(String::new(), |seconds| format!(" within {seconds} s"));
-            write!(f, "\n- Bugs caught{within}: {}.", share(self.caught, self.tested))?;
+            self.write_sets(f, &within)?;
+            let runs = share(bugs.detected(), bugs.runs());
+            notes.push(format!("- Single runs that caught their bug: {runs}: {bugs}."));
+            notes.push(format!("- Bugs caught{within}: {}.", share(self.caught, self.tested)));
         }
         if controls.runs() > 0 {
-            write!(
-                f,
-                "\n- False alarms on controls: {}: {controls}.",
-                share(controls.detected(), controls.runs())
-            )?;
+            let alarms = share(controls.detected(), controls.runs());
+            notes.push(format!("- False alarms on controls: {alarms}: {controls}."));
         }
         if !self.unreachable.is_empty() {
-            write!(
-                f,
-                "\n- Not scored, because no run executes their code: {}.",
-                self.unreachable.join(", ")
-            )?;
+            let names = self.unreachable.join(", ");
+            notes.push(format!("- Not scored, because no run executes their code: {names}."));
         }
-        Ok(())
+        f.write_str(&notes.join("\n"))
     }
 }
 
@@ -228,11 +301,10 @@ mod tests {
     use super::*;
     use crate::mutants::catalog;
 
-    #[test]
-    fn missed_runs_add_to_the_time_and_budget_runs_stay_out_of_the_rate() {
-        let outcomes = [Outcome::Passed, Outcome::Error, Outcome::History, Outcome::Crash];
-        let trial = |(round, outcome)| Trial {
-            mutant: "vote-twice".to_owned(),
+    /// Consecutive runs of 30 s each.
+    fn trials_of(mutant: &str, outcomes: &[Outcome]) -> Vec<Trial> {
+        let trial = |(round, &outcome)| Trial {
+            mutant: mutant.to_owned(),
             round,
             args: Vec::new(),
             outcome,
@@ -241,11 +313,59 @@ mod tests {
             operations: None,
             detail: String::new(),
         };
-        let trials: Vec<Trial> = (0..).zip(outcomes).map(trial).collect();
+        (0..).zip(outcomes).map(trial).collect()
+    }
+
+    #[test]
+    fn missed_runs_add_to_the_time_and_budget_runs_stay_out_of_the_rate() {
+        let trials =
+            trials_of("vote-twice", &[Outcome::Passed, Outcome::Error, Outcome::History, Outcome::Crash]);
         let mutants = catalog::select(&["vote-twice".to_owned()]);
         let score = |budget| Score::new(&mutants, &trials, 2, Some(Duration::from_secs(budget)));
         assert_eq!((score(90).bugs.detected(), score(90).bugs.runs()), (0, 2));
         assert_eq!(score(90).mutants[0].median_seconds, Some(60.0));
         assert_eq!((score(89).caught, score(90).caught), (0, 1));
+    }
+
+    #[test]
+    fn sets_flags_and_oracles_are_counted_apart() {
+        use Outcome::{Crash, History, Passed, State};
+        let (mut mutants, mut trials) = (Vec::new(), Vec::new());
+        for (name, area, flags, outcomes) in [
+            ("a", "reads", "", &[History, Passed][..]),
+            ("b", "reads", "--groups=2", &[State, Crash]),
+            ("c", "frozen", "", &[Crash, History]),
+            ("d", "frozen", "", &[Passed, Passed, History]),
+            ("e", "frozen", "", &[Passed, Passed, Passed, History]),
+            ("f", "frozen", "--groups=2", &[]),
+            ("g", "controls", "", &[Passed, History]),
+        ] {
+            mutants.push(Mutant {
+                name,
+                area,
+                description: "",
+                flags: Some(flags),
+                proof: None,
+                position: 0,
+            });
+            trials.extend(trials_of(name, outcomes));
+        }
+        let score = Score::new(&mutants, &trials, 2, Some(Duration::from_secs(90)));
+        assert_eq!((score.bugs.detected(), score.bugs.runs(), score.caught, score.tested), (5, 10, 4, 5));
+
+        let text = score.to_string();
+        let tables: Vec<Vec<&str>> =
+            text.split("\n\n").map(|table| table.lines().skip(2).collect()).collect();
+        assert_eq!((tables[0].len(), tables[1].len()), (3, 4), "{text}");
+        assert_eq!(
+            tables[2],
+            [
+                "| Catalogue, all | 3 of 4 (75%) | 1 | 1 | 1 | 2 of 2 (100%) | 1 |",
+                "| Catalogue, without flags | 1 of 2 (50%) | 1 | 0 | 0 | 1 of 1 (100%) | 1 |",
+                "| Catalogue, with flags | 2 of 2 (100%) | 0 | 1 | 1 | 1 of 1 (100%) | 0 |",
+                "| Frozen, all | 2 of 6 (33%) | 1 | 0 | 1 | 2 of 3 (67%) | 2 |",
+                "| Frozen, without flags | 2 of 6 (33%) | 1 | 0 | 1 | 2 of 3 (67%) | 2 |",
+            ]
+        );
     }
 }

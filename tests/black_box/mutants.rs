@@ -79,6 +79,24 @@ mod enabled {
     }
 
     #[test]
+    fn the_frozen_set_is_scored_apart_from_the_catalogue() {
+        let dir = tempfile::tempdir().unwrap();
+        let printed =
+            json(&score(dir.path(), "frozen vote-twice half-is-a-majority --jobs=4 --out=a").exits(0).stdout);
+        let catalogue = &printed["catalogue"];
+        assert_eq!(
+            catalogue["without_flags"],
+            json!({"bugs": {"state": 1}, "tested": 1, "caught": 1, "caught_by_history": 0})
+        );
+        assert_eq!(catalogue["with_flags"]["bugs"], json!({"passed": 1}));
+        assert_eq!(printed["frozen"]["all"]["bugs"], json!({"passed": 20}));
+        assert_eq!(printed["bugs"], json!({"state": 1, "passed": 21}));
+        let saved = |name: &str| fs::read_to_string(dir.path().join("a").join(name)).unwrap();
+        assert_eq!(json(&saved("score.json")), printed);
+        assert!(saved("score.md").contains("| Frozen, all | 0 of 20 "));
+    }
+
+    #[test]
     fn false_alarms_hung_runs_and_unknown_names_fail() {
         let dir = tempfile::tempdir().unwrap();
         let alarm = json(&score(dir.path(), "unmodified --seeds=3 --out=a").exits(1).stdout);
