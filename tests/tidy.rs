@@ -46,6 +46,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("rng", &[]),
     ("latch", &[]),
+    ("mask", &[]),
     ("node_id", &[]),
     ("op", &[]),
     ("lab", &["rng"]),

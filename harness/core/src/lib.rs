@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod exit;
 pub mod lab;
 pub mod latch;
+mod mask;
 #[doc(hidden)]
 pub mod node_id;
 pub mod op;

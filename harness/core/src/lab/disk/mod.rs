@@ -6,8 +6,8 @@
 //!   cluster ── power loss, failed or slow syncs, full disk ─▶ Disk ──────────────┘
 //! ```
 //!
-//! [`Disk`] mounts one. `serve` answers the kernel, `state` holds the active faults, and `tree` and `content`
-//! hold the data. [`self_test`] is a self-test.
+//! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`. `state` applies them under
+//! the active faults, and `tree` and `content` hold the data. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
 //! discards unsynced data and mounts it again.
@@ -15,6 +15,7 @@
 //! No harness thread may access such a directory. It would wait for other threads of its own process, and a
 //! process that is killed in that state can never exit. Use a child process.
 
+pub(crate) mod call;
 mod content;
 mod mount;
 pub mod self_test;

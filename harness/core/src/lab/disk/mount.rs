@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 
 use super::serve::FuseDisk;
-use super::state::State;
+use super::state::{Sink, State};
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 use crate::lab::sandbox::enter::entering;
@@ -130,6 +130,14 @@ impl Disk {
         self.state().tree.write(&new)?;
         fs::remove_dir_all(&self.dir)?;
         fs::rename(&new, &self.dir)
+    }
+
+    /// Passes each later change to `sink`, in order and before its caller continues, or stops that with `None`.
+    /// Returns what `inspect` makes of the tree that those changes apply to.
+    pub(super) fn record<T>(&self, sink: Option<Sink>, inspect: impl FnOnce(&Tree) -> T) -> T {
+        let mut state = self.state();
+        state.sink = sink;
+        inspect(&state.tree)
     }
 
     /// Makes everything on the disk durable.

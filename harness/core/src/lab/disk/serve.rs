@@ -16,6 +16,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::signal::Signal;
 
+use super::call::Change;
 use super::content::BLOCK;
 use super::state::{BYTES, State};
 use super::tree::Node;
@@ -69,6 +70,20 @@ impl FuseDisk {
             Ok((ino, node)) => reply.entry(&CACHE_TTL, &self.attributes(ino, node), Generation(0)),
             Err(error) => reply.error(code(error)),
         }
+    }
+
+    /// Performs a change for the thread that asked for it.
+    fn change(&self, request: &Request, change: &Change) -> Result<(), Errno> {
+        if matches!(change, Change::Sync { .. } | Change::SyncDirectory { .. }) {
+            self.wait(request.pid())?;
+        }
+        self.state().apply(change)
+    }
+
+    /// Performs a change that adds a name, and replies with its entry.
+    fn add(&self, request: &Request, change: &Change, (parent, name): (INodeNo, &OsStr), reply: ReplyEntry) {
+        let (added, state) = (self.change(request, change), self.state());
+        self.entry(added.and_then(|()| state.tree.lookup(parent.0, name)), reply);
     }
 
     /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
@@ -143,7 +158,7 @@ impl Filesystem for FuseDisk {
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         mode: Option<u32>,
         _uid: Option<u32>,
@@ -160,9 +175,12 @@ impl Filesystem for FuseDisk {
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
-        let mut state = self.state();
-        let resized = size.map_or(Ok(()), |size| state.resize(ino.0, to_usize(size)));
-        let changed = resized.and_then(|()| mode.map_or(Ok(()), |mode| state.tree.chmod(ino.0, mode)));
+        let (resize, chmod) = (
+            size.map(|size| Change::Resize { ino: ino.0, size: to_usize(size) }),
+            mode.map(|mode| Change::Chmod { ino: ino.0, mode }),
+        );
+        let changed = resize.iter().chain(&chmod).try_for_each(|change| self.change(request, change));
+        let state = self.state();
         match changed.and_then(|()| state.tree.node(ino.0)) {
             Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
@@ -171,7 +189,7 @@ impl Filesystem for FuseDisk {
 
     fn mkdir(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -179,14 +197,13 @@ impl Filesystem for FuseDisk {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        let mut state = self.state();
-        let allowed = state.grow(true);
-        self.entry(allowed.and_then(|()| state.tree.make_directory(parent.0, name, mode)), reply);
+        let change = Change::MakeDirectory { parent: parent.0, name: name.to_owned(), mode };
+        self.add(request, &change, (parent, name), reply);
     }
 
     fn mknod(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -198,19 +215,21 @@ impl Filesystem for FuseDisk {
         if matches!(mode & libc::S_IFMT, libc::S_IFBLK | libc::S_IFCHR) {
             return reply.error(fuser::Errno::EPERM);
         }
-        self.entry(self.state().tree.make_node(parent.0, name, mode), reply);
+        let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode };
+        self.add(request, &change, (parent, name), reply);
     }
 
     fn symlink(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
         _: Owner,
         reply: ReplyEntry,
     ) {
-        self.entry(self.state().tree.symlink(parent.0, name, target), reply);
+        let change = Change::Symlink { parent: parent.0, name: name.to_owned(), target: target.into() };
+        self.add(request, &change, (parent, name), reply);
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
@@ -220,13 +239,14 @@ impl Filesystem for FuseDisk {
         }
     }
 
-    fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.entry(self.state().tree.link(ino.0, parent.0, name), reply);
+    fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let change = Change::Link { ino: ino.0, parent: parent.0, name: name.to_owned() };
+        self.add(request, &change, (parent, name), reply);
     }
 
     fn fallocate(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -234,20 +254,22 @@ impl Filesystem for FuseDisk {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        done(self.state().allocate(ino.0, to_usize(offset), to_usize(length), mode), reply);
+        let change =
+            Change::Allocate { ino: ino.0, offset: to_usize(offset), length: to_usize(length), mode };
+        done(self.change(request, &change), reply);
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(self.state().tree.remove(parent.0, name), reply);
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(self.change(request, &Change::Remove { parent: parent.0, name: name.to_owned() }), reply);
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(self.state().tree.remove(parent.0, name), reply);
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        done(self.change(request, &Change::Remove { parent: parent.0, name: name.to_owned() }), reply);
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         to: INodeNo,
@@ -260,12 +282,13 @@ impl Filesystem for FuseDisk {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
             return reply.error(fuser::Errno::EINVAL);
         }
-        done(self.state().tree.rename((parent.0, name), (to.0, new_name)), reply);
+        let (name, new_name) = (name.to_owned(), new_name.to_owned());
+        done(self.change(request, &Change::Rename { parent: parent.0, name, to: to.0, new_name }), reply);
     }
 
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -275,7 +298,9 @@ impl Filesystem for FuseDisk {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        match self.state().tree.create(parent.0, name, mode) {
+        let created = self.change(request, &Change::Create { parent: parent.0, name: name.to_owned(), mode });
+        let state = self.state();
+        match created.and_then(|()| state.tree.lookup(parent.0, name)) {
             Ok((ino, node)) => {
                 let attributes = self.attributes(ino, node);
                 reply.created(&CACHE_TTL, &attributes, Generation(0), FileHandle(0), OPEN_FLAGS);
@@ -325,7 +350,7 @@ impl Filesystem for FuseDisk {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -335,21 +360,19 @@ impl Filesystem for FuseDisk {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let written = self.state().write(ino.0, to_usize(offset), bytes);
-        match written {
+        let change = Change::Write { ino: ino.0, offset: to_usize(offset), bytes: bytes.to_vec() };
+        match self.change(request, &change) {
             Ok(()) => reply.written(u32::try_from(bytes.len()).expect("a request is short")),
             Err(error) => reply.error(code(error)),
         }
     }
 
     fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        let synced = self.wait(request.pid()).and_then(|()| self.state().sync(ino.0));
-        done(synced, reply);
+        done(self.change(request, &Change::Sync { ino: ino.0 }), reply);
     }
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        let synced = self.wait(request.pid()).and_then(|()| self.state().sync_names(ino.0));
-        done(synced, reply);
+        done(self.change(request, &Change::SyncDirectory { ino: ino.0 }), reply);
     }
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {

@@ -1,5 +1,6 @@
 //! The state of a disk: its files and its active faults.
 
+use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -7,6 +8,7 @@ use nix::fcntl::FallocateFlags;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
+use super::call::{Change, FileCall, Paths};
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 
@@ -15,9 +17,13 @@ pub(super) const BYTES: usize = 1 << 40;
 /// The largest file. Even a sparse one costs 2 MiB of memory per GiB.
 const FILE_BYTES_MAX: usize = 64 << 30;
 
-#[derive(Debug)]
+/// Receives each change that succeeded.
+pub(crate) type Sink = Box<dyn FnMut(&Change, &FileCall) + Send>;
+
 pub(super) struct State {
     pub(super) tree: Tree,
+    paths: Paths,
+    pub(super) sink: Option<Sink>,
     /// The number of completed syncs, including failed ones.
     pub(super) syncs: u64,
     /// The number of the first sync that fails.
@@ -38,6 +44,8 @@ impl State {
     pub(super) fn new(tree: Tree) -> State {
         State {
             tree,
+            paths: Paths::default(),
+            sink: None,
             syncs: 0,
             fails_from: None,
             failed: 0,
@@ -46,6 +54,45 @@ impl State {
             held_from: None,
             holding: false,
         }
+    }
+
+    /// Names a change that is about to be applied.
+    pub(super) fn describe(&mut self, change: &Change) -> FileCall {
+        self.paths.describe(&self.tree, change)
+    }
+
+    /// Applies a change under the active faults, and records it if it succeeds.
+    pub(super) fn apply(&mut self, change: &Change) -> Result<(), Errno> {
+        let call = self.sink.is_some().then(|| self.describe(change));
+        match change {
+            Change::Create { parent, name, mode } => self.tree.create(*parent, name, *mode).map(drop),
+            Change::MakeDirectory { parent, name, mode } => {
+                self.grow(true)?;
+                self.tree.make_directory(*parent, name, *mode).map(drop)
+            }
+            Change::MakeNode { parent, name, mode } => self.tree.make_node(*parent, name, *mode).map(drop),
+            Change::Symlink { parent, name, target } => {
+                self.tree.symlink(*parent, name, Path::new(target)).map(drop)
+            }
+            Change::Link { ino, parent, name } => self.tree.link(*ino, *parent, name).map(drop),
+            Change::Remove { parent, name } => self.tree.remove(*parent, name),
+            Change::Rename { parent, name, to, new_name } => {
+                self.tree.rename((*parent, name), (*to, new_name))
+            }
+            Change::Write { ino, offset, bytes } => self.write(*ino, *offset, bytes),
+            Change::Resize { ino, size } => self.resize(*ino, *size),
+            Change::Allocate { ino, offset, length, mode } => self.allocate(*ino, *offset, *length, *mode),
+            Change::Chmod { ino, mode } => self.tree.chmod(*ino, *mode),
+            Change::Sync { ino } => self.sync(*ino),
+            Change::SyncDirectory { ino } => self.sync_names(*ino),
+        }?;
+        if matches!(change, Change::Remove { .. } | Change::Rename { .. }) {
+            self.paths.clear();
+        }
+        if let Some((sink, call)) = self.sink.as_mut().zip(call) {
+            sink(change, &call);
+        }
+        Ok(())
     }
 
     pub(super) fn inject(&mut self, fault: DiskFault) {
@@ -155,7 +202,14 @@ impl State {
     }
 
     pub(super) fn lose_power(&mut self, loss: &Loss) -> Lost {
+        self.paths.clear();
         let mut rng = Pcg64Mcg::seed_from_u64(loss.seed);
         self.tree.lose_power(loss.torn, &mut || rng.random_range(0..100) < loss.keep_percent)
+    }
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("State").field("syncs", &self.syncs).finish_non_exhaustive()
     }
 }

@@ -1,0 +1,166 @@
+//! The requests that change a disk, as values, and their names as a user sees them.
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::tree::{ROOT, Tree};
+use crate::mask;
+
+/// A request that changes a disk. Inodes are numbered in order of creation, so applying the same changes to the
+/// same tree gives the same state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Create { parent: u64, name: OsString, mode: u32 },
+    MakeDirectory { parent: u64, name: OsString, mode: u32 },
+    MakeNode { parent: u64, name: OsString, mode: u32 },
+    Symlink { parent: u64, name: OsString, target: OsString },
+    Link { ino: u64, parent: u64, name: OsString },
+    Remove { parent: u64, name: OsString },
+    Rename { parent: u64, name: OsString, to: u64, new_name: OsString },
+    Write { ino: u64, offset: usize, bytes: Vec<u8> },
+    Resize { ino: u64, size: usize },
+    Allocate { ino: u64, offset: usize, length: usize, mode: i32 },
+    Chmod { ino: u64, mode: u32 },
+    Sync { ino: u64 },
+    SyncDirectory { ino: u64 },
+}
+
+/// The kind of a file-system call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum CallKind {
+    Create,
+    Mkdir,
+    Link,
+    Remove,
+    Rename,
+    Write,
+    Truncate,
+    Allocate,
+    Chmod,
+    Sync,
+}
+
+/// A path below the data directory. That of a directory ends with a slash when it is synced.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct FilePath {
+    pub(crate) raw: String,
+    pub(crate) masked: String,
+}
+
+/// A file-system call. Its class is its kind with its masked path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileCall {
+    pub(crate) kind: CallKind,
+    /// For a rename, the new path.
+    pub(crate) path: Arc<FilePath>,
+    /// The old path of a rename.
+    pub(crate) from: Option<Arc<FilePath>>,
+}
+
+/// A cache of the path of each inode.
+#[derive(Debug, Default)]
+pub(super) struct Paths(HashMap<u64, Arc<FilePath>>);
+
+impl CallKind {
+    pub(crate) const ALL: [CallKind; 10] = [
+        CallKind::Create,
+        CallKind::Mkdir,
+        CallKind::Link,
+        CallKind::Remove,
+        CallKind::Rename,
+        CallKind::Write,
+        CallKind::Truncate,
+        CallKind::Allocate,
+        CallKind::Chmod,
+        CallKind::Sync,
+    ];
+}
+
+impl fmt::Display for CallKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CallKind::Create => "create",
+            CallKind::Mkdir => "mkdir",
+            CallKind::Link => "link",
+            CallKind::Remove => "remove",
+            CallKind::Rename => "rename",
+            CallKind::Write => "write",
+            CallKind::Truncate => "truncate",
+            CallKind::Allocate => "allocate",
+            CallKind::Chmod => "chmod",
+            CallKind::Sync => "sync",
+        })
+    }
+}
+
+impl FilePath {
+    pub(crate) fn new(raw: String) -> Arc<FilePath> {
+        Arc::new(FilePath { masked: mask::path(&raw), raw })
+    }
+}
+
+impl Paths {
+    /// Names a change that is about to be applied to `tree`.
+    pub(super) fn describe(&mut self, tree: &Tree, change: &Change) -> FileCall {
+        let mut from = None;
+        let (kind, path) = match change {
+            Change::Create { parent, name, .. } | Change::MakeNode { parent, name, .. } => {
+                (CallKind::Create, self.child(tree, *parent, name))
+            }
+            Change::MakeDirectory { parent, name, .. } => (CallKind::Mkdir, self.child(tree, *parent, name)),
+            Change::Symlink { parent, name, .. } | Change::Link { parent, name, .. } => {
+                (CallKind::Link, self.child(tree, *parent, name))
+            }
+            Change::Remove { parent, name } => (CallKind::Remove, self.child(tree, *parent, name)),
+            Change::Rename { parent, name, to, new_name } => {
+                from = Some(self.child(tree, *parent, name));
+                (CallKind::Rename, self.child(tree, *to, new_name))
+            }
+            Change::Write { ino, .. } => (CallKind::Write, self.of(tree, *ino)),
+            Change::Resize { ino, .. } => (CallKind::Truncate, self.of(tree, *ino)),
+            Change::Allocate { ino, .. } => (CallKind::Allocate, self.of(tree, *ino)),
+            Change::Chmod { ino, .. } => (CallKind::Chmod, self.of(tree, *ino)),
+            Change::Sync { ino } | Change::SyncDirectory { ino } => (CallKind::Sync, self.of(tree, *ino)),
+        };
+        FileCall { kind, path, from }
+    }
+
+    /// Must be called when paths have changed.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn child(&mut self, tree: &Tree, parent: u64, name: &OsStr) -> Arc<FilePath> {
+        FilePath::new(join(&self.of(tree, parent).raw, name))
+    }
+
+    fn of(&mut self, tree: &Tree, ino: u64) -> Arc<FilePath> {
+        if !self.0.contains_key(&ino) {
+            self.fill(tree);
+        }
+        Arc::clone(self.0.entry(ino).or_insert_with(|| FilePath::new("(deleted)".to_owned())))
+    }
+
+    fn fill(&mut self, tree: &Tree) {
+        let mut waiting = vec![ROOT];
+        self.0.entry(ROOT).or_insert_with(|| FilePath::new("./".to_owned()));
+        while let Some(dir) = waiting.pop() {
+            let parent = Arc::clone(&self.0[&dir]);
+            for (name, &ino) in tree.names(dir).into_iter().flatten() {
+                let is_directory = tree.names(ino).is_ok();
+                let path = || join(&parent.raw, name) + if is_directory { "/" } else { "" };
+                self.0.entry(ino).or_insert_with(|| FilePath::new(path()));
+                waiting.extend(is_directory.then_some(ino));
+            }
+        }
+    }
+}
+
+fn join(dir: &str, name: &OsStr) -> String {
+    format!("{}{}", if dir == "./" { "" } else { dir }, name.to_string_lossy())
+}
