@@ -14,6 +14,8 @@
 
 pub mod artifacts;
 pub mod cluster;
+#[doc(hidden)]
+pub mod crash_test;
 pub mod exit;
 pub mod lab;
 pub mod latch;

@@ -6,6 +6,7 @@
 mod catalog;
 mod check;
 mod convert;
+mod crash_test;
 mod input;
 mod list;
 mod maelstrom;
@@ -40,6 +41,8 @@ pub enum HarnessCommand {
     Run(Box<run::RunArgs>),
     /// Test unattended for a time budget, group the failures and write one report
     Nightly(Box<nightly::NightlyArgs>),
+    /// Restart a single node on the disk states that a power loss could leave, and check its recovery
+    CrashTest(Box<crash_test::CrashTestArgs>),
     /// Test a node that was written for Maelstrom or Gossip Glomers
     Maelstrom(Box<maelstrom::MaelstromArgs>),
     /// Rerun the schedule of a stored run and measure how often the result reproduces
@@ -73,6 +76,7 @@ impl HarnessCommand {
         let done = match self {
             HarnessCommand::Run(args) => run::execute(&args),
             HarnessCommand::Nightly(args) => nightly::execute(&args),
+            HarnessCommand::CrashTest(args) => crash_test::execute(&args),
             HarnessCommand::Maelstrom(args) => maelstrom::execute(&args),
             HarnessCommand::Replay(args) => replay::execute(&args),
             HarnessCommand::Shrink(args) => shrink::execute(&args),

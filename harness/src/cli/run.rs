@@ -358,7 +358,7 @@ fn load_system(options: &Options) -> Result<Option<ExternalSystem>, Failure> {
         .transpose()
 }
 
-fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {
+pub(super) fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {
     match &asked.node_bin {
         Some(path) => path.canonicalize().map_err(|error| Failure {
             cause: Cause::SetUp,

@@ -32,7 +32,7 @@ const REJOIN_TIME_MAX: Duration = Duration::from_secs(30);
 const LISTEN_INTERVAL: Duration = Duration::from_millis(10);
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
-const MARKER: &str = "initialized";
+pub(super) const MARKER: &str = "initialized";
 
 impl Lifecycle for ExternalSystem {
     fn prepare(&self, cluster: &Cluster) -> anyhow::Result<()> {
@@ -127,7 +127,7 @@ impl Lifecycle for ExternalSystem {
 }
 
 impl Cluster {
-    fn initialize_once(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
+    pub(super) fn initialize_once(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
         let place = self.place(node);
         let marker = place.dir.with_file_name(MARKER);
         if !marker.exists() {

@@ -13,6 +13,7 @@ mod process;
 mod proof;
 mod routed;
 pub mod running;
+pub(crate) mod single;
 mod spawner;
 mod tree;
 

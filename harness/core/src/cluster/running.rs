@@ -99,6 +99,18 @@ impl Cluster {
         if config.disks == Disks::Forgetting {
             reference::prove(&config.dir.join("self-test"))?;
         }
+        let cluster = Cluster::prepare(config, lab, system, clock)?;
+        cluster.lifecycle().boot(&cluster, give_up)?;
+        Ok(cluster)
+    }
+
+    /// Fills the data directories and mounts the disks. No node is started.
+    pub(super) fn prepare(
+        config: ClusterConfig,
+        lab: Arc<dyn Lab>,
+        system: Arc<dyn System>,
+        clock: Clock,
+    ) -> anyhow::Result<Cluster> {
         let (mut seats, capabilities) = (BTreeMap::new(), system.capabilities());
         for &node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
@@ -118,7 +130,6 @@ impl Cluster {
         if cluster.config.disks == Disks::Forgetting {
             cluster.mount_disks()?;
         }
-        cluster.lifecycle().boot(&cluster, give_up)?;
         Ok(cluster)
     }
 

@@ -28,11 +28,18 @@ impl Interrupt {
     /// # Errors
     /// If the signal handler cannot be installed.
     pub fn watch(stop: Arc<Latch>) -> std::io::Result<Interrupt> {
+        let notice =
+            "interrupted: healing the cluster and checking the history so far; interrupt again to exit now";
+        Interrupt::watch_saying(stop, notice)
+    }
+
+    /// Like [`watch`](Self::watch). The first caller in a process decides which `notice` a signal prints.
+    pub(crate) fn watch_saying(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
         static WATCH: Mutex<Option<Interrupt>> = Mutex::new(None);
         let mut known = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
         if known.is_none() {
             let interrupt = Interrupt::default();
-            interrupt.listen()?;
+            interrupt.listen(notice)?;
             *known = Some(interrupt);
         }
         let interrupt = known.clone().expect("initialized above");
@@ -43,7 +50,7 @@ impl Interrupt {
         Ok(interrupt)
     }
 
-    fn listen(&self) -> std::io::Result<()> {
+    fn listen(&self, notice: &'static str) -> std::io::Result<()> {
         let watch = self.clone();
         let mut signals = Signals::new([SIGINT, SIGTERM])?;
         std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
@@ -54,7 +61,7 @@ impl Interrupt {
                         first = Some(Instant::now());
                         watch.asked.store(true, Ordering::SeqCst);
                         watch.stop().set();
-                        say("interrupted: healing the cluster and checking the history so far; interrupt again to exit now");
+                        say(notice);
                     }
                     Some(first) if first.elapsed() < SAME_SIGNAL => {}
                     // The nodes die with this process.

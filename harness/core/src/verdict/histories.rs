@@ -90,6 +90,13 @@ pub fn final_from_ns(dir: &RunDir) -> u64 {
 }
 
 impl RunHistory {
+    /// Returns a history that is not part of a run.
+    pub(crate) fn alone(entry: &Entry, recording: Recording, final_from_ns: u64) -> RunHistory {
+        let record = record_of(std::slice::from_ref(entry)).histories.remove(0);
+        let model = entry.workload().checker().model();
+        RunHistory { record, recording, model, strictness: Strictness::Standard, final_from_ns }
+    }
+
     /// Returns the check of a built-in model, or `None` if there is no such model or no operation.
     pub fn pipeline(&self) -> anyhow::Result<Option<Pipeline>> {
         if self.model.is_none() || self.recording.is_empty() {

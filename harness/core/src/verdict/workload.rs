@@ -59,6 +59,13 @@ pub(crate) fn isolation(history: &RunHistory, operations: &History) -> Option<Is
     analyze(history, Some(operations), &|_| {}).ok()?.isolation
 }
 
+/// Checks a history without faults. Returns the verdict, the kind of the first anomaly, and a sentence.
+pub(crate) fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, String)> {
+    let check = check_one(history, history.check_own().transpose()?, &[], &|_| {})?;
+    let kind = check.anomalies.first().map_or("violation", |anomaly| &anomaly.kind).to_owned();
+    Ok((check.checked.report.verdict, kind, check.headline))
+}
+
 /// A workload's own checker is a user's program, and runs only if `runs_own`. Otherwise its stored answer is used.
 pub(super) fn check_run(
     dir: &RunDir,

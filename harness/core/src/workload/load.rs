@@ -125,7 +125,7 @@ impl Part {
         }
     }
 
-    fn adopt(&self, mut op: Op) -> anyhow::Result<Op> {
+    pub(super) fn adopt(&self, mut op: Op) -> anyhow::Result<Op> {
         if op.call().is_none() {
             ensure!(
                 !op.f.is_empty() && is_storable(&op.key) && is_storable(&op.value),

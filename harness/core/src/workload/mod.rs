@@ -27,6 +27,7 @@ mod pacer;
 mod padding;
 mod process;
 mod queue;
+pub(crate) mod recovery;
 #[doc(hidden)]
 pub mod registry;
 mod relay;

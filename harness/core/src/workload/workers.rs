@@ -79,11 +79,11 @@ pub struct Worker {
     /// Its name in the history, and the step by which that grows after an unknown outcome.
     process: u64,
     stride: u64,
-    client: Box<dyn Client>,
-    timeout: Duration,
+    pub(super) client: Box<dyn Client>,
+    pub(super) timeout: Duration,
     tally: Arc<Tally>,
     rng: Pcg64Mcg,
-    is_final: bool,
+    pub(super) is_final: bool,
 }
 
 impl Tally {
@@ -226,6 +226,16 @@ impl Worker {
             observers: Arc::clone(observers),
             rng: generator(part.setup.settings.seed, Stream::Lane(number)),
             is_final: false,
+        })
+    }
+
+    /// Creates a worker without a thread, whose name in the history is `process`.
+    pub(super) fn alone(part: Part, process: u64) -> anyhow::Result<Worker> {
+        let role = Role::Alone(0);
+        let observers = Arc::new(Observers::new(&part, &[role])?);
+        Ok(Worker {
+            process,
+            ..Worker::new(&Arc::new(part), &observers, &Arc::default(), 0, role, Routing::Any)?
         })
     }
 

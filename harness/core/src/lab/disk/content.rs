@@ -1,16 +1,17 @@
 //! The contents of one file: the current blocks, and an undo log back to the last sync.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::{Lost, Survives, Torn};
+use super::{Lost, Piece, Survives, Torn};
 
 /// The size of a page in the page cache.
 pub(super) const BLOCK: usize = 4096;
 
-/// A block, or `None` for all zeros.
-type Block = Option<Box<[u8; BLOCK]>>;
+/// A block, or `None` for all zeros. It is copied on write.
+type Block = Option<Arc<[u8; BLOCK]>>;
 
-static ZEROS: [u8; BLOCK] = [0; BLOCK];
+pub(super) static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
 /// The contents of a file.
 ///
@@ -69,12 +70,12 @@ impl Content {
     fn write_block(&mut self, index: usize, within: usize, piece: &[u8]) {
         let block = &mut self.blocks[index];
         if let Ok(whole) = <&[u8; BLOCK]>::try_from(piece) {
-            let new = (*whole != ZEROS).then(|| boxed(whole));
+            let new = (*whole != ZEROS).then(|| Arc::new(*whole));
             let old = std::mem::replace(block, new);
             self.before.entry(index).or_insert(old);
         } else {
             self.before.entry(index).or_insert_with(|| block.clone());
-            let block = block.get_or_insert_with(|| boxed(&ZEROS));
+            let block = bytes_mut(block);
             block[within..within + piece.len()].copy_from_slice(piece);
         }
     }
@@ -112,20 +113,20 @@ impl Content {
     }
 
     /// Like `lose_power`, but the size on disk never covers appended data that was lost.
-    pub(super) fn lose_power_ordered(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
-        if self.size_min < self.size_synced && !survives() {
+    pub(super) fn lose_power_ordered(&mut self, ino: u64, torn: Torn, survives: &mut Survives<'_>) -> Lost {
+        if self.size_min < self.size_synced && !survives(Piece::Size { ino }) {
             // The truncation was lost, and with it everything that was written later.
-            return self.lose_power(torn, &mut || false);
+            return self.lose_power(ino, torn, &mut |_| false);
         }
         let (start, size) = (self.size_min, self.size);
         let mut end = start;
-        while end < size && survives() {
+        while end < size && survives(Piece::Data { ino, offset: end }) {
             end = size.min((end + 1).next_multiple_of(torn.bytes()));
         }
         let appended = self.read(start, end - start);
         self.resize(start);
         self.size_synced = start;
-        let mut lost = self.lose_power(torn, survives);
+        let mut lost = self.lose_power(ino, torn, survives);
         self.write(start, &appended);
         self.sync();
         lost += Lost { bytes: size - end, bytes_kept: end - start, ..Lost::default() };
@@ -141,9 +142,13 @@ impl Content {
     }
 
     /// Keeps or reverts each unsynced piece independently. The result is durable.
-    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
+    pub(super) fn lose_power(&mut self, ino: u64, torn: Torn, survives: &mut Survives<'_>) -> Lost {
         let mut lost = Lost::default();
-        let size = if self.size == self.size_synced || survives() { self.size } else { self.size_synced };
+        let size = if self.size == self.size_synced || survives(Piece::Size { ino }) {
+            self.size
+        } else {
+            self.size_synced
+        };
         for (index, old) in std::mem::take(&mut self.before) {
             if index >= self.blocks.len() {
                 self.blocks.resize(index + 1, None);
@@ -154,11 +159,11 @@ impl Content {
                 if bytes_of(now)[piece.clone()] == bytes_of(&old)[piece.clone()] {
                     continue;
                 }
-                if survives() {
+                if survives(Piece::Data { ino, offset: index * BLOCK + from }) {
                     lost.bytes_kept += torn.bytes();
                 } else {
                     lost.bytes += torn.bytes();
-                    let now = now.get_or_insert_with(|| boxed(&ZEROS));
+                    let now = bytes_mut(now);
                     now[piece.clone()].copy_from_slice(&bytes_of(&old)[piece]);
                 }
             }
@@ -180,6 +185,6 @@ fn bytes_of(block: &Block) -> &[u8; BLOCK] {
     block.as_deref().unwrap_or(&ZEROS)
 }
 
-fn boxed(bytes: &[u8; BLOCK]) -> Box<[u8; BLOCK]> {
-    Box::new(*bytes)
+fn bytes_mut(block: &mut Block) -> &mut [u8; BLOCK] {
+    Arc::make_mut(block.get_or_insert_with(|| Arc::new(ZEROS)))
 }

@@ -17,11 +17,13 @@
 
 pub(crate) mod call;
 mod content;
+pub(crate) mod image;
 mod mount;
 pub mod self_test;
 mod serve;
 mod state;
 mod tree;
+pub(crate) mod write_back;
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -60,7 +62,27 @@ pub enum DiskModel {
 }
 
 /// Decides whether one piece of unsynced state survives a power loss.
-type Survives<'a> = dyn FnMut() -> bool + 'a;
+type Survives<'a> = dyn FnMut(Piece) -> bool + 'a;
+
+/// A part of the unsynced state that survives a power loss, or is lost, as a whole.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Piece {
+    /// All changed names, which a journal commits together.
+    Names,
+    /// One changed entry of a directory.
+    Name {
+        dir: u64,
+        name: std::ffi::OsString,
+    },
+    Size {
+        ino: u64,
+    },
+    /// A block or a sector.
+    Data {
+        ino: u64,
+        offset: usize,
+    },
+}
 
 /// The effect of a power loss on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

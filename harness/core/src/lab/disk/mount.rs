@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 
 use super::serve::FuseDisk;
-use super::state::{Sink, State};
+use super::state::{Selector, Sink, State};
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 use crate::lab::sandbox::enter::entering;
@@ -64,10 +64,13 @@ impl Disk {
     }
 
     pub(crate) fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
+        Disk::of_tree(dir, Tree::read(dir, model).with_context(|| format!("read {}", dir.display()))?)
+    }
+
+    pub(super) fn of_tree(dir: &Path, tree: Tree) -> anyhow::Result<Disk> {
         if !is_inside() {
             bail!("a simulated disk can only be mounted inside the harness's sandbox");
         }
-        let tree = Tree::read(dir, model).with_context(|| format!("read {}", dir.display()))?;
         let disk = Disk {
             dir: dir.to_owned(),
             state: Arc::new(Mutex::new(State::new(tree))),
@@ -91,7 +94,7 @@ impl Disk {
     }
 
     /// The kernel writes back its dirty pages first.
-    pub(super) fn unmount(&self) -> anyhow::Result<()> {
+    pub(crate) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session().take() else { return Ok(()) };
         let ended = session.umount_and_join();
         ended.with_context(|| format!("unmount {}: a file may still be open", self.dir.display()))
@@ -138,6 +141,11 @@ impl Disk {
         let mut state = self.state();
         state.sink = sink;
         inspect(&state.tree)
+    }
+
+    /// Fails the first sync that `selects` accepts. It sees the changes of a disk that is being recorded.
+    pub(crate) fn fail_one_sync(&self, selects: Selector) {
+        self.state().fails_once = Some(selects);
     }
 
     /// Makes everything on the disk durable.

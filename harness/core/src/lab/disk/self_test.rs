@@ -5,6 +5,7 @@
 //!   lab-exec disk write DIR     writes synced and unsynced data
 //!   lab-exec disk read DIR      after a power loss, fails unless exactly the synced data is left
 //!   lab-exec disk probe DIR     writes and syncs a block, and prints the result as JSON
+//!   lab-exec disk write-back DIR    see `write_back`
 //! ```
 
 use std::fmt;
@@ -83,6 +84,7 @@ pub(in crate::lab) fn main(step: &str, dir: &Path) -> anyhow::Result<()> {
         "read" => read(dir),
         "mount" => Disk::open(dir)?.unmount(),
         "probe" => Ok(serde_json::to_writer(std::io::stdout(), &timed_sync(dir)?)?),
+        "write-back" => super::write_back::main(dir),
         step => bail!("unknown self-test step `{step}`"),
     }
 }

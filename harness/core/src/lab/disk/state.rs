@@ -20,6 +20,9 @@ const FILE_BYTES_MAX: usize = 64 << 30;
 /// Receives each change that succeeded.
 pub(crate) type Sink = Box<dyn FnMut(&Change, &FileCall) + Send>;
 
+/// Accepts or declines a change that is about to be applied.
+pub(crate) type Selector = Box<dyn FnMut(&Change, &FileCall) -> bool + Send>;
+
 pub(super) struct State {
     pub(super) tree: Tree,
     paths: Paths,
@@ -28,6 +31,8 @@ pub(super) struct State {
     pub(super) syncs: u64,
     /// The number of the first sync that fails.
     pub(super) fails_from: Option<u64>,
+    /// Selects a single sync that fails.
+    pub(super) fails_once: Option<Selector>,
     /// The number of failed syncs.
     pub(super) failed: u64,
     /// Whether files cannot grow.
@@ -48,6 +53,7 @@ impl State {
             sink: None,
             syncs: 0,
             fails_from: None,
+            fails_once: None,
             failed: 0,
             full: false,
             delay: Duration::ZERO,
@@ -64,6 +70,15 @@ impl State {
     /// Applies a change under the active faults, and records it if it succeeds.
     pub(super) fn apply(&mut self, change: &Change) -> Result<(), Errno> {
         let call = self.sink.is_some().then(|| self.describe(change));
+        if call
+            .as_ref()
+            .is_some_and(|call| self.fails_once.take_if(|selects| selects(change, call)).is_some())
+        {
+            let fails_from = self.fails_from.replace(0);
+            let failed = self.apply(change);
+            self.fails_from = fails_from;
+            return failed;
+        }
         match change {
             Change::Create { parent, name, mode } => self.tree.create(*parent, name, *mode).map(drop),
             Change::MakeDirectory { parent, name, mode } => {

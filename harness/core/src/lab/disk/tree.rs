@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::libc::{S_IFLNK, S_IFMT, S_IFREG};
 
 use super::content::Content;
-use super::{DiskModel, Lost, Survives, Torn};
+use super::{DiskModel, Lost, Piece, Survives, Torn};
 
 /// The inode number that FUSE assigns to the root.
 pub(super) const ROOT: u64 = 1;
@@ -20,7 +20,7 @@ pub(super) const ROOT: u64 = 1;
 type Names = BTreeMap<OsString, u64>;
 
 /// A tree of files.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Tree {
     nodes: BTreeMap<u64, Node>,
     next: u64,
@@ -30,7 +30,7 @@ pub(super) struct Tree {
 }
 
 /// A file or a directory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Node {
     /// Anything but a directory; `mode` has the type. The content of a symbolic link is its target.
     File { content: Content, mode: u32, open: u64, links: u32 },
@@ -317,11 +317,22 @@ impl Tree {
         self.nodes.values().map(size).sum()
     }
 
+    pub(super) fn has_unsynced_names(&self) -> bool {
+        let is_changed =
+            |dir| matches!(self.node(dir), Ok(Node::Directory { names, synced, .. }) if names != synced);
+        self.dirty.iter().copied().any(is_changed)
+    }
+
     /// Simulates a power loss. Afterwards everything is durable and no file is open.
-    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
+    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut dyn FnMut() -> bool) -> Lost {
+        self.lose_pieces(torn, &mut |_| survives())
+    }
+
+    /// Like [`lose_power`](Self::lose_power), but `survives` learns which piece it decides on.
+    pub(super) fn lose_pieces(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
         let (mut lost, mut left, mut waiting) = (Lost::default(), BTreeMap::new(), vec![ROOT]);
         // A journal commits all pending names, or none.
-        let committed = (self.model == DiskModel::Ext4).then(&mut *survives);
+        let committed = (self.model == DiskModel::Ext4).then(|| survives(Piece::Names));
         while let Some(ino) = waiting.pop() {
             let Some(mut node) = self.nodes.remove(&ino) else {
                 // A hard link, or a rename of which only the new name survived.
@@ -333,13 +344,15 @@ impl Tree {
             match &mut node {
                 Node::File { content, open, links, .. } => {
                     lost += match self.model {
-                        DiskModel::Strict => content.lose_power(torn, survives),
-                        DiskModel::Ext4 => content.lose_power_ordered(torn, survives),
+                        DiskModel::Strict => content.lose_power(ino, torn, survives),
+                        DiskModel::Ext4 => content.lose_power_ordered(ino, torn, survives),
                     };
                     (*open, *links) = (0, 1);
                 }
                 Node::Directory { names, synced, .. } => {
-                    lose_names(names, synced, &mut lost, &mut || committed.unwrap_or_else(&mut *survives));
+                    lose_names(ino, names, synced, &mut lost, &mut |name| {
+                        committed.unwrap_or_else(|| survives(name))
+                    });
                     waiting.extend(names.values());
                 }
             }
@@ -363,10 +376,10 @@ impl Tree {
 }
 
 /// Keeps or reverts each entry that changed since the last sync.
-fn lose_names(names: &mut Names, synced: &mut Names, lost: &mut Lost, survives: &mut Survives<'_>) {
+fn lose_names(dir: u64, names: &mut Names, synced: &mut Names, lost: &mut Lost, survives: &mut Survives<'_>) {
     let all: BTreeSet<OsString> = names.keys().chain(synced.keys()).cloned().collect();
     for name in all.into_iter().filter(|name| names.get(name) != synced.get(name)).collect::<Vec<_>>() {
-        if survives() {
+        if survives(Piece::Name { dir, name: name.clone() }) {
             lost.names_kept += 1;
             continue;
         }

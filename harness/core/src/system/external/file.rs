@@ -57,6 +57,8 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) data_files: Vec<String>,
     #[serde(default)]
+    pub(super) lock_files: Vec<PathBuf>,
+    #[serde(default)]
     pub(super) crash_patterns: Vec<Pattern>,
     #[serde(default)]
     pub(super) one_leader_per_term: bool,

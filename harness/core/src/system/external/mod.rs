@@ -295,6 +295,15 @@ impl ExternalSystem {
         &self.file.data_files
     }
 
+    /// Returns the files that a service manager removes from the data directory before it starts the server.
+    pub(crate) fn lock_files(&self) -> &[PathBuf] {
+        &self.file.lock_files
+    }
+
+    pub(crate) fn has_setup(&self) -> bool {
+        !self.file.setup.is_empty()
+    }
+
     /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
     pub(crate) fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
         let hosts = hosts_of(place)?;

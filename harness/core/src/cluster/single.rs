@@ -1,0 +1,121 @@
+//! Starts and kills the only node of a cluster step by step, for a caller that provides the data directory.
+
+use std::fs;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use anyhow::ensure;
+use nix::sys::signal::Signal;
+
+use super::external::MARKER;
+use super::running::KILL_TIME_MAX;
+use super::{Cluster, ClusterConfig};
+use crate::lab::Lab;
+use crate::lab::disk::Disks;
+use crate::node_id::NodeId;
+use crate::system::System;
+
+pub(crate) const NODE: NodeId = NodeId(1);
+
+/// A cluster of one node, which is killed when this is dropped.
+pub(crate) struct SingleNode {
+    pub(crate) cluster: Cluster,
+    stdout: Option<mpsc::Receiver<String>>,
+}
+
+impl SingleNode {
+    /// Prepares the node in `dir` with an empty log. The first call for a directory writes the system's files and
+    /// runs its init steps.
+    pub(crate) fn prepare(
+        dir: &std::path::Path,
+        lab: Arc<dyn Lab>,
+        system: Arc<dyn System>,
+        ready_timeout: Duration,
+    ) -> anyhow::Result<SingleNode> {
+        let _ = fs::remove_file(dir.join(NODE.to_string()).join("log"));
+        let config = ClusterConfig {
+            nodes: vec![NODE],
+            spares: Vec::new(),
+            dir: dir.to_owned(),
+            ready_timeout,
+            disks: Disks::Plain,
+            clocks: false,
+        };
+        let cluster = Cluster::prepare(config, lab, system, Arc::new(|| 0))?;
+        if let Some(system) = cluster.system.external() {
+            cluster.initialize_once(system, NODE)?;
+        }
+        Ok(SingleNode { cluster, stdout: None })
+    }
+
+    /// Starts the node for the first time, and runs the system's setup steps.
+    pub(crate) fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        self.set_bootstrap(true)?;
+        self.cluster.lifecycle().boot(&self.cluster, give_up)
+    }
+
+    /// Starts the node without waiting. With `bootstrap` it gets the command of a first start.
+    pub(crate) fn spawn(&mut self, bootstrap: bool) -> anyhow::Result<()> {
+        self.set_bootstrap(bootstrap)?;
+        self.stdout = Some(self.cluster.spawn_node(NODE, false)?.1);
+        Ok(())
+    }
+
+    /// Returns whether a first start has a command of its own.
+    pub(crate) fn has_bootstrap_command(&self) -> bool {
+        let place = self.cluster.place(NODE);
+        self.cluster.system.external().is_some_and(|system| {
+            let [first, later] =
+                [true, false].map(|it| format!("{:?}", system.node_commands(&place, it).ok()));
+            first != later
+        })
+    }
+
+    /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
+    pub(crate) fn await_ready_line(&mut self) -> anyhow::Result<()> {
+        let Some(stdout) = self.stdout.take().filter(|_| self.cluster.system.external().is_none()) else {
+            return Ok(());
+        };
+        let address = self.cluster.lifecycle().await_address(&self.cluster, NODE, &stdout)?;
+        self.cluster.lab.listening(NODE, address);
+        Ok(())
+    }
+
+    /// Runs the readiness probe of a system file once.
+    pub(crate) fn check_ready(&self) -> anyhow::Result<()> {
+        self.cluster.system.external().map_or(Ok(()), |system| system.check_ready(NODE, || self.output()))
+    }
+
+    /// Returns how the node has crashed, if it has.
+    pub(crate) fn crash(&self) -> Option<String> {
+        self.cluster.crashed().into_iter().next().map(|(_, how)| how)
+    }
+
+    /// Returns what the node has printed.
+    pub(crate) fn output(&self) -> String {
+        self.cluster.seat(NODE).map(|seat| seat.process.output()).unwrap_or_default()
+    }
+
+    /// Kills the node if it runs, and waits until it has released its files.
+    pub(crate) fn kill(&self) -> anyhow::Result<()> {
+        let process = &self.cluster.seat(NODE)?.process;
+        let has_ended = process.end(Signal::SIGKILL, KILL_TIME_MAX).is_some();
+        ensure!(has_ended || process.pids().is_empty(), "the server survived SIGKILL for {KILL_TIME_MAX:?}");
+        Ok(())
+    }
+
+    fn set_bootstrap(&self, bootstrap: bool) -> std::io::Result<()> {
+        let marker = self.cluster.config.dir.join(MARKER);
+        match (bootstrap, marker.exists()) {
+            (true, true) => fs::remove_file(marker),
+            (false, false) => fs::write(marker, ""),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for SingleNode {
+    fn drop(&mut self) {
+        let _ = self.kill();
+    }
+}

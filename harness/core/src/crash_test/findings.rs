@@ -1,0 +1,185 @@
+//! Failures, grouped by class and kind, and the directories in which their images are kept.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use ordeal_history::display::{printable, shell_word, shortened};
+use serde::{Deserialize, Serialize};
+
+use super::record::HISTORY;
+use super::recover::{Recovery, Restart};
+use super::{Config, Fault, SETTINGS};
+use crate::exit::Cause;
+use crate::lab::disk::{DiskModel, Torn};
+use crate::verdict::full_stop;
+use crate::workload::recovery::SavedOp;
+
+pub(super) const DISK: &str = "disk";
+const STATE: &str = "state.json";
+const IMAGES_MAX: usize = 10;
+const IMAGES_OF_A_KIND_MAX: usize = 4;
+const SENTENCE_CHARS_MAX: usize = 600;
+
+/// What went wrong.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Problem {
+    #[serde(skip)]
+    pub(super) cause: Cause,
+    pub(super) kind: String,
+    pub(super) what: String,
+    /// The server's last lines.
+    pub(super) output: Vec<String>,
+}
+
+/// The conditions of a failure, ordered from the most common to the least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Needs {
+    NoCrash,
+    Kill,
+    Ext4,
+    Ext4Torn,
+    Strict,
+    StrictTorn,
+    SyncError,
+    Damage,
+}
+
+/// The failures of one kind in one class, described by one of them.
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    #[serde(flatten)]
+    pub(super) problem: Problem,
+    pub(super) class: String,
+    /// The number of states that failed.
+    pub(super) states: u64,
+    pub(super) needs: Needs,
+    /// Whether milder conditions were tried too.
+    pub(super) minimized: bool,
+    /// The crash and the state of the disk, in words.
+    pub(super) state: String,
+    pub(super) image: Option<PathBuf>,
+    /// The command that checks the image again.
+    pub(super) recheck: Option<String>,
+}
+
+/// What a recheck needs besides the disk and the history.
+#[derive(Serialize, Deserialize)]
+pub(super) struct KeptState {
+    pub(super) class: String,
+    pub(super) state: String,
+    pub(super) needs: Needs,
+    pub(super) time_ns: u64,
+    pub(super) is_booted: bool,
+    pub(super) timeout_ms: u64,
+    pub(super) reads: Vec<SavedOp>,
+}
+
+impl Problem {
+    pub(super) fn violation(kind: &str, what: &str) -> Problem {
+        let what = printable(&shortened(&full_stop(what), SENTENCE_CHARS_MAX));
+        Problem { cause: Cause::NotLinearizable, kind: printable(kind), what, output: Vec::new() }
+    }
+
+    pub(super) fn crash(how: &str, output: Vec<String>) -> Problem {
+        let what = format!("The server stopped: {how}.");
+        Problem { cause: Cause::Cluster, kind: "server exit".to_owned(), what, output }
+    }
+
+    pub(super) fn unavailable(timeout: Duration, reason: &str) -> Problem {
+        let what = format!("The server did not serve within {timeout:.1?}: {reason}");
+        Problem { cause: Cause::Cluster, kind: "no recovery".to_owned(), what, output: Vec::new() }
+    }
+}
+
+impl Needs {
+    pub(super) fn power_loss(model: DiskModel, torn: Torn) -> Needs {
+        match (model, torn) {
+            (DiskModel::Ext4, Torn::Block) => Needs::Ext4,
+            (DiskModel::Ext4, Torn::Sector) => Needs::Ext4Torn,
+            (DiskModel::Strict, Torn::Block) => Needs::Strict,
+            (DiskModel::Strict, Torn::Sector) => Needs::StrictTorn,
+        }
+    }
+
+    pub(super) fn fault(self) -> Fault {
+        match self {
+            Needs::SyncError => Fault::SyncError,
+            Needs::Damage => Fault::Damage,
+            _ => Fault::Power,
+        }
+    }
+
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Needs::NoCrash => "no crash at all",
+            Needs::Kill => "only a process kill",
+            Needs::Ext4 => "a power loss on ext4",
+            Needs::Ext4Torn => "a power loss on ext4 that tears a block into sectors",
+            Needs::Strict => "a power loss under strict POSIX",
+            Needs::StrictTorn => "a power loss under strict POSIX that tears a block into sectors",
+            Needs::SyncError => "a failed sync, then a power loss",
+            Needs::Damage => "a damaged file",
+        }
+    }
+}
+
+impl Finding {
+    pub(super) fn new(problem: Problem, class: &str, needs: Needs, state: &str) -> Finding {
+        let (class, state) = (class.to_owned(), state.to_owned());
+        Finding { problem, class, states: 1, needs, minimized: false, state, image: None, recheck: None }
+    }
+
+    /// Returns a new directory below `dir` for this finding's image, unless the `others` have enough images.
+    pub(super) fn image_dir(&self, others: &[Finding], dir: &Path) -> Option<PathBuf> {
+        let kept = Vec::from_iter(others.iter().filter(|other| other.image.is_some()));
+        let alike = kept.iter().filter(|other| other.problem.kind == self.problem.kind).count();
+        (kept.len() < IMAGES_MAX && alike < IMAGES_OF_A_KIND_MAX)
+            .then(|| dir.join(format!("failure-{}", kept.len() + 1)))
+    }
+
+    /// Keeps the image of a failed restart in `dir`, which is replaced.
+    pub(super) fn keep(
+        &mut self,
+        dir: &Path,
+        config: &Config,
+        (restart, recovery): (&Restart<'_>, &Recovery),
+        calls: &str,
+    ) -> anyhow::Result<()> {
+        let state = KeptState {
+            class: self.class.clone(),
+            state: self.state.clone(),
+            needs: self.needs,
+            time_ns: restart.time_ns,
+            is_booted: restart.is_booted,
+            timeout_ms: u64::try_from(restart.timeout.as_millis())?,
+            reads: restart.script.reads.iter().map(SavedOp::from).collect(),
+        };
+        let write = || {
+            let _ = fs::remove_dir_all(dir);
+            fs::create_dir(dir)?;
+            restart.image.write(&dir.join(DISK))?;
+            fs::copy(&recovery.history, dir.join(HISTORY))?;
+            fs::write(dir.join("calls.txt"), calls)?;
+            fs::write(dir.join("server.log"), &recovery.log)?;
+            fs::write(dir.join(SETTINGS), &config.settings_text)?;
+            fs::write(dir.join(STATE), serde_json::to_vec(&state)?)?;
+            config.system.save(dir)
+        };
+        write().with_context(|| format!("keep the image in {}", dir.display()))?;
+        self.recheck =
+            Some(format!("ordeal crash-test --recheck {}", shell_word(&dir.display().to_string())));
+        self.image = Some(dir.to_owned());
+        Ok(())
+    }
+}
+
+impl KeptState {
+    pub(super) fn read(dir: &Path) -> anyhow::Result<KeptState> {
+        let path = dir.join(STATE);
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&path)?)?);
+        read().with_context(|| path.display().to_string())
+    }
+}

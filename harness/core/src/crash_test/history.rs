@@ -1,0 +1,132 @@
+//! A history that can be cut at the moment of a crash. Operations that were in flight become indeterminate.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ordeal_history::{Answer, Header, Operation, Outcome, Recorder};
+use serde_json::Value;
+
+use crate::op::Op;
+
+/// A recorded history.
+pub(super) struct History {
+    events: Events,
+    /// The times at which writes were acknowledged, in order.
+    acknowledged_ns: Vec<u64>,
+    /// A client name that the history does not use, nor any higher one.
+    pub(super) free_process: u64,
+}
+
+enum Events {
+    KeyValue(Vec<Operation>),
+    /// Jepsen's JSON lines, as text and parsed.
+    Lines(Vec<(String, Value)>),
+}
+
+impl History {
+    pub(super) fn read(path: &Path, is_key_value: bool) -> anyhow::Result<History> {
+        let history = if is_key_value { History::of_calls(path) } else { History::of_lines(path) };
+        let mut history = history.with_context(|| path.display().to_string())?;
+        history.acknowledged_ns.sort_unstable();
+        Ok(history)
+    }
+
+    /// Creates an empty history file, replacing any older one.
+    pub(super) fn create(path: &Path, is_key_value: bool, origin: Instant) -> anyhow::Result<Recorder> {
+        let _ = std::fs::remove_file(path);
+        Ok(match is_key_value {
+            true => Recorder::create_at(path, &Header::default(), origin)?,
+            false => Recorder::create_empty(path, origin)?,
+        })
+    }
+
+    /// Returns the number of writes that were acknowledged before `time_ns`.
+    pub(super) fn acknowledged(&self, time_ns: u64) -> usize {
+        self.acknowledged_ns.partition_point(|at_ns| *at_ns < time_ns)
+    }
+
+    /// Writes the events before `time_ns` to a file. Returns a recorder that continues from that time, and the
+    /// origin of its clock.
+    pub(super) fn cut(&self, time_ns: u64, path: &Path) -> anyhow::Result<(Recorder, Instant)> {
+        let origin = Instant::now().checked_sub(Duration::from_nanos(time_ns));
+        let origin = origin.context("the time of the crash is out of range")?;
+        let recorder = History::create(path, matches!(self.events, Events::KeyValue(_)), origin)?;
+        match &self.events {
+            Events::KeyValue(operations) => cut_calls(operations, time_ns, &recorder)?,
+            Events::Lines(lines) => cut_lines(lines, time_ns, &recorder)?,
+        }
+        Ok((recorder, origin))
+    }
+
+    fn of_calls(path: &Path) -> anyhow::Result<History> {
+        let operations = ordeal_history::read_file(path)?.history.operations;
+        let has_written = |operation: &&Operation| {
+            !matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent))
+                && !Op::of_call(&operation.key, operation.call.clone()).is_read()
+        };
+        Ok(History {
+            acknowledged_ns: operations
+                .iter()
+                .filter(has_written)
+                .filter_map(Operation::answered_ns)
+                .collect(),
+            free_process: operations.iter().map(|it| u64::from(it.client.0) + 1).max().unwrap_or(0),
+            events: Events::KeyValue(operations),
+        })
+    }
+
+    fn of_lines(path: &Path) -> anyhow::Result<History> {
+        let (mut lines, mut acknowledged_ns, mut free_process) = (Vec::new(), Vec::new(), 0);
+        for text in std::fs::read_to_string(path)?.lines() {
+            let line: Value = serde_json::from_str(text)?;
+            let fields = line["process"].as_u64().zip(line["time"].as_u64()).zip(line["f"].as_str());
+            let ((process, time_ns), f) = fields.context("a line is not an operation")?;
+            if line["type"] == "ok" && !Op::new(f, line["value"].clone()).is_read() {
+                acknowledged_ns.push(time_ns);
+            }
+            free_process = process.saturating_add(1).max(free_process);
+            // Only the reads after the last crash are final.
+            lines.push((text.replace(r#""final?":true,"#, ""), line));
+        }
+        Ok(History { events: Events::Lines(lines), acknowledged_ns, free_process })
+    }
+}
+
+fn cut_calls(operations: &[Operation], time_ns: u64, recorder: &Recorder) -> anyhow::Result<()> {
+    let in_flight = Outcome::Unknown("in flight at the crash".to_owned());
+    let mut events = Vec::new();
+    for (at, operation) in operations.iter().enumerate().take_while(|(_, it)| it.invoked_ns < time_ns) {
+        let returned = operation.returned.as_ref().filter(|(at_ns, _)| *at_ns < time_ns);
+        let (returned_ns, outcome) = returned.map_or((time_ns, &in_flight), |(at_ns, it)| (*at_ns, it));
+        events.extend([(operation.invoked_ns, at, None), (returned_ns, at, Some(outcome))]);
+    }
+    events.sort_by_key(|(at_ns, at, outcome)| (*at_ns, *at, outcome.is_some()));
+    for (at_ns, at, outcome) in events {
+        let Operation { id, client, key, call, node, .. } = &operations[at];
+        match outcome {
+            None => _ = recorder.invoke_at(*client, key, call.clone(), at_ns)?,
+            Some(outcome) => recorder.returned_at(*id, outcome.clone(), node.as_deref(), at_ns)?,
+        }
+    }
+    Ok(())
+}
+
+fn cut_lines(lines: &[(String, Value)], time_ns: u64, recorder: &Recorder) -> anyhow::Result<()> {
+    let mut open = BTreeMap::new();
+    for (text, line) in lines.iter().take_while(|(_, line)| line["time"].as_u64() < Some(time_ns)) {
+        match line["type"] == "invoke" {
+            true => open.insert(line["process"].as_u64(), line),
+            false => open.remove(&line["process"].as_u64()),
+        };
+        recorder.append(text.clone())?;
+    }
+    for mut line in open.into_values().cloned() {
+        line.as_object_mut().and_then(|fields| fields.remove("final?"));
+        (line["type"], line["time"]) = ("info".into(), time_ns.into());
+        line["error"] = "in flight at the crash".into();
+        recorder.append(line.to_string())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! Restarts the server on one image, reads everything, and checks that against the history before the crash.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::findings::Problem;
+use super::history::History;
+use super::journal::Journal;
+use super::node::{Life, Node};
+use super::oracle::{self, Outcome};
+use crate::lab::disk::image::Image;
+use crate::op::Completion;
+use crate::system::printable;
+use crate::workload::recovery::Script;
+
+/// A request is repeated after a tenth of the time that it has waited, within these limits.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// A restart after a crash.
+pub(super) struct Restart<'a> {
+    pub(super) node: &'a Node,
+    pub(super) image: &'a Image,
+    pub(super) history: &'a History,
+    pub(super) script: &'a Script,
+    /// The time of the crash.
+    pub(super) time_ns: u64,
+    /// Whether the first start had finished by then.
+    pub(super) is_booted: bool,
+    /// Whether the server may decline to serve, because its disk has misbehaved.
+    pub(super) may_refuse: bool,
+    /// How long the server may take to answer.
+    pub(super) timeout: Duration,
+    /// Whether to write after a successful check.
+    pub(super) continues: bool,
+}
+
+/// The result of a restart. Its files last until the next restart.
+pub(super) struct Recovery {
+    pub(super) outcome: Outcome,
+    pub(super) journal: Journal,
+    /// The history up to the crash, and the operations after it.
+    pub(super) history: PathBuf,
+    pub(super) log: String,
+}
+
+impl Restart<'_> {
+    /// Performs the restart. `name` distinguishes its files from those that are still in use.
+    pub(super) fn run(&self, name: &str) -> anyhow::Result<Recovery> {
+        let (recovery, has_other_command) = self.start(name, !self.is_booted)?;
+        // After a crash during the first start, an operator would try both commands.
+        match recovery.outcome {
+            Outcome::Invalid(_) if has_other_command => Ok(self.start(name, false)?.0),
+            _ => Ok(recovery),
+        }
+    }
+
+    fn start(&self, name: &str, bootstrap: bool) -> anyhow::Result<(Recovery, bool)> {
+        let [history, journal] =
+            ["jsonl", "journal"].map(|suffix| self.node.path(&format!("{name}.{suffix}")));
+        let (recorder, origin) = self.history.cut(self.time_ns, &history)?;
+        let mut life = self.node.mount(self.image.clone(), (&journal, origin), Some(self.timeout))?;
+        life.server.spawn(bootstrap)?;
+        let has_setup = self.node.system().external().is_some_and(|system| system.has_setup());
+        let mut outcome = match has_setup && !self.is_booted {
+            // What clients need may not exist yet.
+            true => self.retry(&life, || Ok(life.server.check_ready().map_err(|it| format!("{it:#}"))))?,
+            false => self.read_and_check(&mut life, Arc::new(recorder), &history)?,
+        };
+        if let Outcome::Invalid(problem) = &mut outcome {
+            problem.output = life.last_output();
+        }
+        self.node.system().check_protocol()?;
+        let (log, has_other_command) =
+            (life.server.output(), bootstrap && life.server.has_bootstrap_command());
+        Ok((Recovery { outcome, journal: life.end()?, history, log }, has_other_command))
+    }
+
+    fn read_and_check(
+        &self,
+        life: &mut Life,
+        recorder: Arc<ordeal_history::Recorder>,
+        path: &std::path::Path,
+    ) -> anyhow::Result<Outcome> {
+        let driver = &self.node.driver;
+        // A client process starts while the server does.
+        let mut client = driver.connect(Arc::clone(&recorder), self.history.free_process, self.timeout)?;
+        if life.server.await_ready_line().is_err() {
+            return self.retry(life, || Ok(Err("it printed no ready line".to_owned())));
+        }
+        if driver.system.capabilities().takes_probe_writes && !self.may_refuse {
+            match self.retry(life, || Ok(reason(client.probe())))? {
+                Outcome::Valid => {}
+                outcome => return Ok(outcome),
+            }
+        }
+        let (final_from_ns, mut served, mut answers) = (recorder.now_ns(), Outcome::Valid, 0);
+        for read in &self.script.reads {
+            served = self.retry(life, || client.perform(read, true).map(reason))?;
+            if !matches!(served, Outcome::Valid) {
+                break;
+            }
+            answers += 1;
+        }
+        if answers == 0 && !matches!(served, Outcome::Valid) {
+            return Ok(served);
+        }
+        let outcome = match (oracle::check(driver, path, final_from_ns)?, served) {
+            // Some checkers take an object that was not read for lost.
+            (checked, Outcome::Refused) if driver.entry.is_key_value() && checked.is_invalid() => checked,
+            // Without an acknowledged write, a checker may have nothing to decide.
+            (Outcome::Unknown(_), Outcome::Valid) if self.history.acknowledged(self.time_ns) == 0 => {
+                Outcome::Valid
+            }
+            (checked, Outcome::Valid) => checked,
+            (_, served) => served,
+        };
+        if self.continues && matches!(outcome, Outcome::Valid) {
+            for write in &self.script.writes {
+                client.perform(write, false)?;
+            }
+        }
+        Ok(match life.server.crash() {
+            Some(how) if !outcome.is_invalid() && !self.may_refuse => {
+                Outcome::Invalid(Problem::crash(&how, Vec::new()))
+            }
+            _ => outcome,
+        })
+    }
+
+    /// Repeats a request until it succeeds, the server exits, or the time is up.
+    fn retry(
+        &self,
+        life: &Life,
+        mut request: impl FnMut() -> anyhow::Result<Result<(), String>>,
+    ) -> anyhow::Result<Outcome> {
+        let since = Instant::now();
+        let problem = loop {
+            let Err(reason) = request()? else { return Ok(Outcome::Valid) };
+            if let Some(how) = life.server.crash() {
+                break Problem::crash(&how, Vec::new());
+            }
+            self.node.system().check_protocol()?;
+            if since.elapsed() >= self.timeout || self.node.interrupt.asked() {
+                break Problem::unavailable(self.timeout, &printable(&reason));
+            }
+            std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
+        };
+        Ok(if self.may_refuse { Outcome::Refused } else { Outcome::Invalid(problem) })
+    }
+}
+
+fn reason(completion: Completion) -> Result<(), String> {
+    match completion {
+        Completion::Failed(reason) | Completion::Unknown(reason) => Err(reason),
+        Completion::Ok(_) | Completion::Answered(..) => Ok(()),
+    }
+}

@@ -1,0 +1,162 @@
+//! The states that a crash can leave: which unsynced pieces survive. They follow ALICE (Pillai et al., OSDI 2014).
+
+use std::collections::BTreeMap;
+
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
+use crate::lab::disk::image::Image;
+use crate::lab::disk::{Piece, Torn};
+
+/// The most states of one kind at one point.
+const OF_A_KIND_MAX: usize = 8;
+
+/// A choice of the pieces that survive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Survivors {
+    Nothing,
+    /// Only the process dies. What was not synced stays that way, so a second crash can still lose it.
+    Everything,
+    /// Names and sizes, but no data.
+    Metadata,
+    AllBut(Piece, Torn),
+    /// One name or size, or one block with all names and sizes.
+    Only(Piece),
+    /// All but the data of one file.
+    AllButFile(u64),
+    /// All names and sizes, and this many pieces of data.
+    Prefix(usize, Torn),
+    Random {
+        percent: u32,
+        torn: Torn,
+        seed: u64,
+    },
+}
+
+impl Survivors {
+    /// Lists the states of an image. After the two extremes, the kinds alternate.
+    pub(super) fn list(image: &Image, seed: u64) -> Vec<Survivors> {
+        let (blocks, sectors) = (image.unsynced(Torn::Block), image.unsynced(Torn::Sector));
+        if blocks.is_empty() {
+            return vec![Survivors::Everything];
+        }
+        let mut rng = Pcg64Mcg::seed_from_u64(seed);
+        let prefixes = |pieces: &[Piece], torn| {
+            (1..pieces.iter().filter(|it| is_data(it)).count())
+                .map(|it| Survivors::Prefix(it, torn))
+                .collect()
+        };
+        let all_but = |pieces: &[Piece], data: bool, torn| {
+            let pieces = pieces.iter().filter(|piece| is_data(piece) == data);
+            pieces.map(|piece| Survivors::AllBut(piece.clone(), torn)).collect()
+        };
+        let mut random = |torn| {
+            [10, 50, 50, 90].map(|percent| Survivors::Random { percent, torn, seed: rng.random() }).into()
+        };
+        let mut files = Vec::from_iter(blocks.iter().filter_map(|piece| match piece {
+            Piece::Data { ino, .. } => Some(Survivors::AllButFile(*ino)),
+            _ => None,
+        }));
+        files.dedup();
+        let mut kinds: [Vec<Survivors>; 10] = [
+            vec![Survivors::Metadata],
+            all_but(&blocks, false, Torn::Block),
+            all_but(&blocks, true, Torn::Block),
+            all_but(&sectors, true, Torn::Sector),
+            blocks.iter().cloned().map(Survivors::Only).collect(),
+            files,
+            prefixes(&blocks, Torn::Block),
+            prefixes(&sectors, Torn::Sector),
+            random(Torn::Block),
+            random(Torn::Sector),
+        ];
+        kinds.iter_mut().for_each(|kind| kind.shuffle(&mut rng));
+        kinds.shuffle(&mut rng);
+        let mixed =
+            (0..OF_A_KIND_MAX).flat_map(|at| kinds.iter().filter_map(move |kind| kind.get(at).cloned()));
+        [Survivors::Nothing, Survivors::Everything].into_iter().chain(mixed).collect()
+    }
+
+    /// Returns the image after the crash, and the pieces that were lost.
+    pub(super) fn apply(&self, image: &Image) -> (Image, Vec<Piece>) {
+        let seed = match self {
+            Survivors::Everything => return (image.clone(), Vec::new()),
+            Survivors::Random { seed, .. } => *seed,
+            _ => 0,
+        };
+        let (mut rng, mut data_seen, mut lost) = (Pcg64Mcg::seed_from_u64(seed), 0, Vec::new());
+        let image = image.lose_power(self.torn(), |piece| {
+            data_seen += usize::from(is_data(&piece));
+            let survives = match self {
+                Survivors::Nothing => false,
+                Survivors::Everything => true,
+                Survivors::Metadata => !is_data(&piece),
+                Survivors::AllBut(other, _) => piece != *other,
+                Survivors::Only(other) => piece == *other || (is_data(other) && !is_data(&piece)),
+                Survivors::AllButFile(file) => !matches!(piece, Piece::Data { ino, .. } if ino == *file),
+                Survivors::Prefix(count, _) => !is_data(&piece) || data_seen <= *count,
+                Survivors::Random { percent, .. } => rng.random_ratio(*percent, 100),
+            };
+            lost.extend((!survives).then_some(piece));
+            survives
+        });
+        (image, lost)
+    }
+
+    pub(super) fn torn(&self) -> Torn {
+        match self {
+            Survivors::AllBut(_, torn) | Survivors::Prefix(_, torn) | Survivors::Random { torn, .. } => *torn,
+            _ => Torn::Block,
+        }
+    }
+
+    /// Describes the state of an image in one clause.
+    pub(super) fn describe(&self, image: &Image) -> String {
+        let (paths, bytes) = (image.paths(), self.torn().bytes());
+        match self {
+            Survivors::Nothing => "nothing unsynced survives".to_owned(),
+            Survivors::Everything => "everything that was written survives".to_owned(),
+            Survivors::Metadata => "unsynced names and sizes survive, but no unsynced data".to_owned(),
+            Survivors::AllBut(piece, torn) => format!("all survives but {}", name(piece, *torn, &paths)),
+            Survivors::Only(piece) if is_data(piece) => {
+                format!("of the unsynced data, only {} survives", name(piece, Torn::Block, &paths))
+            }
+            Survivors::Only(piece) => {
+                format!("nothing unsynced survives but {}", name(piece, Torn::Block, &paths))
+            }
+            Survivors::AllButFile(ino) => {
+                format!("all survives but the unsynced data of {}", path(*ino, &paths))
+            }
+            Survivors::Prefix(count, _) => {
+                format!("the first {count} unsynced pieces of {bytes} bytes survive")
+            }
+            Survivors::Random { percent, .. } => {
+                format!("a random {percent}% of the unsynced names, sizes and {bytes}-byte pieces survive")
+            }
+        }
+    }
+}
+
+/// Names a piece of an image with these `paths`.
+pub(super) fn name(piece: &Piece, torn: Torn, paths: &BTreeMap<u64, String>) -> String {
+    match piece {
+        Piece::Names => "the unsynced changes of names".to_owned(),
+        Piece::Name { dir, name } => {
+            format!("the change of the name {}{}", path(*dir, paths), name.display())
+        }
+        Piece::Size { ino } => format!("the new size of {}", path(*ino, paths)),
+        Piece::Data { ino, offset } => {
+            let unit = if torn == Torn::Sector { "sector" } else { "block" };
+            format!("the {unit} at {offset} of {}", path(*ino, paths))
+        }
+    }
+}
+
+fn path(ino: u64, paths: &BTreeMap<u64, String>) -> &str {
+    paths.get(&ino).map_or("(deleted)", String::as_str)
+}
+
+fn is_data(piece: &Piece) -> bool {
+    matches!(piece, Piece::Data { .. })
+}

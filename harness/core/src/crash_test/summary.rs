@@ -1,0 +1,193 @@
+//! The result of a crash test, as JSON and as text.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Write};
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::Config;
+use super::findings::{Finding, Needs};
+use crate::exit::{Cause, code_of};
+use crate::lab::disk::DiskModel;
+
+pub(super) const RESULT: &str = "result.json";
+const VERSION: u32 = 1;
+const FINDINGS_SHOWN: usize = 3;
+
+/// The result of a crash test.
+#[derive(Debug, Serialize)]
+pub struct Summary {
+    version: u32,
+    /// `valid`, `invalid`, `unknown` or `interrupted`.
+    verdict: &'static str,
+    pub exit: u8,
+    system: String,
+    workload: String,
+    seed: u64,
+    disk: DiskModel,
+    /// The size of the recording.
+    pub(super) calls: usize,
+    pub(super) acknowledged_writes: usize,
+    pub(super) states: States,
+    pub(super) classes: Classes,
+    /// Whether every state that the search builds was tried.
+    pub(super) exhausted: bool,
+    pub(super) findings: Vec<Finding>,
+    /// Why the test shows little.
+    weak: Vec<Weakness>,
+    pub(super) dir: PathBuf,
+    #[serde(skip)]
+    pub(super) is_recheck: bool,
+    #[serde(skip)]
+    is_undecided: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct States {
+    pub(super) tried: u64,
+    /// Of those, the states after a second crash.
+    pub(super) second_crash: u64,
+    /// Of those, the states that had an acknowledged write to lose.
+    pub(super) with_writes: u64,
+    pub(super) failed: u64,
+    pub(super) refused: u64,
+    pub(super) unknown: u64,
+    /// Not tried, because an identical image had been.
+    pub(super) skipped: u64,
+    pub(super) seconds: f64,
+    pub(super) per_second: f64,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Classes {
+    pub(super) seen: usize,
+    pub(super) tried: usize,
+    pub(super) untried: BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Weakness {
+    kind: &'static str,
+    reason: String,
+    hint: &'static str,
+}
+
+impl Summary {
+    pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
+        Summary {
+            version: VERSION,
+            verdict: "unknown",
+            exit: 0,
+            system: config.system.name(),
+            workload: config.options.workload_name(&config.settings),
+            seed: config.settings.seed,
+            disk: config.system.capabilities().disk_model,
+            calls: 0,
+            acknowledged_writes: 0,
+            states: States::default(),
+            classes: Classes::default(),
+            exhausted: false,
+            findings: Vec::new(),
+            weak: Vec::new(),
+            dir,
+            is_recheck: false,
+            is_undecided: false,
+        }
+    }
+
+    /// Notes a gap in a test that still has a verdict.
+    pub(super) fn weaken(&mut self, kind: &'static str, reason: impl Into<String>, hint: &'static str) {
+        if self.weak.iter().all(|known| known.kind != kind) {
+            self.weak.push(Weakness { kind, reason: reason.into(), hint });
+        }
+    }
+
+    /// Notes why the test cannot be called valid.
+    pub(super) fn doubt(&mut self, kind: &'static str, reason: impl Into<String>, hint: &'static str) {
+        self.weaken(kind, reason, hint);
+        self.is_undecided = true;
+    }
+
+    /// Sets the verdict and the exit code, and puts the most serious findings first.
+    pub(super) fn conclude(&mut self, is_interrupted: bool) {
+        self.findings.sort_by_key(|it| (it.image.is_none(), it.needs, it.problem.cause));
+        let mut causes = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.cause));
+        causes.extend(is_interrupted.then_some(Cause::Interrupted));
+        causes.extend(self.is_undecided.then_some(Cause::Undecided));
+        self.exit = code_of(&causes);
+        self.verdict = match (self.findings.is_empty(), is_interrupted, self.is_undecided) {
+            (false, ..) => "invalid",
+            (true, true, _) => "interrupted",
+            (true, false, true) => "unknown",
+            (true, false, false) => "valid",
+        };
+    }
+
+    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let States { tried, second_crash, refused, skipped, seconds, per_second, .. } = self.states;
+        let disk = if self.disk == DiskModel::Ext4 { "ext4" } else { "strict" };
+        writeln!(
+            f,
+            "  system    {}, {disk} disk, workload {}, seed {}",
+            self.system, self.workload, self.seed
+        )?;
+        if self.is_recheck {
+            return Ok(());
+        }
+        writeln!(f, "  recorded  {} calls, {} acknowledged writes", self.calls, self.acknowledged_writes)?;
+        let mut states = format!("{tried} tried in {seconds:.1} s ({per_second:.1} a second)");
+        for (count, what) in [(second_crash, "after a second crash"), (refused, "refused by the server")] {
+            if count > 0 {
+                write!(states, ", {count} {what}")?;
+            }
+        }
+        writeln!(f, "  states    {states}; {skipped} duplicates skipped")?;
+        let rest = if self.exhausted { "; no state is left" } else { "" };
+        writeln!(f, "  classes   {} of {} tried{rest}", self.classes.tried, self.classes.seen)?;
+        writeln!(f, "  files     {}", self.dir.display())
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let States { tried, failed, .. } = self.states;
+        match self.verdict {
+            "invalid" if tried == 0 => writeln!(f, "invalid: the server failed without a crash")?,
+            "invalid" => writeln!(f, "invalid: {failed} of {tried} states failed")?,
+            "valid" if self.weak.is_empty() => writeln!(f, "valid: none of {tried} states failed")?,
+            "valid" => writeln!(f, "valid, but weak: none of {tried} states failed")?,
+            verdict => writeln!(f, "{verdict}: none of {tried} states failed")?,
+        }
+        self.write_counts(f)?;
+        for Weakness { reason, hint, .. } in &self.weak {
+            writeln!(f, "  weak      {reason}\n            hint: {hint}")?;
+        }
+        // Different kinds come before repetitions.
+        let mut kinds = BTreeSet::new();
+        let (new, repeated): (Vec<_>, Vec<_>) =
+            self.findings.iter().partition(|it| kinds.insert(&it.problem.kind));
+        new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|finding| write!(f, "\n{finding}"))?;
+        match self.findings.len().saturating_sub(FINDINGS_SHOWN) {
+            0 => Ok(()),
+            more => writeln!(f, "\n{more} more findings are in {}", self.dir.join(RESULT).display()),
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let repeats = if self.states > 1 { format!(" ({} states)", self.states) } else { String::new() };
+        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.what)?;
+        if self.problem.cause == Cause::Cluster {
+            self.problem.output.iter().try_for_each(|line| writeln!(f, "  | {line}"))?;
+        }
+        let milder = match self.needs {
+            Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
+            Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
+            _ => "",
+        };
+        writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;
+        self.recheck.iter().try_for_each(|command| writeln!(f, "  recheck   {command}"))
+    }
+}

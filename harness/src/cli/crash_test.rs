@@ -1,0 +1,235 @@
+//! `ordeal crash-test`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clap::Args;
+use ordeal_harness_core::crash_test::{self, Config, Fault, KeptImage, SETTINGS};
+use ordeal_history::Budget;
+use ordeal_history::check::isolation::ConsistencyModel;
+
+use super::output::{print, print_json};
+use super::{Done, Failure, StoreArgs, time};
+use crate::exit::Cause;
+use crate::lab::{self, LabKind, NetChoice};
+use crate::plan::{Options, Overrides, Script};
+use crate::rng::fresh_seed;
+use crate::run::replay::{Entry, enter};
+use crate::run::{RunConfig, setup};
+use crate::system::external::FILE_NAME;
+
+const TIME_DEFAULT: Duration = Duration::from_secs(30);
+/// Enough for writes to overlap, and few enough for a quick check of each state.
+const CLIENTS_DEFAULT: u32 = 4;
+const RATE_DEFAULT: u32 = 2_000;
+const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+/// Flags of `ordeal crash-test`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    ordeal crash-test --system examples/sqlite\n      \
+        thirty seconds of crash states of SQLite\n  \
+    ordeal crash-test --system redis --set appendfsync=no --states 10\n      \
+        find the writes that Redis loses without syncs\n  \
+    ordeal crash-test --faults power,damage,sync-error --time 5m\n      \
+        test the built-in store, also with damaged files and failed syncs\n  \
+    ordeal crash-test --recheck ordeal-runs/crash-tests/latest/failure-1\n      \
+        restart the server on an image that failed\n\n\
+    Exit codes: 0 valid, 10 acknowledged data was lost or wrong data served, 11 unknown, or nothing was tested,\n\
+    12 the server exited or did not recover, 13 set-up failed, 2 usage, 3 bad input file, 130 interrupted.\n\
+    docs/crash-test.md explains the states and the findings.")]
+pub struct CrashTestArgs {
+    /// A preset or a system file (see `ordeal system`) [default: the built-in store]
+    #[arg(long, value_name = "NAME|FILE")]
+    system: Option<String>,
+    /// Set a parameter of the system file, or its disk model with disk=strict or disk=ext4; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// What happens to the disk, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "power")]
+    faults: Vec<Fault>,
+    /// Seed of the workload, the server's settings and the states [default: random, and printed]
+    #[arg(long, value_name = "S")]
+    seed: Option<u64>,
+    /// Check the image of one finding again, instead of recording
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "system", "faults", "seed", "time", "states", "workload", "operations", "clients",
+    ])]
+    recheck: Option<PathBuf>,
+    /// Try states for this long [default: 30s, or no limit with --states]
+    #[arg(long, value_name = "TIME", value_parser = positive_time, help_heading = "Budget")]
+    time: Option<Duration>,
+    /// Try at most this many states
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Budget")]
+    states: Option<u64>,
+    /// How long a restarted server may take to answer [default: 10s, or ten times its first start]
+    #[arg(long, value_name = "TIME", value_parser = positive_time, help_heading = "Budget")]
+    recovery_timeout: Option<Duration>,
+    /// Operations that clients send [default: the system file's, or mixed]
+    #[arg(long, value_name = "NAME", help_heading = "Workload")]
+    workload: Option<String>,
+    /// Length of the workload. More operations reach more rotations and compactions, and slow down each check
+    #[arg(long, value_name = "N", default_value_t = 1_000, help_heading = "Workload")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    operations: u64,
+    /// Concurrent clients [default: the system file's, or 4]
+    #[arg(long, value_name = "N", help_heading = "Workload")]
+    clients: Option<u32>,
+    /// The system's promise, as for `ordeal run`. Acknowledged writes must be durable under all of them
+    #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Workload")]
+    consistency_models: Vec<ConsistencyModel>,
+    /// Executable of the node [default: this one]
+    #[arg(long, value_name = "PATH", help_heading = "Built-in store")]
+    node_bin: Option<PathBuf>,
+    /// An argument for the node; can be repeated
+    #[arg(
+        long = "node-arg",
+        value_name = "ARG",
+        allow_hyphen_values = true,
+        help_heading = "Built-in store"
+    )]
+    node_args: Vec<String>,
+    #[command(flatten, next_help_heading = "Output")]
+    store: StoreArgs,
+    /// Print the result as one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn execute(args: &CrashTestArgs) -> Done {
+    let (asked, options) = match &args.recheck {
+        Some(dir) => args.kept_settings(dir)?,
+        None => args.new_settings()?,
+    };
+    let config = args.config(&asked, options)?;
+    let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
+    let kept = kept.transpose()?;
+    if let Entry::Elsewhere(code) = enter_sandbox().map_err(Failure::of(Cause::SetUp))? {
+        return Ok(ExitCode::from(code));
+    }
+    let summary = match kept {
+        Some(kept) => kept.recheck(&config),
+        None => crash_test::run(&config, &args.store.store),
+    };
+    let summary = summary.map_err(Failure::of(Cause::SetUp))?;
+    if args.json { print_json(&summary, summary.exit) } else { print(&summary.to_string(), summary.exit) }
+}
+
+impl CrashTestArgs {
+    /// Returns the flags in the form that `ordeal run` has.
+    fn flags(&self) -> Result<(Overrides, Options), Failure> {
+        let workload = self.workload.as_ref().map(|name| Options::read_either("workload", name)).transpose();
+        let (mut asked, mut options) =
+            workload.map_err(|error| Failure::of(Cause::Usage)(anyhow!(error)))?.unwrap_or_default();
+        (asked.nodes, asked.clients) = (Some(1), self.clients);
+        (asked.node_bin, asked.node_args) = (self.node_bin.clone(), self.node_args.clone());
+        (options.system, options.set) = (self.system.clone(), self.set.clone());
+        options.consistency_models.clone_from(&self.consistency_models);
+        Ok((asked, options))
+    }
+
+    fn new_settings(&self) -> Result<(Overrides, Options), Failure> {
+        let (mut asked, mut options) = self.flags()?;
+        let seed = *asked.seed.insert(self.seed.unwrap_or_else(fresh_seed));
+        if let Some(name) = &self.system {
+            let system = super::system::load(name, &options.set)?;
+            if let Some(nodes @ 2..) = system.summary().min_nodes {
+                let hint = "hint: `ordeal run --faults power` tests a cluster";
+                let error = anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}");
+                return Err(Failure { cause: Cause::Usage, error });
+            }
+            options.set.splice(..0, setup::draw_parameters(&system, &options.set, seed));
+        }
+        let (mut asked, options) = apply_file(asked, options)?;
+        asked.clients.get_or_insert(CLIENTS_DEFAULT);
+        asked.rate.get_or_insert(RATE_DEFAULT);
+        asked.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
+        Ok((setup::aimed_defaults(asked, &options, seed), options))
+    }
+
+    /// Reads the settings of a kept image. Flags override them, so that a fix can be tried.
+    fn kept_settings(&self, dir: &Path) -> Result<(Overrides, Options), Failure> {
+        let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
+        let (script, mut kept) = read().context(SETTINGS).map_err(not_an_image(dir))?;
+        // The copy of the system file has the parameters that were in effect.
+        (kept.system, kept.set) =
+            (kept.system.map(|_| dir.join(FILE_NAME).display().to_string()), Vec::new());
+        let (asked, options) = setup::layer(self.flags()?, (script.asked, kept));
+        apply_file(asked, options)
+    }
+
+    fn config(&self, asked: &Overrides, options: Options) -> Result<Config, Failure> {
+        let settings = asked.settings(0, Vec::new());
+        settings.check().map_err(Failure::of(Cause::Usage))?;
+        let order = RunConfig {
+            settings: settings.clone(),
+            written: None,
+            left_out: Vec::new(),
+            store: self.store.store.clone(),
+            net: NetChoice::Auto,
+            node_bin: super::run::node_bin(asked)?,
+            node_args: asked.node_args.clone(),
+            budget: Budget::default(),
+            require_ops: None,
+            require: Vec::new(),
+            stop_at_violation: false,
+            pcap: false,
+        };
+        let node_bin = asked.node_bin.as_ref().map(|_| order.node_bin.clone());
+        Ok(Config {
+            system: setup::system(&order, &options).map_err(Failure::of(Cause::SetUp))?,
+            settings_text: options.schedule(&Overrides { node_bin, ..asked.clone() }),
+            settings,
+            options,
+            faults: self.faults.clone(),
+            operations: self.operations,
+            states: self.states,
+            time: self.time.or(self.states.is_none().then_some(TIME_DEFAULT)),
+            recovery_timeout: self.recovery_timeout,
+        })
+    }
+}
+
+fn apply_file(asked: Overrides, options: Options) -> Result<(Overrides, Options), Failure> {
+    let system = options.system.as_ref().map(|name| super::system::load(name, &options.set)).transpose()?;
+    let (asked, mut options) =
+        setup::apply_file(system.as_ref(), asked, options).map_err(Failure::of(Cause::Usage))?;
+    // A system file's strategy is about faults between nodes.
+    options.strategy = None;
+    Ok((asked, options))
+}
+
+fn enter_sandbox() -> anyhow::Result<Entry> {
+    let hint = "hint: `ordeal doctor` shows what this machine lacks";
+    if !lab::is_inside() {
+        let choice = lab::choose(NetChoice::Auto)?;
+        anyhow::ensure!(
+            choice.kind == LabKind::Kernel,
+            "crash-test needs namespaces: {}\n{hint}",
+            choice.why
+        );
+        if let Some(why) = lab::disk::refused(choice.kind) {
+            anyhow::bail!("crash-test needs FUSE: {why}\n{hint}");
+        }
+    }
+    enter(NetChoice::Kernel)
+}
+
+fn not_an_image(dir: &Path) -> impl Fn(anyhow::Error) -> Failure {
+    move |error| {
+        let hint = "hint: name a directory like ordeal-runs/crash-tests/latest/failure-1";
+        Failure {
+            cause: Cause::BadInput,
+            error: error.context(format!("--recheck {}\n{hint}", dir.display())),
+        }
+    }
+}
+
+fn positive_time(text: &str) -> Result<Duration, String> {
+    const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+    let time = time::parse(text)?;
+    let is_valid = (Duration::from_millis(1)..=TIME_MAX).contains(&time);
+    is_valid.then_some(time).ok_or_else(|| "expected a time from 1ms to a year".to_owned())
+}
