@@ -94,11 +94,11 @@ def serve(store: Store, listener: socket.socket) -> None:
                 del received[ready]
                 ready.close()
             elif data.endswith(b"\n"):
+                op, received[ready] = json.loads(received[ready]), b""
                 with store.transaction():
-                    result = perform(store, json.loads(received[ready]))
-                received[ready] = b""
+                    reply = {"id": op["id"], "type": "ok", "value": perform(store, op)}
                 with suppress(ConnectionError):
-                    ready.sendall(json.dumps(result).encode() + b"\n")
+                    ready.sendall(json.dumps(reply).encode() + b"\n")
 
 
 def main() -> None:

@@ -47,17 +47,21 @@ impl History {
         self.acknowledged_ns.partition_point(|at_ns| *at_ns < time_ns)
     }
 
-    /// Writes the events before `time_ns` to a file. Returns a recorder that continues from that time, and the
-    /// origin of its clock.
-    pub(super) fn cut(&self, time_ns: u64, path: &Path) -> anyhow::Result<(Recorder, Instant)> {
-        let origin = Instant::now().checked_sub(Duration::from_nanos(time_ns));
-        let origin = origin.context("the time of the crash is out of range")?;
+    /// Returns the origin of a clock that continues from `time_ns`.
+    pub(super) fn origin(time_ns: u64) -> anyhow::Result<Instant> {
+        Instant::now()
+            .checked_sub(Duration::from_nanos(time_ns))
+            .context("the time of the crash is out of range")
+    }
+
+    /// Writes the events before `time_ns` to a file, and returns a recorder for later ones.
+    pub(super) fn cut(&self, time_ns: u64, path: &Path, origin: Instant) -> anyhow::Result<Recorder> {
         let recorder = History::create(path, matches!(self.events, Events::KeyValue(_)), origin)?;
         match &self.events {
             Events::KeyValue(operations) => cut_calls(operations, time_ns, &recorder)?,
             Events::Lines(lines) => cut_lines(lines, time_ns, &recorder)?,
         }
-        Ok((recorder, origin))
+        Ok(recorder)
     }
 
     fn of_calls(path: &Path) -> anyhow::Result<History> {

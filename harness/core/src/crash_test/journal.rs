@@ -3,16 +3,16 @@
 //! The file has a line of JSON for each call, followed by the raw bytes of a write. Memory holds an index and a
 //! bounded number of checkpoints. *Point* `n` lies after the first `n` entries.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use crate::lab::disk::DiskModel;
 use crate::lab::disk::call::{CallKind, Change, FileCall};
 use crate::lab::disk::image::Image;
 
@@ -31,13 +31,15 @@ pub(super) struct Journal {
     entries: Vec<Entry>,
     end_ns: u64,
     /// The disk at some points, always including 0.
-    checkpoints: BTreeMap<usize, Image>,
+    checkpoints: RefCell<BTreeMap<usize, Image>>,
 }
 
 pub(super) struct Entry {
     /// On the clock of the history. The call has taken effect, and its caller has not continued yet.
     pub(super) time_ns: u64,
     pub(super) event: Event,
+    /// The file that is written or synced.
+    pub(super) ino: Option<u64>,
     /// Its position in the file.
     position: u64,
 }
@@ -80,7 +82,9 @@ impl JournalWriter {
         let event =
             if has_failed { Event::FailedSync(call.clone()) } else { Event::Call(call.clone(), range) };
         let mut writing = self.lock();
-        if writing.push(event) {
+        let ino =
+            if let Change::Write { ino, .. } | Change::Sync { ino } = change { Some(*ino) } else { None };
+        if writing.push(event, ino) {
             let line =
                 serde_json::to_string(&(header, bytes.len())).expect("a change has a JSON form") + "\n";
             writing.bytes += (line.len() + bytes.len()) as u64;
@@ -91,7 +95,7 @@ impl JournalWriter {
     }
 
     pub(super) fn mark(&self, what: &'static str) {
-        self.lock().push(Event::Mark(what));
+        self.lock().push(Event::Mark(what), None);
     }
 
     /// Returns whether the workload should stop, so that the shutdown still fits.
@@ -109,7 +113,7 @@ impl JournalWriter {
             format!("write {}\nhint: free some space, or use --store DIR on another disk", path.display())
         })?;
         let entries = std::mem::take(&mut writing.entries);
-        Ok(Journal { path, entries, end_ns, checkpoints: BTreeMap::from([(0, initial)]) })
+        Ok(Journal { path, entries, end_ns, checkpoints: BTreeMap::from([(0, initial)]).into() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Writing> {
@@ -119,13 +123,13 @@ impl JournalWriter {
 
 impl Writing {
     /// Returns whether the entry was accepted.
-    fn push(&mut self, event: Event) -> bool {
+    fn push(&mut self, event: Event, ino: Option<u64>) -> bool {
         let time_ns = self.now_ns();
         if self.bytes >= BYTES_MAX || self.entries.len() >= ENTRIES_MAX {
             self.end_ns.get_or_insert(time_ns);
         }
         if self.end_ns.is_none() {
-            self.entries.push(Entry { time_ns, event, position: self.bytes });
+            self.entries.push(Entry { time_ns, event, ino, position: self.bytes });
         }
         self.end_ns.is_none()
     }
@@ -158,32 +162,40 @@ impl Journal {
     }
 
     /// Rebuilds the disk at a point.
-    pub(super) fn image(&mut self, point: usize) -> anyhow::Result<Image> {
+    pub(super) fn image(&self, point: usize) -> anyhow::Result<Image> {
         let stride = self.entries.len().div_ceil(CHECKPOINTS_MAX).max(1);
-        let (&from, image) = self.checkpoints.range(..=point).next_back().expect("point 0 has a checkpoint");
+        let mut checkpoints = self.checkpoints.borrow_mut();
+        let (&from, image) = checkpoints.range(..=point).next_back().expect("point 0 has a checkpoint");
         let (mut from, mut image) = (from, image.clone());
         while from + stride <= point {
             image = self.replay(image, from, from + stride)?;
             from += stride;
-            self.checkpoints.insert(from, image.clone());
+            checkpoints.insert(from, image.clone());
         }
         self.replay(image, from, point)
     }
 
-    /// Rebuilds the disk at a point as if it had another model.
-    pub(super) fn image_under(&self, model: DiskModel, point: usize) -> anyhow::Result<Image> {
-        self.replay(self.checkpoints[&0].clone().with_model(model), 0, point)
+    /// Lets every other sync take effect at the start of its `latency` rather than at the end. A write that
+    /// arrives during a sync may or may not be covered by it.
+    pub(super) fn advance_syncs(&mut self, latency: Duration) {
+        let latency_ns = u64::try_from(latency.as_nanos()).expect("a latency is short");
+        let syncs = self.entries.iter_mut().filter(|entry| entry.event.is(CallKind::Sync));
+        syncs.step_by(2).for_each(|entry| entry.time_ns = entry.time_ns.saturating_sub(latency_ns));
+        self.entries.sort_by_key(|entry| entry.time_ns);
     }
 
-    fn replay(&self, image: Image, from: usize, to: usize) -> anyhow::Result<Image> {
+    /// Applies the calls between two points to an image.
+    pub(super) fn replay(&self, image: Image, from: usize, to: usize) -> anyhow::Result<Image> {
         let replay = |mut image: Image| {
             let (mut file, mut line) = (BufReader::new(File::open(&self.path)?), String::new());
-            file.seek(SeekFrom::Start(self.entries.get(from).map_or(0, |entry| entry.position)))?;
+            let mut position = 0;
             for entry in self.entries[from..to].iter().filter(|entry| !matches!(entry.event, Event::Mark(_)))
             {
                 line.clear();
+                file.seek_relative(entry.position.cast_signed() - position)?;
                 file.read_line(&mut line)?;
                 let (mut change, length): (Change, usize) = serde_json::from_str(&line)?;
+                position = (entry.position + (line.len() + length) as u64).cast_signed();
                 if let Change::Write { bytes, .. } = &mut change {
                     bytes.resize(length, 0);
                     file.read_exact(bytes)?;
@@ -205,8 +217,8 @@ impl Event {
         }
     }
 
-    pub(super) fn is_sync(&self) -> bool {
-        matches!(self, Event::Call(call, _) if call.kind == CallKind::Sync)
+    pub(super) fn is(&self, kind: CallKind) -> bool {
+        matches!(self, Event::Call(call, _) if call.kind == kind)
     }
 }
 

@@ -74,18 +74,23 @@ impl Node {
     /// Mounts an image. The server is not started yet.
     pub(super) fn mount(
         &self,
-        mut image: Image,
+        image: Image,
         (journal, origin): (&Path, Instant),
         ready_timeout: Option<Duration>,
     ) -> anyhow::Result<Life> {
         let server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
-        let lock_files = self.system().external().map(|system| system.lock_files()).unwrap_or_default();
-        lock_files.iter().for_each(|path| image.remove(path));
+        let image = self.without_lock_files(image);
         let journal = JournalWriter::create(journal, origin)?;
         let sink = journal.clone();
         let sink = Box::new(move |change: &_, call: &_| sink.append(change, call, false));
         let disk = image.mount(&server.cluster.data_dir(NODE), sink)?;
         Ok(Life { server, write_back: None, disk, journal, initial: image })
+    }
+
+    pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
+        let lock_files = self.system().external().map(|system| system.lock_files()).unwrap_or_default();
+        lock_files.iter().for_each(|path| image.remove(path));
+        image
     }
 
     fn prepare(&self, ready_timeout: Duration) -> anyhow::Result<SingleNode> {

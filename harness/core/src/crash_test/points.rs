@@ -1,13 +1,17 @@
-//! The order in which crash points are tried: one state of each class in turn, the rarest class first.
+//! The order in which crash points are tried.
+//!
+//! Classes take turns, the rarest first. That alone would give the commonest writes few turns, although they are
+//! what acknowledgements depend on, so [`SyncPoints`] are drawn in between.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
 use super::history::History;
 use super::journal::{Event, Journal};
+use crate::lab::disk::call::CallKind;
 
 /// The points between the same two kinds of calls.
 pub(super) struct Class {
@@ -25,6 +29,15 @@ pub(super) struct Point {
     pub(super) states_tried: usize,
 }
 
+/// The points before the syncs of files, where a file has the most to lose.
+#[derive(Default)]
+pub(super) struct SyncPoints {
+    /// The class of each such sync.
+    classes: Vec<String>,
+    /// The points and inodes of a class, by the order of magnitude of the unsynced bytes.
+    points: HashMap<String, BTreeMap<u32, Vec<(usize, u64)>>>,
+}
+
 /// Groups all points of a journal. Of equally rare classes, the one with the most to lose comes first.
 pub(super) fn classes(journal: &Journal, history: &History, rng: &mut Pcg64Mcg) -> Vec<Class> {
     let mut classes: BTreeMap<String, Vec<usize>> = BTreeMap::new();
@@ -35,31 +48,44 @@ pub(super) fn classes(journal: &Journal, history: &History, rng: &mut Pcg64Mcg) 
         let last = points[points.len() - 1];
         (points.len(), Reverse(history.acknowledged(journal.time_ns(last))), last)
     });
-    let class = |(name, points)| {
+    let class = |(name, mut points): (String, Vec<usize>)| {
+        // The second state lets a removal overtake the writes before it.
+        let previous = points[0].checked_sub(1).map(|at| &journal.entries()[at].event);
+        let first =
+            usize::from(previous.is_some_and(|it| it.is(CallKind::Remove) || it.is(CallKind::Rename)));
+        points.shuffle(rng);
         let point = |(first_state, at)| Point { at, first_state, states_tried: 0 };
-        let pending = varied(points, journal, rng).into_iter().enumerate().map(point).collect();
-        Class { name, pending }
+        Class { name, pending: (first..).zip(points).map(point).collect() }
     };
     classes.into_iter().map(class).collect()
 }
 
-/// Shuffles points so that those with different amounts of unsynced work alternate.
-fn varied(mut points: Vec<usize>, journal: &Journal, rng: &mut Pcg64Mcg) -> Vec<usize> {
-    const CALLS_MAX: usize = 16;
-    let unsynced = |point: usize| {
-        let recent = journal.entries()[..point].iter().rev().take(CALLS_MAX);
-        let lengths = recent.take_while(|entry| !entry.event.is_sync()).map(|entry| match entry.event {
-            Event::Call(_, Some((_, length))) => length,
-            _ => 0,
-        });
-        let (calls, bytes) = lengths.fold((0usize, 0), |(calls, bytes), length| (calls + 1, bytes + length));
-        (calls.checked_ilog2(), bytes.checked_ilog2())
-    };
-    points.shuffle(rng);
-    let mut seen = BTreeMap::new();
-    let rank =
-        |point| (*seen.entry(unsynced(point)).and_modify(|count| *count += 1).or_insert(0usize), point);
-    let mut ranked = Vec::from_iter(points.into_iter().map(rank));
-    ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, point)| point).collect()
+impl SyncPoints {
+    pub(super) fn of(journal: &Journal) -> SyncPoints {
+        let (mut all, mut unsynced) = (SyncPoints::default(), HashMap::<u64, usize>::new());
+        for (point, entry) in journal.entries().iter().enumerate() {
+            match (&entry.event, entry.ino) {
+                (Event::Call(_, Some((_, length))), Some(ino)) => *unsynced.entry(ino).or_default() += length,
+                (event, Some(ino)) if event.is(CallKind::Sync) => {
+                    if let Some(magnitude) = unsynced.remove(&ino).and_then(usize::checked_ilog2) {
+                        all.classes.push(event.class());
+                        all.points
+                            .entry(event.class())
+                            .or_default()
+                            .entry(magnitude)
+                            .or_default()
+                            .push((point, ino));
+                    }
+                }
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// Draws a point and the file that is synced there. Classes come up by their frequency, and within a class,
+    /// large amounts as often as small ones.
+    pub(super) fn draw(&self, rng: &mut Pcg64Mcg) -> Option<(usize, u64)> {
+        self.points[self.classes.choose(rng)?].values().choose(rng)?.choose(rng).copied()
+    }
 }

@@ -11,10 +11,10 @@ use super::history::History;
 use super::journal::{Event, Journal};
 use super::node::{Life, Node};
 use crate::cluster::single::NODE;
-use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::write_back::WriteBack;
+use crate::lab::disk::{DiskFault, DiskModel};
 use crate::run::progress::Screen;
 use crate::workload::recovery::Script;
 
@@ -27,14 +27,14 @@ pub(super) const SHUTDOWN: &str = "SIGTERM";
 const RATE_MIN: u64 = 50;
 const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(10);
 /// Syncs take time on a real disk, and a server does other work meanwhile.
-const SYNC_LATENCY: DiskFault = DiskFault::Slow { ms: 1 };
+const SYNC_LATENCY_MS: u64 = 2;
 /// The pause before the shutdown, for work that a server does when it is idle.
 const IDLE_TIME: Duration = Duration::from_millis(100);
 const OPERATIONS_AFTER_FAILURE: u64 = 50;
 
 /// The calls and the operations of one life, on one clock.
 pub(super) struct Recording {
-    pub(super) journal: Journal,
+    pub(super) journal: Rc<Journal>,
     pub(super) history: History,
     pub(super) script: Rc<Script>,
     /// The end of the first start, including the system's setup steps.
@@ -47,6 +47,8 @@ pub(super) struct EarlierCrash {
     pub(super) description: String,
     pub(super) calls: String,
     pub(super) needs: Needs,
+    pub(super) journal: Rc<Journal>,
+    pub(super) point: usize,
 }
 
 /// The sync that fails: the one of this class after `skipped` others.
@@ -67,17 +69,16 @@ pub(super) fn record(
     let recorder = History::create(&dir.join(HISTORY), is_key_value, origin)?;
     let mut life = node.mount(image.clone(), (&dir.join(JOURNAL), origin), None)?;
     life.write_back = Some(WriteBack::start(&life.server.cluster.data_dir(NODE))?);
+    life.disk.inject(DiskFault::Slow { ms: SYNC_LATENCY_MS });
     failing.into_iter().for_each(|failing| failing.arm(&life));
     let (mut script, mut booted_ns, mut crash) = (Script::default(), u64::MAX, None);
     screen.progress(|| "starting the server".to_owned());
     match life.server.boot(&|| node.interrupt.asked() || life.disk.failed() > 0) {
         Ok(()) => {
             booted_ns = recorder.now_ns();
-            life.disk.inject(SYNC_LATENCY);
             script = run_workload(node, &life, recorder, operations, screen)?;
             std::thread::sleep(IDLE_TIME);
             crash = life.server.crash().map(|how| Problem::crash(&how, life.last_output()));
-            life.disk.clear_faults();
             life.journal.mark(SHUTDOWN);
             life.server.cluster.stop();
         }
@@ -85,10 +86,14 @@ pub(super) fn record(
         Err(error) => return Err(error),
     }
     let log = life.server.output();
-    let journal = life.end()?;
+    let mut journal = life.end()?;
+    journal.advance_syncs(Duration::from_millis(SYNC_LATENCY_MS));
     std::fs::write(dir.join("server.log"), log).context("save the server's log")?;
     let history = History::read(&dir.join(HISTORY), is_key_value)?;
-    Ok((Recording { journal, history, script: Rc::new(script), booted_ns, earlier: None }, crash))
+    Ok((
+        Recording { journal: Rc::new(journal), history, script: Rc::new(script), booted_ns, earlier: None },
+        crash,
+    ))
 }
 
 fn run_workload(
@@ -127,6 +132,25 @@ fn run_workload(
     })?;
     system.check_protocol()?;
     Ok(script)
+}
+
+impl Recording {
+    /// Rebuilds the disk at a point as if it had always had another model. That is not possible after a power loss.
+    pub(super) fn image_under(
+        &self,
+        model: DiskModel,
+        point: usize,
+        node: &Node,
+    ) -> anyhow::Result<Option<Image>> {
+        let initial = match &self.earlier {
+            None => self.journal.image(0)?.with_model(model),
+            Some(EarlierCrash { needs: Needs::Kill, journal, point, .. }) => {
+                node.without_lock_files(journal.replay(journal.image(0)?.with_model(model), 0, *point)?)
+            }
+            Some(_) => return Ok(None),
+        };
+        self.journal.replay(initial, 0, point).map(Some)
+    }
 }
 
 impl FailingSync {

@@ -59,9 +59,10 @@ impl Restart<'_> {
     fn start(&self, name: &str, bootstrap: bool) -> anyhow::Result<(Recovery, bool)> {
         let [history, journal] =
             ["jsonl", "journal"].map(|suffix| self.node.path(&format!("{name}.{suffix}")));
-        let (recorder, origin) = self.history.cut(self.time_ns, &history)?;
+        let origin = History::origin(self.time_ns)?;
         let mut life = self.node.mount(self.image.clone(), (&journal, origin), Some(self.timeout))?;
         life.server.spawn(bootstrap)?;
+        let recorder = self.history.cut(self.time_ns, &history, origin)?;
         let has_setup = self.node.system().external().is_some_and(|system| system.has_setup());
         let mut outcome = match has_setup && !self.is_booted {
             // What clients need may not exist yet.

@@ -14,16 +14,19 @@ use super::damage;
 use super::findings::Needs;
 use super::history::History;
 use super::journal::Event;
-use super::points::{self, Class};
+use super::points::{self, Class, SyncPoints};
 use super::record::{EarlierCrash, FailingSync, Recording, SHUTDOWN, record};
 use super::recover::Recovery;
 use super::states::Survivors;
 use super::tester::Tester;
+use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::rng::{Stream, generator};
 
 /// One correct recovery in this many is crashed again.
 const SECOND_CRASH_ONE_IN: u64 = 4;
+/// One first crash in this many tears a file before its sync.
+const TEAR_ONE_IN: u64 = 3;
 /// After a failed sync, the power is lost at this many of the next acknowledgements, and at the end.
 const CRASHES_AFTER_FAILURE: usize = 3;
 
@@ -37,6 +40,8 @@ pub(super) struct Search<'a> {
     points: VecDeque<Class>,
     files: VecDeque<(String, usize)>,
     syncs: VecDeque<(String, usize)>,
+    sync_points: SyncPoints,
+    turns: u64,
     first_crashes: u64,
     /// How often each class of points in a recovery has been tried.
     recovery_classes: HashMap<String, u64>,
@@ -51,6 +56,8 @@ impl<'a> Search<'a> {
             points: VecDeque::new(),
             files: VecDeque::new(),
             syncs: VecDeque::new(),
+            sync_points: SyncPoints::default(),
+            turns: 0,
             first_crashes: 0,
             recovery_classes: HashMap::new(),
             tester,
@@ -79,9 +86,10 @@ impl<'a> Search<'a> {
     }
 
     fn find_classes(&mut self) -> anyhow::Result<()> {
-        let (faults, Recording { journal, history, .. }) = (&self.tester.config.faults, &mut self.recording);
+        let (faults, Recording { journal, history, .. }) = (&self.tester.config.faults, &self.recording);
         if faults.contains(&Fault::Power) {
             self.points = points::classes(journal, history, &mut self.rng).into();
+            self.sync_points = SyncPoints::of(journal);
         }
         if faults.contains(&Fault::Damage) {
             let shutdown = journal.entries().iter().position(|it| matches!(it.event, Event::Mark(SHUTDOWN)));
@@ -94,7 +102,7 @@ impl<'a> Search<'a> {
         }
         if faults.contains(&Fault::SyncError) {
             let mut counts = BTreeMap::new();
-            for entry in journal.entries().iter().filter(|entry| entry.event.is_sync()) {
+            for entry in journal.entries().iter().filter(|entry| entry.event.is(CallKind::Sync)) {
                 *counts.entry(entry.event.class()).or_default() += 1;
             }
             self.syncs = counts.into_iter().collect();
@@ -115,6 +123,10 @@ impl<'a> Search<'a> {
 
     /// Tries one new state of the next class. Returns whether any class is left.
     fn crash_next_point(&mut self) -> anyhow::Result<bool> {
+        self.turns += 1;
+        if self.turns.is_multiple_of(TEAR_ONE_IN) && self.loses_power && self.tear_a_file()? {
+            return Ok(true);
+        }
         let Some(mut class) = self.points.pop_front() else { return Ok(false) };
         while !self.tester.is_over()
             && let Some(mut point) = class.pending.pop_front()
@@ -125,33 +137,47 @@ impl<'a> Search<'a> {
             let crash = Crash::new(&self.recording, point.at, &before, survivors);
             point.states_tried += 1;
             class.pending.extend((point.states_tried < states.len()).then_some(point));
-            self.tester.summary.classes.untried.remove(&class.name);
-            if self.tester.is_duplicate(&self.recording, &crash) {
-                continue;
+            if self.test_if_new(&crash)? {
+                break;
             }
-            self.first_crashes += 1;
-            let continues = self.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN)
-                && self.recording.journal.time_ns(crash.point) > self.recording.booted_ns;
-            if let Some(recovery) =
-                self.tester.test(&self.recording, &crash, continues)?.filter(|_| continues)
-            {
-                self.crash_again(&crash, recovery)?;
-            }
-            break;
         }
         self.points.extend((!class.pending.is_empty()).then_some(class));
+        Ok(true)
+    }
+
+    /// Keeps a part of what a sync was about to make durable. Returns whether that gave a new state.
+    fn tear_a_file(&mut self) -> anyhow::Result<bool> {
+        let Some((point, ino)) = self.sync_points.draw(&mut self.rng) else { return Ok(false) };
+        let before = self.recording.journal.image(point)?;
+        let Some(survivors) = Survivors::tearing(&before, ino, &mut self.rng) else { return Ok(false) };
+        self.test_if_new(&Crash::new(&self.recording, point, &before, &survivors))
+    }
+
+    /// Tests a crash of the recording, and returns true, unless its image is a duplicate.
+    fn test_if_new(&mut self, crash: &Crash) -> anyhow::Result<bool> {
+        self.tester.summary.classes.untried.remove(&crash.class);
+        if self.tester.is_duplicate(&self.recording, crash) {
+            return Ok(false);
+        }
+        self.first_crashes += 1;
+        let continues = self.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN)
+            && self.recording.journal.time_ns(crash.point) > self.recording.booted_ns;
+        if let Some(recovery) = self.tester.test(&self.recording, crash, continues)?.filter(|_| continues) {
+            self.crash_again(crash, recovery)?;
+        }
         Ok(true)
     }
 
     /// Crashes a recovery after its new writes, and at a point of the class that has been tried least.
     fn crash_again(&mut self, first: &Crash, recovery: Recovery) -> anyhow::Result<()> {
         let (description, calls) = (first.description.clone(), first.calls(&self.recording));
-        let mut recording = Recording {
-            journal: recovery.journal,
+        let (journal, point) = (Rc::clone(&self.recording.journal), first.point);
+        let recording = Recording {
+            journal: Rc::new(recovery.journal),
             history: History::read(&recovery.history, self.tester.node.driver.entry.is_key_value())?,
             script: Rc::clone(&self.recording.script),
             booted_ns: 0,
-            earlier: Some(EarlierCrash { description, calls, needs: first.needs }),
+            earlier: Some(EarlierCrash { description, calls, needs: first.needs, journal, point }),
         };
         let end = recording.journal.entries().len();
         let turn = |point: &usize| {
@@ -197,7 +223,7 @@ impl<'a> Search<'a> {
         let failing =
             FailingSync { class: class.clone(), skipped: self.rng.random_range(0..count.div_ceil(2)) };
         let (Tester { node, config, screen, .. }, initial) = (&self.tester, self.recording.journal.image(0)?);
-        let (mut recording, _) =
+        let (recording, _) =
             record(node, &initial, (&node.driver.dir, config.operations), Some(failing), screen)?;
         let Recording { journal, history, .. } = &recording;
         let Some(failed) = journal.entries().iter().position(|it| matches!(it.event, Event::FailedSync(_)))

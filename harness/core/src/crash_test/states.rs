@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
@@ -23,8 +23,12 @@ pub(super) enum Survivors {
     AllBut(Piece, Torn),
     /// One name or size, or one block with all names and sizes.
     Only(Piece),
-    /// All but the data of one file.
-    AllButFile(u64),
+    /// All but the data of one file from an offset on.
+    AllButTail {
+        ino: u64,
+        offset: usize,
+        torn: Torn,
+    },
     /// All names and sizes, and this many pieces of data.
     Prefix(usize, Torn),
     Random {
@@ -35,7 +39,7 @@ pub(super) enum Survivors {
 }
 
 impl Survivors {
-    /// Lists the states of an image. After the two extremes, the kinds alternate.
+    /// Lists the states of an image. After the extremes, the kinds alternate.
     pub(super) fn list(image: &Image, seed: u64) -> Vec<Survivors> {
         let (blocks, sectors) = (image.unsynced(Torn::Block), image.unsynced(Torn::Sector));
         if blocks.is_empty() {
@@ -55,12 +59,13 @@ impl Survivors {
             [10, 50, 50, 90].map(|percent| Survivors::Random { percent, torn, seed: rng.random() }).into()
         };
         let mut files = Vec::from_iter(blocks.iter().filter_map(|piece| match piece {
-            Piece::Data { ino, .. } => Some(Survivors::AllButFile(*ino)),
+            Piece::Data { ino, .. } => {
+                Some(Survivors::AllButTail { ino: *ino, offset: 0, torn: Torn::Block })
+            }
             _ => None,
         }));
         files.dedup();
-        let mut kinds: [Vec<Survivors>; 10] = [
-            vec![Survivors::Metadata],
+        let mut kinds: [Vec<Survivors>; 9] = [
             all_but(&blocks, false, Torn::Block),
             all_but(&blocks, true, Torn::Block),
             all_but(&sectors, true, Torn::Sector),
@@ -75,7 +80,21 @@ impl Survivors {
         kinds.shuffle(&mut rng);
         let mixed =
             (0..OF_A_KIND_MAX).flat_map(|at| kinds.iter().filter_map(move |kind| kind.get(at).cloned()));
-        [Survivors::Nothing, Survivors::Everything].into_iter().chain(mixed).collect()
+        [Survivors::Nothing, Survivors::Metadata, Survivors::Everything].into_iter().chain(mixed).collect()
+    }
+
+    /// Draws a state in which one file lacks a piece, or all from that piece on.
+    pub(super) fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
+        let torn = if rng.random_ratio(1, 3) { Torn::Sector } else { Torn::Block };
+        let mut pieces = image.unsynced(torn);
+        pieces.retain(|piece| matches!(piece, Piece::Data { ino, .. } if *ino == file));
+        let piece = pieces.choose(rng)?.clone();
+        Some(match piece {
+            Piece::Data { ino, offset } if rng.random_ratio(1, 3) => {
+                Survivors::AllButTail { ino, offset, torn }
+            }
+            _ => Survivors::AllBut(piece, torn),
+        })
     }
 
     /// Returns the image after the crash, and the pieces that were lost.
@@ -94,7 +113,9 @@ impl Survivors {
                 Survivors::Metadata => !is_data(&piece),
                 Survivors::AllBut(other, _) => piece != *other,
                 Survivors::Only(other) => piece == *other || (is_data(other) && !is_data(&piece)),
-                Survivors::AllButFile(file) => !matches!(piece, Piece::Data { ino, .. } if ino == *file),
+                Survivors::AllButTail { ino: file, offset: from, .. } => {
+                    !matches!(piece, Piece::Data { ino, offset } if ino == *file && offset >= *from)
+                }
                 Survivors::Prefix(count, _) => !is_data(&piece) || data_seen <= *count,
                 Survivors::Random { percent, .. } => rng.random_ratio(*percent, 100),
             };
@@ -106,7 +127,10 @@ impl Survivors {
 
     pub(super) fn torn(&self) -> Torn {
         match self {
-            Survivors::AllBut(_, torn) | Survivors::Prefix(_, torn) | Survivors::Random { torn, .. } => *torn,
+            Survivors::AllBut(_, torn)
+            | Survivors::AllButTail { torn, .. }
+            | Survivors::Prefix(_, torn)
+            | Survivors::Random { torn, .. } => *torn,
             _ => Torn::Block,
         }
     }
@@ -125,8 +149,8 @@ impl Survivors {
             Survivors::Only(piece) => {
                 format!("nothing unsynced survives but {}", name(piece, Torn::Block, &paths))
             }
-            Survivors::AllButFile(ino) => {
-                format!("all survives but the unsynced data of {}", path(*ino, &paths))
+            Survivors::AllButTail { ino, offset, .. } => {
+                format!("all survives but the unsynced data of {} from byte {offset} on", path(*ino, &paths))
             }
             Survivors::Prefix(count, _) => {
                 format!("the first {count} unsynced pieces of {bytes} bytes survive")

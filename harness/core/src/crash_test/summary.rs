@@ -185,6 +185,7 @@ impl fmt::Display for Finding {
         let milder = match self.needs {
             Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
             Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
+            Needs::Ext4 | Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
             _ => "",
         };
         writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use super::crash::Crash;
-use super::findings::{Finding, Problem};
+use super::findings::{Finding, Needs, Problem};
 use super::node::Node;
 use super::oracle::Outcome;
 use super::record::Recording;
@@ -149,7 +149,8 @@ impl<'a> Tester<'a> {
             self.screen.say(&crate::system::printable(&format!("found: {}, {}", problem.kind, crash.class)));
             let evidence = (&self.restart(recording, crash), recovery);
             finding.keep(&dir, self.config, evidence, &crash.calls(recording))?;
-            if recording.earlier.is_none() && crash.needs.fault() == Fault::Power {
+            let is_first_loss = recording.earlier.as_ref().is_none_or(|it| it.needs == Needs::Kill);
+            if is_first_loss && crash.needs.fault() == Fault::Power {
                 if let Some((milder, problem, recovery)) = self.milder(recording, crash, problem)? {
                     finding = Finding::new(problem, &milder.class, milder.needs, &milder.description);
                     let evidence = (&self.restart(recording, &milder), &recovery);
@@ -172,7 +173,7 @@ impl<'a> Tester<'a> {
         let Some((before, survivors)) = &crash.origin else { return Ok(None) };
         let mut disks = vec![before.clone()];
         if before.model() == DiskModel::Strict {
-            disks.push(recording.journal.image_under(DiskModel::Ext4, crash.point)?);
+            disks.extend(recording.image_under(DiskModel::Ext4, crash.point, self.node)?);
         }
         let mut candidates = Vec::new();
         for disk in &disks {

@@ -1,9 +1,10 @@
-//! Clients of external systems: five built-in protocols, and a process that speaks JSON lines.
+//! Clients of external systems: six built-in protocols, and a process that speaks JSON lines.
 //!
 //! No client ever resends a write. An operation has *failed* only if its write was never sent or the server
 //! definitely rejected it. After any other error its outcome is *unknown*.
 
 mod etcd;
+mod json;
 mod nats;
 mod postgres;
 pub(super) mod process;
@@ -33,6 +34,7 @@ pub(super) enum Builtin {
     Zookeeper,
     Postgres,
     Nats,
+    Json,
 }
 
 /// A client of one node. It connects on first use, and again after an error.
@@ -76,6 +78,7 @@ impl Builtin {
             Builtin::Etcd => &["mixed", "register", "cas", "append", "bank", "lock", "watch", "listing"],
             Builtin::Redis | Builtin::Zookeeper => &["mixed", "register", "cas", "append"],
             Builtin::Postgres => &["list-append", "mixed", "register", "cas", "append", "bank"],
+            Builtin::Json => &["mixed", "register", "cas", "append", "list-append"],
             Builtin::Nats => &["log", "queue", "set"],
         }
     }
@@ -105,6 +108,7 @@ impl Builtin {
                 let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;
                 Box::new(postgres::Postgres { connection, isolation: level.replace('-', " ") })
             }
+            Builtin::Json => Box::new(json::JsonLines { connection, last_id: 0 }),
             Builtin::Nats => Box::new(nats::Nats::new(connection, scope.node_count())),
         };
         ensure!(options.is_empty(), "unknown options {:?}", Vec::from_iter(options.keys()));

@@ -114,7 +114,7 @@ impl NodeClient for ProcessClient {
 }
 
 /// Key-value calls have no `workload`, and only the fields that they need.
-fn encode(id: u64, op: &Op) -> anyhow::Result<Json> {
+pub(super) fn encode(id: u64, op: &Op) -> anyhow::Result<Json> {
     let Op { f, key, value, .. } = op;
     Ok(match op.call() {
         None => json!({"id": id, "workload": op.workload(), "f": f, "key": key, "value": value}),
@@ -128,7 +128,7 @@ fn encode(id: u64, op: &Op) -> anyhow::Result<Json> {
     })
 }
 
-fn decode(line: &str, id: u64, op: &Op) -> anyhow::Result<Completion> {
+pub(super) fn decode(line: &str, id: u64, op: &Op) -> anyhow::Result<Completion> {
     let mut reply: Json =
         serde_json::from_str(line.trim_start_matches('\u{feff}')).context("it is not JSON")?;
     ensure!(reply["id"] == id, "`id` must be {id}");
