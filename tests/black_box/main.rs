@@ -6,6 +6,7 @@ mod access;
 mod bad_input;
 mod cleanup;
 mod coverage;
+mod crash_test;
 mod damage;
 mod example;
 mod help;

@@ -24,7 +24,7 @@ const TIME_DEFAULT: Duration = Duration::from_secs(30);
 /// Enough for writes to overlap, and few enough for a quick check of each state.
 const CLIENTS_DEFAULT: u32 = 4;
 const RATE_DEFAULT: u32 = 2_000;
-const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Flags of `ordeal crash-test`.
 #[derive(Debug, Args)]

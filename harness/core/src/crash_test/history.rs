@@ -134,3 +134,28 @@ fn cut_lines(lines: &[(String, Value)], time_ns: u64, recorder: &Recorder) -> an
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use ordeal_history::{Call, Claim, ClientId};
+
+    use super::*;
+
+    #[test]
+    fn a_cut_keeps_earlier_outcomes_and_leaves_open_operations_unknown() {
+        let dir = tempfile::tempdir().unwrap();
+        let [whole, cut] = ["whole", "cut"].map(|name| dir.path().join(name));
+        let recorder = History::create(&whole, true, Instant::now()).unwrap();
+        for start_ns in [10, 30, 50] {
+            let id = recorder.invoke_at(ClientId(0), "k", Call::Write("v".into()), start_ns).unwrap();
+            recorder
+                .returned_at(id, Outcome::Ok(Answer::Done, Claim::default()), None, start_ns + 10)
+                .unwrap();
+        }
+        let history = History::read(&whole, true).unwrap();
+        history.cut(40, &cut, Instant::now()).unwrap();
+        let operations = ordeal_history::read_file(&cut).unwrap().history.operations;
+        assert_eq!(Vec::from_iter(operations.iter().map(Operation::answered_ns)), [Some(20), None]);
+        assert_eq!([40, 41].map(|time_ns| history.acknowledged(time_ns)), [1, 2]);
+    }
+}

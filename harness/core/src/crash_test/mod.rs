@@ -98,6 +98,7 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_saying(Arc::default(), INTERRUPTED)?);
     let store = Store::prepare(&store.join("crash-tests"))?;
     let dir = store.create_run(jiff::Zoned::now().datetime(), config.settings.seed)?.path().to_owned();
+    let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());
     let tested = Node::new(config, &dir.join(SCRATCH), interrupt.clone())
         .and_then(|node| record_and_search(config, &node, &screen, &mut summary));
@@ -138,9 +139,9 @@ impl KeptImage {
         let interrupt = Interrupt::watch_saying(Arc::default(), INTERRUPTED)?;
         // The image may contain the path at which it was mounted, so it gets that again if it has not moved.
         let temporary = tempfile::tempdir().context("create a temporary directory")?;
-        let test = dir.parent().filter(|test| test.join(JOURNAL).is_file()).unwrap_or(temporary.path());
-        let turn = File::open(test).and_then(|file| file.lock().map(|()| file));
-        let _turn = turn.with_context(|| format!("lock {}", test.display()))?;
+        let locked =
+            dir.parent().filter(|test| test.join(JOURNAL).is_file()).and_then(|it| Some((it, lock(it)?)));
+        let test = locked.as_ref().map_or(temporary.path(), |(test, _)| test);
         let node = Node::new(config, &test.join(SCRATCH), interrupt.clone())?;
         let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
         let restart = Restart {
@@ -172,6 +173,11 @@ impl KeptImage {
         summary.conclude(interrupt.asked());
         Ok(summary)
     }
+}
+
+/// Reserves the scratch directory of the test in `dir`, unless it is in use.
+fn lock(dir: &Path) -> Option<File> {
+    File::open(dir).ok().filter(|file| file.try_lock().is_ok())
 }
 
 fn record_and_search(

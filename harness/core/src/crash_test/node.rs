@@ -89,7 +89,7 @@ impl Node {
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
         let lock_files = self.system().external().map(|system| system.lock_files()).unwrap_or_default();
-        lock_files.iter().for_each(|path| image.remove(path));
+        lock_files.iter().for_each(|path| image.remove(Path::new(path)));
         image
     }
 

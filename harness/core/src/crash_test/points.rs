@@ -4,13 +4,14 @@
 //! what acknowledgements depend on, so [`SyncPoints`] are drawn in between.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
 use super::history::History;
 use super::journal::{Event, Journal};
+use crate::lab::disk::Torn;
 use crate::lab::disk::call::CallKind;
 
 /// The points between the same two kinds of calls.
@@ -34,7 +35,7 @@ pub(super) struct Point {
 pub(super) struct SyncPoints {
     /// The class of each such sync.
     classes: Vec<String>,
-    /// The points and inodes of a class, by the order of magnitude of the unsynced bytes.
+    /// The points and inodes of a class, by the order of magnitude of the unsynced sectors.
     points: HashMap<String, BTreeMap<u32, Vec<(usize, u64)>>>,
 }
 
@@ -62,12 +63,18 @@ pub(super) fn classes(journal: &Journal, history: &History, rng: &mut Pcg64Mcg) 
 
 impl SyncPoints {
     pub(super) fn of(journal: &Journal) -> SyncPoints {
-        let (mut all, mut unsynced) = (SyncPoints::default(), HashMap::<u64, usize>::new());
+        let (mut all, mut unsynced) = (SyncPoints::default(), HashMap::<u64, BTreeSet<usize>>::new());
         for (point, entry) in journal.entries().iter().enumerate() {
             match (&entry.event, entry.ino) {
-                (Event::Call(_, Some((_, length))), Some(ino)) => *unsynced.entry(ino).or_default() += length,
+                (Event::Call(_, Some((offset, length))), Some(ino)) => {
+                    let sector = Torn::Sector.bytes();
+                    unsynced
+                        .entry(ino)
+                        .or_default()
+                        .extend(offset / sector..(offset + length).div_ceil(sector));
+                }
                 (event, Some(ino)) if event.is(CallKind::Sync) => {
-                    if let Some(magnitude) = unsynced.remove(&ino).and_then(usize::checked_ilog2) {
+                    if let Some(magnitude) = unsynced.remove(&ino).and_then(|it| it.len().checked_ilog2()) {
                         all.classes.push(event.class());
                         all.points
                             .entry(event.class())

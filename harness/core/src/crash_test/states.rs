@@ -85,10 +85,11 @@ impl Survivors {
 
     /// Draws a state in which one file lacks a piece, or all from that piece on.
     pub(super) fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
-        let torn = if rng.random_ratio(1, 3) { Torn::Sector } else { Torn::Block };
-        let mut pieces = image.unsynced(torn);
-        pieces.retain(|piece| matches!(piece, Piece::Data { ino, .. } if *ino == file));
-        let piece = pieces.choose(rng)?.clone();
+        let is_of_file = |piece: &Piece| matches!(piece, Piece::Data { ino, .. } if *ino == file);
+        let pieces = |torn| Vec::from_iter(image.unsynced(torn).into_iter().filter(is_of_file));
+        let torn =
+            if pieces(Torn::Block).len() < 2 || rng.random_ratio(1, 3) { Torn::Sector } else { Torn::Block };
+        let piece = pieces(torn).choose(rng)?.clone();
         Some(match piece {
             Piece::Data { ino, offset } if rng.random_ratio(1, 3) => {
                 Survivors::AllButTail { ino, offset, torn }
@@ -183,4 +184,40 @@ fn path(ino: u64, paths: &BTreeMap<u64, String>) -> &str {
 
 fn is_data(piece: &Piece) -> bool {
     matches!(piece, Piece::Data { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::lab::disk::DiskModel;
+    use crate::lab::disk::call::Change;
+
+    /// Returns the first byte of each block of a file in all its states, after an append of two blocks.
+    fn outcomes(model: DiskModel, is_synced: bool) -> BTreeSet<String> {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("log"), [b'a'; 4096]).unwrap();
+        let image = Image::read(dir.path(), model).unwrap();
+        let ino = image.files()[0].ino;
+        let append = Change::Write { ino, offset: 4096, bytes: [[b'b'; 4096], [b'c'; 4096]].concat() };
+        let changes = [append].into_iter().chain(is_synced.then_some(Change::Sync { ino }));
+        let image = changes.fold(image, |image, change| image.apply(&change, false));
+        let starts = |state: &Survivors| {
+            let bytes = state.apply(&image).0.bytes(ino, 0, usize::MAX);
+            bytes.chunks(4096).map(|block| char::from(block[0].max(b'0'))).collect()
+        };
+        Survivors::list(&image, 1).iter().map(starts).collect()
+    }
+
+    #[test]
+    fn an_append_has_exactly_the_states_that_the_model_allows() {
+        for (model, is_synced, expected) in [
+            (DiskModel::Strict, true, "abc"),
+            (DiskModel::Ext4, false, "a ab abc"),
+            (DiskModel::Strict, false, "a a00 a0c ab0 abc"),
+        ] {
+            assert_eq!(Vec::from_iter(outcomes(model, is_synced)).join(" "), expected, "{model:?}");
+        }
+    }
 }

@@ -153,6 +153,8 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let States { tried, failed, .. } = self.states;
         match self.verdict {
+            "invalid" if self.is_recheck => writeln!(f, "invalid: the image fails again")?,
+            "valid" if self.is_recheck => writeln!(f, "valid: the image passes")?,
             "invalid" if tried == 0 => writeln!(f, "invalid: the server failed without a crash")?,
             "invalid" => writeln!(f, "invalid: {failed} of {tried} states failed")?,
             "valid" if self.weak.is_empty() => writeln!(f, "valid: none of {tried} states failed")?,
@@ -170,7 +172,7 @@ impl fmt::Display for Summary {
         new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|finding| write!(f, "\n{finding}"))?;
         match self.findings.len().saturating_sub(FINDINGS_SHOWN) {
             0 => Ok(()),
-            more => writeln!(f, "\n{more} more findings are in {}", self.dir.join(RESULT).display()),
+            more => writeln!(f, "\nand {more} more in {}", self.dir.join(RESULT).display()),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::call::Change;
@@ -31,6 +32,9 @@ impl Image {
     /// Writes plain files into a new directory.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         std::fs::create_dir(dir)?;
+        if let Node::Directory { mode, .. } = self.0.node(ROOT)? {
+            std::fs::set_permissions(dir, PermissionsExt::from_mode(mode & 0o777 | 0o700))?;
+        }
         self.0.write(dir)
     }
 

@@ -57,7 +57,7 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) data_files: Vec<String>,
     #[serde(default)]
-    pub(super) lock_files: Vec<PathBuf>,
+    pub(super) lock_files: Vec<String>,
     #[serde(default)]
     pub(super) crash_patterns: Vec<Pattern>,
     #[serde(default)]
@@ -281,9 +281,10 @@ impl SystemFile {
             let is_reserved = name == "disk" || super::template::VARIABLES.contains(&name.as_str());
             ensure!(!is_reserved, "[parameters]: the name `{name}` is reserved");
         }
-        for name in self.files.keys() {
+        let lock_files = self.lock_files.iter().map(|name| ("`lock_files`", name));
+        for (key, name) in self.files.keys().map(|name| ("[files]", name)).chain(lock_files) {
             let stays_inside = name.split('/').all(|part| !part.is_empty() && part != "..");
-            ensure!(stays_inside, "[files]: {name:?} is not a relative path inside the data directory");
+            ensure!(stays_inside, "{key}: {name:?} is not a relative path inside the data directory");
         }
         self.ready.validate(self).context("[ready]")?;
         self.leader.iter().try_for_each(|probe| probe.validate_as_request(self)).context("[leader]")?;

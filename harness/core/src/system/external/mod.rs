@@ -296,7 +296,7 @@ impl ExternalSystem {
     }
 
     /// Returns the files that a service manager removes from the data directory before it starts the server.
-    pub(crate) fn lock_files(&self) -> &[PathBuf] {
+    pub(crate) fn lock_files(&self) -> &[String] {
         &self.file.lock_files
     }
 

@@ -1,0 +1,147 @@
+//! `ordeal crash-test` on real servers: durable ones pass, and ones that do not sync fail.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::example::Example;
+use super::{Guarded, ORDEAL, done, processes_of, soon};
+
+const SQLITE: &str = "python3 -c 'import sqlite3'";
+/// The timeout matters only to a server that never recovers, so a busy machine cannot fail a test.
+const SMALL: &str = "crash-test --seed 1 --operations 200 --recovery-timeout 2m";
+
+/// Returns a directory with the SQLite example, unless the machine cannot run a crash test or fails `probe`.
+fn example_if(probe: &str) -> Option<Example> {
+    let script =
+        format!("exec 3<>/dev/fuse && PATH=$PATH:/usr/sbin:/sbin && ip link && iptables -L && {probe}");
+    let output = Command::new("unshare").args(["-r", "-m", "-n", "sh", "-c", &script]).output();
+    if !output.is_ok_and(|output| output.status.success()) {
+        println!("skipped: needs user namespaces and `{script}`");
+        return None;
+    }
+    let example = Example(tempfile::tempdir().expect("a directory"));
+    for file in ["system.toml", "sqlite_server.py"] {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/sqlite").join(file);
+        example.write(file, &fs::read_to_string(source).expect(file));
+    }
+    Some(example)
+}
+
+#[track_caller]
+fn assert_passes(example: &Example, flags: &str, states: u64) {
+    let result = example.json(format!("{SMALL} --states {states} {flags}").trim_end(), 0);
+    assert_eq!((&result["verdict"], &result["states"]["tried"]), (&"valid".into(), &states.into()));
+    assert!(result["states"]["with_writes"].as_u64() > Some(0), "{result}");
+    assert_eq!(result["weak"][0]["kind"], "untried-classes", "{result}");
+    assert_eq!(processes_of(example.0.path()), []);
+}
+
+/// Returns the finding of a test that must fail at its first state.
+#[track_caller]
+fn first_finding(example: &Example, flags: &str, code: i32) -> Value {
+    example.json(&format!("{SMALL} --states 1 {flags}"), code)["findings"][0].take()
+}
+
+#[test]
+fn sqlite_with_full_syncs_passes() {
+    let Some(example) = example_if(SQLITE) else { return };
+    assert_passes(&example, "--system .", 12);
+}
+
+#[test]
+fn postgres_passes() {
+    let Some(example) = example_if("ls /usr/lib/postgresql/*/bin/initdb") else { return };
+    assert_passes(&example, "--system postgres", 4);
+}
+
+#[test]
+fn the_built_in_store_passes() {
+    let Some(example) = example_if("true") else { return };
+    assert_passes(&example, "", 12);
+}
+
+#[test]
+fn sqlite_without_syncs_fails_and_its_image_fails_again() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let finding = first_finding(&example, "--system . --set synchronous=OFF", 10);
+    assert_eq!((&finding["needs"], &finding["minimized"]), (&"ext4".into(), &true.into()), "{finding}");
+    let image = "ordeal-runs/crash-tests/latest/failure-1";
+    assert!(example.read(&format!("{image}/calls.txt")).contains("write data.db-wal"));
+    let again = example.json(&format!("crash-test --recheck {image}"), 10);
+    assert_eq!(again["findings"][0]["kind"], finding["kind"]);
+}
+
+#[test]
+fn redis_without_syncs_fails() {
+    let Some(example) = example_if("redis-server --version") else { return };
+    let finding =
+        first_finding(&example, "--system redis --set appendfsync=no --set rewrite_bytes=99999999", 10);
+    assert_eq!(finding["needs"], "ext4", "{finding}");
+}
+
+/// Serializability alone would allow the final reads to come first.
+#[test]
+fn lost_transactions_fail_under_any_isolation_level() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let flags = "--system . --set synchronous=OFF --workload list-append --consistency-models serializable";
+    assert_eq!(first_finding(&example, flags, 10)["kind"], "lost write");
+}
+
+#[test]
+fn a_server_that_does_not_restart_fails_with_its_escaped_output() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let refusal =
+        "def main() -> None:\n    import os\n    if os.listdir():\n        sys.exit('\\x1b[2Jno repair')\n";
+    example.edit("sqlite_server.py", "def main() -> None:\n", refusal);
+    let stdout = example.run(&format!("{SMALL} --states 1 --system .")).exits(12).stdout;
+    assert!(stdout.contains("no repair") && !stdout.contains('\x1b'), "{stdout}");
+    let result = super::json(&example.read("ordeal-runs/crash-tests/latest/result.json"));
+    assert_eq!(result["findings"][0]["needs"], "kill", "{result}");
+}
+
+#[test]
+fn a_server_that_writes_no_file_is_not_called_valid() {
+    let Some(example) = example_if(SQLITE) else { return };
+    example.edit("sqlite_server.py", "\"data.db\"", "\":memory:\"");
+    assert_eq!(example.json(&format!("{SMALL} --system ."), 11)["weak"][0]["kind"], "no-calls");
+}
+
+#[test]
+fn an_interrupt_leaves_a_result_and_no_process() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let mut command = example.command(&format!("{SMALL} --system . --time 10m"));
+    let mut child = Guarded(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("a test"));
+    let dir = example.0.path().join("ordeal-runs/crash-tests/latest");
+    soon("the recording has ended", || dir.join("server.log").exists());
+    kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGINT).expect("a signal");
+    assert_eq!(child.0.wait().expect("an exit").code(), Some(130));
+    assert!(dir.join("result.json").exists() && !dir.join("scratch").exists());
+    assert_eq!(processes_of(example.0.path()), []);
+}
+
+#[test]
+fn bad_input_and_a_missing_fuse_are_explained() {
+    let Some(example) = example_if(SQLITE) else { return };
+    example.run("crash-test --system absent.toml").exits(3).explains("absent.toml");
+    example.run("crash-test --system . --set synchronous=MAYBE").exits(2).explains("synchronous");
+    example.run("crash-test --system . --workload lock").exits(2).explains("lock");
+    example.run("crash-test --recheck .").exits(3).explains("--recheck");
+    example.run("crash-test --states 0").exits(2);
+    let mut command = Command::new("unshare");
+    command.args([
+        "-r",
+        "-m",
+        "sh",
+        "-c",
+        "mount --bind /dev/null /dev/fuse && exec \"$0\" crash-test",
+        ORDEAL,
+    ]);
+    done(command.current_dir(example.0.path())).exits(13).explains("FUSE");
+    example.edit("system.toml", "max_nodes = 1", "min_nodes = 3");
+    example.run("crash-test --system .").exits(2).explains("3 nodes");
+}
