@@ -49,7 +49,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("mask", &[]),
     ("node_id", &[]),
     ("op", &[]),
-    ("lab", &["rng"]),
+    ("lab", &["rng", "mask"]),
     ("system", &["lab", "op"]),
     ("test", &["cli", "artifacts", "lab", "run", "workload", "exit"]),
     ("cluster", &["lab", "system"]),

@@ -227,7 +227,7 @@ fn record_and_search(
         summary.doubt("no-writes-at-risk", "no state that was tried had an acknowledged write to lose", hint);
     }
     if let count @ 1.. = summary.classes.untried.len() {
-        summary.weaken("untried-classes", format!("{count} classes were not tried within the budget"), hint);
+        summary.weaken("untried-classes", format!("the budget did not reach {count} of the classes"), hint);
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use ordeal_history::Recorder;
 
 use super::findings::{Needs, Problem};
 use super::history::History;
@@ -99,7 +100,7 @@ pub(super) fn record(
 fn run_workload(
     node: &Node,
     life: &Life,
-    recorder: ordeal_history::Recorder,
+    recorder: Recorder,
     mut operations: u64,
     screen: &Screen,
 ) -> anyhow::Result<Script> {

@@ -1,8 +1,10 @@
 //! Restarts the server on one image, reads everything, and checks that against the history before the crash.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use ordeal_history::Recorder;
 
 use super::findings::Problem;
 use super::history::History;
@@ -67,7 +69,7 @@ impl Restart<'_> {
         let mut outcome = match has_setup && !self.is_booted {
             // What clients need may not exist yet.
             true => self.retry(&life, || Ok(life.server.check_ready().map_err(|it| format!("{it:#}"))))?,
-            false => self.read_and_check(&mut life, Arc::new(recorder), &history)?,
+            false => self.read_and_check(&mut life, recorder, &history)?,
         };
         if let Outcome::Invalid(problem) = &mut outcome {
             problem.output = life.last_output();
@@ -78,13 +80,8 @@ impl Restart<'_> {
         Ok((Recovery { outcome, journal: life.end()?, history, log }, has_other_command))
     }
 
-    fn read_and_check(
-        &self,
-        life: &mut Life,
-        recorder: Arc<ordeal_history::Recorder>,
-        path: &std::path::Path,
-    ) -> anyhow::Result<Outcome> {
-        let driver = &self.node.driver;
+    fn read_and_check(&self, life: &mut Life, recorder: Recorder, path: &Path) -> anyhow::Result<Outcome> {
+        let (driver, recorder) = (&self.node.driver, Arc::new(recorder));
         // A client process starts while the server does.
         let mut client = driver.connect(Arc::clone(&recorder), self.history.free_process, self.timeout)?;
         if life.server.await_ready_line().is_err() {

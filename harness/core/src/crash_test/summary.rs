@@ -142,7 +142,7 @@ impl Summary {
                 write!(states, ", {count} {what}")?;
             }
         }
-        writeln!(f, "  states    {states}; {skipped} duplicates skipped")?;
+        writeln!(f, "  states    {states}; {skipped} skipped as identical")?;
         let rest = if self.exhausted { "; no state is left" } else { "" };
         writeln!(f, "  classes   {} of {} tried{rest}", self.classes.tried, self.classes.seen)?;
         writeln!(f, "  files     {}", self.dir.display())

@@ -102,7 +102,13 @@ impl Driver {
         for _ in 0..draws {
             let op =
                 part.next(Context { client: 0, read_only: false, process: 0, count: 0, rng: &mut rng })?;
-            if !op.is_read() && (op.call().is_some() || INDEPENDENT_WRITES.contains(&op.f.as_str())) {
+            let is_independent = match op.call() {
+                // A guard may name a version from after the crash.
+                Some(Call::Txn(txn)) => txn.compares.is_empty(),
+                Some(_) => true,
+                None => INDEPENDENT_WRITES.contains(&op.f.as_str()),
+            };
+            if is_independent && !op.is_read() {
                 writes.push(op);
             }
         }

@@ -5,7 +5,6 @@
 //!   lab-exec disk write DIR     writes synced and unsynced data
 //!   lab-exec disk read DIR      after a power loss, fails unless exactly the synced data is left
 //!   lab-exec disk probe DIR     writes and syncs a block, and prints the result as JSON
-//!   lab-exec disk write-back DIR    see `write_back`
 //! ```
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! A child process that makes the kernel write dirty pages back without syncing them, as it may at any time.
 //!
-//! Without it, a disk sees a write to a mapping only together with its `msync`.
+//! It is `lab-exec disk write-back DIR`. Without it, a disk sees a write to a mapping only together with its `msync`.
 
 use std::fs::File;
 use std::path::Path;
@@ -34,7 +34,7 @@ impl Drop for WriteBack {
 pub(super) fn main(dir: &Path) -> anyhow::Result<()> {
     let (dir, parent) = (File::open(dir)?, std::thread::spawn(|| std::io::stdin().lines().count()));
     while !parent.is_finished() {
-        // On FUSE this sends writes and no sync. It also reports the errors of the server's own syncs.
+        // On FUSE this sends writes and no sync. Its errors are those of injected faults.
         let _ = rustix::fs::syncfs(&dir);
         std::thread::sleep(INTERVAL);
     }
