@@ -41,8 +41,6 @@ pub enum HarnessCommand {
     Run(Box<run::RunArgs>),
     /// Test unattended for a time budget, group the failures and write one report
     Nightly(Box<nightly::NightlyArgs>),
-    /// Restart a single node on the disk states that a power loss could leave, and check its recovery
-    CrashTest(Box<crash_test::CrashTestArgs>),
     /// Test a node that was written for Maelstrom or Gossip Glomers
     Maelstrom(Box<maelstrom::MaelstromArgs>),
     /// Rerun the schedule of a stored run and measure how often the result reproduces
@@ -76,7 +74,6 @@ impl HarnessCommand {
         let done = match self {
             HarnessCommand::Run(args) => run::execute(&args),
             HarnessCommand::Nightly(args) => nightly::execute(&args),
-            HarnessCommand::CrashTest(args) => crash_test::execute(&args),
             HarnessCommand::Maelstrom(args) => maelstrom::execute(&args),
             HarnessCommand::Replay(args) => replay::execute(&args),
             HarnessCommand::Shrink(args) => shrink::execute(&args),
@@ -90,11 +87,32 @@ impl HarnessCommand {
             HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
         };
-        done.unwrap_or_else(|failure| {
-            say(&format!("error: {}", explain(&failure.error)));
-            ExitCode::from(failure.cause.code())
-        })
+        exit_code(done)
     }
+}
+
+/// The commands that came after [`HarnessCommand`] was released, which cannot get more variants.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum ExtraCommand {
+    /// Restart a single node on the disk states that a power loss could leave, and check its recovery
+    CrashTest(Box<crash_test::CrashTestArgs>),
+}
+
+impl ExtraCommand {
+    /// Runs the command and returns its exit code.
+    #[must_use]
+    pub fn execute(self) -> ExitCode {
+        let ExtraCommand::CrashTest(args) = self;
+        exit_code(crash_test::execute(&args))
+    }
+}
+
+fn exit_code(done: Done) -> ExitCode {
+    done.unwrap_or_else(|failure| {
+        say(&format!("error: {}", explain(&failure.error)));
+        ExitCode::from(failure.cause.code())
+    })
 }
 
 /// A command's error, with the cause that determines its exit code.
