@@ -4,7 +4,8 @@
 //!   run ─▶ plan        settings and faults, drawn from the seed
 //!    │  ─▶ workload    operations, and the client threads that send them
 //!    │  ─▶ cluster ─▶ lab       node processes; fault injection
-//!    │        └─────▶ system    how to start and query the system under test
+//!    │        ├─────▶ system    how to start and query the system under test
+//!    │        └─────▶ observe   what the nodes do, and traps that wait for it
 //!    │  ─▶ verdict     metrics, the check and the exit code
 //!    └───▶ artifacts, report    the run directory; the summary and report.html
 //! ```
@@ -22,6 +23,8 @@ pub mod latch;
 mod mask;
 #[doc(hidden)]
 pub mod node_id;
+#[doc(hidden)]
+pub mod observe;
 pub mod op;
 pub mod plan;
 pub mod report;

@@ -3,7 +3,7 @@
 //! ```text
 //!   new cluster   files, init steps ─▶ mount disks ─▶ spawn ─▶ all ready ─▶ setup steps ─▶ first write ─▶ sync disks
 //!   in order      files ─▶ mount disks ─▶ for each node: init steps, spawn, ready ─▶ setup steps ─▶ …
-//!   restart       spawn ─▶ a port is open
+//!   restart       remove lock files ─▶ spawn ─▶ a port is open
 //!   rejoin        empty the directory ─▶ files, init steps ─▶ spawn ─▶ ready ─▶ sync its disk
 //! ```
 //!
@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 
-use super::Cluster;
 use super::lifecycle::Lifecycle;
 use super::process::{Process, describe};
+use super::{Cluster, NodeState};
 use crate::lab::directory;
 use crate::lab::disk::Disk;
 use crate::node_id::NodeId;
@@ -74,7 +74,7 @@ impl Lifecycle for ExternalSystem {
             );
         }
         // Servers assume that their installation reached the disk long before the first power loss.
-        cluster.seats.values().filter_map(|seat| seat.disk.as_ref()).for_each(Disk::sync_all);
+        cluster.disks().for_each(Disk::sync_all);
         Ok(())
     }
 
@@ -87,9 +87,13 @@ impl Lifecycle for ExternalSystem {
     ) -> anyhow::Result<SocketAddr> {
         let address = cluster.address(node).context("the node has no address")?;
         let (process, deadline) = (&cluster.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
-        while !self.is_listening(address.ip()) && Instant::now() < deadline {
+        while !self.is_listening(address.ip())
+            && Instant::now() < deadline
+            && !cluster.hub.interrupts_start(node)
+        {
             stays_alive(process, LISTEN_INTERVAL)?;
         }
+        cluster.hub.await_answer(node);
         Ok(address)
     }
 
@@ -119,6 +123,9 @@ impl Lifecycle for ExternalSystem {
     }
 
     fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
+        if !matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
+            self.lock_files().iter().try_for_each(|name| directory::remove(&cluster.data_dir(node), name))?;
+        }
         Ok(match cluster.start_node(node, false)? {
             (pid, address) if self.is_listening(address.ip()) => format!("pid {pid} listens on {address}"),
             (pid, _) => format!("pid {pid} is running, and has no port open yet"),

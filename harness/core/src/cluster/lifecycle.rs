@@ -36,14 +36,15 @@ pub(super) trait Lifecycle {
         Ok(vec![cluster.system.command(&cluster.place(node))])
     }
 
-    /// Waits until a node that was just spawned listens, and returns its address.
+    /// Waits until a node that was just spawned listens or a fault is due, and returns its address.
     fn await_address(
         &self,
         cluster: &Cluster,
         node: NodeId,
         stdout: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
-        cluster.seat(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)
+        let ready = cluster.seat(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)?;
+        ready.or_else(|| cluster.address(node)).context("the node has no address")
     }
 
     /// Starts one node again, and returns the evidence that it runs.

@@ -24,10 +24,13 @@ use super::proof::{self, Threads};
 use super::tree::ProcessTree;
 use crate::lab::router::{Router, Supervisor};
 use crate::node_id::NodeId;
+use crate::observe::Hub;
 use crate::system::{System, printable, quote_tail};
 
 /// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
+/// How often the wait for a ready line checks whether a fault is due.
+const TRAP_INTERVAL: Duration = Duration::from_millis(2);
 /// Longer lines of output are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 /// How long a process may take to exit after a SIGKILL or after closing its stdout.
@@ -41,6 +44,7 @@ const AFTERMATH: Duration = Duration::from_secs(10);
 pub(super) struct Process {
     node: NodeId,
     system: Arc<dyn System>,
+    hub: Arc<Hub>,
     /// Present for external systems. Other nodes are one process group.
     tree: Option<ProcessTree>,
     log: Mutex<NodeLog>,
@@ -97,7 +101,7 @@ pub(super) enum Excuse {
     Disk,
     /// It is out of memory or descriptors. This also excuses an abort.
     Resources,
-    /// A sync has failed. The node may notice that at any time until it restarts.
+    /// A sync or another call has failed. The node may notice that at any time until it restarts.
     FailedSync,
     /// It was removed from the cluster, or runs on outdated files. It is not restarted if it exits.
     Discarded,
@@ -108,6 +112,7 @@ impl Process {
         node: NodeId,
         log: &Path,
         system: Arc<dyn System>,
+        hub: Arc<Hub>,
         tree: Option<ProcessTree>,
     ) -> anyhow::Result<Arc<Process>> {
         let log = Mutex::new(NodeLog::open(log).with_context(|| format!("open {}", log.display()))?);
@@ -119,7 +124,7 @@ impl Process {
             next_excuse: None,
             current: Incarnation::default(),
         });
-        Ok(Arc::new(Process { node, system, tree, log, life, changed: Condvar::new() }))
+        Ok(Arc::new(Process { node, system, hub, tree, log, life, changed: Condvar::new() }))
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
@@ -139,6 +144,7 @@ impl Process {
         on_end: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
         let mut life = self.stopped_life()?;
+        self.hub.started(self.node);
         let ((lines, stdout), (open, drained), (exited, exits)) =
             (mpsc::channel(), mpsc::channel(), mpsc::channel());
         let mut children: Vec<Child> = Vec::new();
@@ -164,6 +170,7 @@ impl Process {
         });
         if let Err(error) = spawned {
             children.iter_mut().for_each(|child| _ = child.kill().and_then(|()| child.wait()));
+            self.hub.exited(self.node);
             return Err(error);
         }
         let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
@@ -189,26 +196,32 @@ impl Process {
         let (mut life, child) = (self.stopped_life()?, spawn()?);
         let _ = self.log().begin(&format!("{} starts as pid {}", self.node, child.id()));
         life.begin(vec![child.id().cast_signed()], false);
+        self.hub.started(self.node);
         router.attach(self.node, child, Box::new(Arc::clone(self)));
         Ok(())
     }
 
-    /// Waits for the node's ready line and returns its address. A node that hangs is killed and has crashed.
+    /// Waits for the node's ready line and returns its address, or `None` if a fault is due first. A node that
+    /// hangs is killed and has crashed.
     pub(super) fn await_ready_line(
         &self,
         stdout: &mpsc::Receiver<String>,
         timeout: Duration,
-    ) -> anyhow::Result<SocketAddr> {
+    ) -> anyhow::Result<Option<SocketAddr>> {
         let deadline = Instant::now() + timeout;
         let ended = loop {
-            match stdout.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            if self.hub.interrupts_start(self.node) {
+                return Ok(None);
+            }
+            match stdout.recv_timeout(TRAP_INTERVAL) {
+                _ if Instant::now() >= deadline => break None,
                 Ok(line) => {
                     if let Some(address) = self.system.ready(&line) {
                         self.life().current.may_refuse = false;
-                        return Ok(address);
+                        return Ok(Some(address));
                     }
                 }
-                Err(mpsc::RecvTimeoutError::Timeout) => break None,
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break self.wait_for_end(END_TIME_MAX),
             }
         };
@@ -396,6 +409,7 @@ impl Process {
                 // Keep reading even if the log cannot be written, or the node would block.
                 let _ = this.log().add(&line);
                 let text = String::from_utf8_lossy(&line);
+                this.hub.log(this.node, text.trim_end());
                 this.check_crash_patterns(text.trim_end());
                 if let Some(lines) = &lines {
                     // The receiver is dropped once the node is ready.
@@ -441,6 +455,7 @@ impl Process {
         let status = statuses[first];
         let how = status.map_or_else(|| "unknown exit status".to_owned(), describe);
         let _ = self.log().note(&format!("{} has ended: {how}", self.node));
+        self.hub.exited(self.node);
         life.current.roots.clear();
         life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
         let is_external = self.tree.is_some();
@@ -488,6 +503,7 @@ impl Supervisor for Arc<Process> {
     fn stderr(&self, lines: &[u8]) {
         // A log that cannot be written must not block the node.
         let _ = self.log().add(lines);
+        String::from_utf8_lossy(lines).lines().for_each(|line| self.hub.log(self.node, line));
     }
 
     fn exited(&self, child: Child) {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use anyhow::Context;
+use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use super::faults::limits::ActiveLimit;
@@ -16,10 +17,13 @@ use super::process::{Crash, Process};
 use super::spawner::Spawner;
 use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
-use crate::lab::Lab;
 use crate::lab::clocks::Page;
-use crate::lab::disk::{Disk, Disks, reference};
+use crate::lab::corruption::Target;
+use crate::lab::disk::call::FileCall;
+use crate::lab::disk::{Disk, Disks, is_being_killed, reference};
+use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
+use crate::observe::{Hub, Phase, Release};
 use crate::system::{Capabilities, Gauge, NodeView, Place, System, leaders};
 
 /// Nanoseconds since the run began.
@@ -38,9 +42,12 @@ pub struct Cluster {
     pub(super) capabilities: Capabilities,
     pub(super) clock: Clock,
     pub(super) spawner: Spawner,
+    pub(crate) hub: Arc<Hub>,
     pub(super) seats: BTreeMap<NodeId, Seat>,
     /// Serializes network changes and their verification.
     pub(super) network: Mutex<()>,
+    /// The files that the next damage hits.
+    pub(super) damage_target: Mutex<Option<Target>>,
 }
 
 /// The cluster's state for one node.
@@ -112,6 +119,7 @@ impl Cluster {
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
         let (mut seats, capabilities) = (BTreeMap::new(), system.capabilities());
+        let hub = Hub::new(Arc::clone(&clock));
         for &node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
             std::fs::create_dir_all(dir.join("data")).with_context(|| format!("create {}", dir.display()))?;
@@ -120,12 +128,19 @@ impl Cluster {
                     &lab.namespace(node).context("a system file needs the kernel network backend")?,
                 )
             });
-            let process = Process::new(node, &dir.join("log"), Arc::clone(&system), tree.transpose()?)?;
+            let process = Process::new(
+                node,
+                &dir.join("log"),
+                Arc::clone(&system),
+                Arc::clone(&hub),
+                tree.transpose()?,
+            )?;
             seats.insert(node, Seat::new(process));
         }
         let spawner = Spawner::new()?;
-        let network = Mutex::new(());
-        let mut cluster = Cluster { config, lab, system, capabilities, clock, spawner, seats, network };
+        let (network, damage_target) = Default::default();
+        let mut cluster =
+            Cluster { config, lab, system, capabilities, clock, spawner, hub, seats, network, damage_target };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
             cluster.mount_disks()?;
@@ -136,15 +151,36 @@ impl Cluster {
     fn mount_disks(&mut self) -> anyhow::Result<()> {
         for node in self.all_nodes() {
             let disk = Disk::with_model(&self.data_dir(node), self.capabilities.disk_model)?;
+            let hub = Arc::clone(&self.hub);
+            disk.watch(Box::new(move |side, call: &FileCall, caller| {
+                // Write-back comes from the page cache, which outlives the process.
+                let is_write_back = caller == 0;
+                match hub.call(node, side, call, &|| !is_write_back && is_being_killed(caller)) {
+                    Release::Fail(error) => Err(error),
+                    Release::Abort if !is_write_back => Err(Errno::EINTR),
+                    Release::Proceed | Release::Abort => Ok(()),
+                }
+            }));
             self.seats.entry(node).and_modify(|seat| seat.disk = Some(disk));
         }
         Ok(())
     }
 
+    /// Returns the simulated disks.
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
+        self.seats.values().filter_map(|seat| seat.disk.as_ref())
+    }
+
     /// Starts a node and waits until it listens. With `may_refuse`, an error exit before that is not a crash.
     pub(super) fn start_node(&self, node: NodeId, may_refuse: bool) -> anyhow::Result<(i32, SocketAddr)> {
-        let (pid, stdout) = self.spawn_node(node, may_refuse)?;
-        let address = self.lifecycle().await_address(self, node, &stdout)?;
+        // The proxy must learn the node's port, so that start cannot be cut short either.
+        let is_guarded = may_refuse || self.lab.kind() == LabKind::Proxy;
+        self.hub.set_phase(node, if is_guarded { Phase::Guarded } else { Phase::Starting });
+        let started = self
+            .spawn_node(node, may_refuse)
+            .and_then(|(pid, stdout)| Ok((pid, self.lifecycle().await_address(self, node, &stdout)?)));
+        self.hub.set_phase(node, Phase::Ready);
+        let (pid, address) = started?;
         self.lab.listening(node, address);
         Ok((pid, address))
     }
@@ -298,13 +334,20 @@ impl Cluster {
         let running = self.seats.keys().copied().filter(is_up);
         let places: Vec<_> = running.filter_map(|node| Some((node, self.address(node)?))).collect();
         std::thread::scope(|scope| {
-            let ask = |(node, address)| (node, scope.spawn(move || self.system.view(address, VIEW_TIMEOUT)));
+            let ask = |(node, address)| (node, scope.spawn(move || self.view(node, address, VIEW_TIMEOUT)));
             let threads: Vec<_> = places.into_iter().map(ask).collect();
             let answer = |(node, thread): (NodeId, std::thread::ScopedJoinHandle<'_, Option<NodeView>>)| {
                 Some((node, thread.join().ok()??))
             };
             threads.into_iter().filter_map(answer).collect()
         })
+    }
+
+    /// Probes one node.
+    pub(crate) fn view(&self, node: NodeId, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
+        let view = self.system.view(address, timeout)?;
+        self.hub.probed(node, view.data().any(|group| group.leads));
+        Some(view)
     }
 
     /// Reads a gauge of a running node, if the system has it.

@@ -2,12 +2,14 @@
 //! system.
 //!
 //! ```text
-//!   lab-exec damage harm DIR SUFFIXES KIND SEED  corrupts a file and describes the change
+//!   lab-exec damage harm DIR SUFFIXES KIND SEED [TARGET]  corrupts a file and describes the change
+//!   lab-exec damage classes DIR SUFFIXES                  lists the masked paths of the files
 //! ```
 //!
 //! The work runs in a child process, like every access to a simulated [`disk`](super::disk). Most kinds spare
 //! the latest writes, because corruption there is indistinguishable from a torn write.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::fs::{self, File};
@@ -24,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory;
 use super::sandbox::exec;
+use crate::mask;
 
 // Names of the first release.
 #[doc(hidden)]
@@ -54,6 +57,15 @@ pub enum Corruption {
     Short,
 }
 
+/// One class of files to corrupt. If it holds too little data, any file is corrupted instead.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Target {
+    /// The masked path.
+    pub(crate) class: String,
+    /// Whether these files are never written in place, so that no part of them can pass for a torn write.
+    pub(crate) is_immutable: bool,
+}
+
 impl Corruption {
     /// Every kind.
     pub const ALL: [Corruption; 6] = [
@@ -79,9 +91,27 @@ impl Corruption {
 /// # Errors
 /// If there is too little data, or on an I/O error.
 pub fn backup_and_corrupt(dir: &Path, suffixes: &str, kind: Corruption, seed: u64) -> anyhow::Result<String> {
+    corrupt(dir, suffixes, None, kind, seed)
+}
+
+/// Like [`backup_and_corrupt`], for one class of files.
+pub(crate) fn corrupt(
+    dir: &Path,
+    suffixes: &str,
+    target: Option<&Target>,
+    kind: Corruption,
+    seed: u64,
+) -> anyhow::Result<String> {
     directory::overwrite(dir, &backup_path(dir))?;
-    let args = ["harm".into(), dir.into(), suffixes.into(), kind.to_string().into(), seed.to_string().into()];
+    let mut args =
+        vec!["harm".into(), dir.into(), suffixes.into(), kind.to_string().into(), seed.to_string().into()];
+    args.extend(target.map(serde_json::to_string).transpose()?.map(OsString::from));
     run(&args).map(|description| String::from_utf8_lossy(&description).trim().to_owned())
+}
+
+/// Returns the classes of the files that are not empty and have one of the `suffixes`.
+pub(crate) fn classes(dir: &Path, suffixes: &str) -> anyhow::Result<Vec<String>> {
+    Ok(serde_json::from_slice(&run(&["classes".into(), dir.into(), suffixes.into()])?)?)
 }
 
 /// Restores `dir` from its backup.
@@ -110,21 +140,43 @@ fn run(args: &[OsString]) -> anyhow::Result<Vec<u8>> {
 pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
     let args: Vec<&str> = args.iter().filter_map(|word| word.to_str()).collect();
     match args[..] {
-        ["harm", dir, suffixes, kind, seed] => {
+        ["harm", dir, suffixes, kind, seed, ref target @ ..] => {
             let kind = kind.parse().map_err(anyhow::Error::msg)?;
-            println!("{}", corrupt_here(Path::new(dir), suffixes, kind, seed.parse()?)?);
+            let target: Option<Target> = target.first().copied().map(serde_json::from_str).transpose()?;
+            let corrupt = |target| corrupt_here(Path::new(dir), suffixes, target, kind, seed.parse()?);
+            let aimed = target.as_ref().and_then(|target| Some((&target.class, corrupt(Some(target)).ok()?)));
+            match aimed {
+                Some((class, description)) => println!("in {class}, {description}"),
+                None => println!("{}", corrupt(None)?),
+            }
             Ok(())
         }
-        _ => bail!("expected `harm` with its arguments"),
+        ["classes", dir, suffixes] => {
+            let (dir, mut paths) = (Path::new(dir), Vec::new());
+            list(dir, suffixes, &mut paths)?;
+            paths.retain(|path| path.metadata().is_ok_and(|file| file.len() > 0));
+            let classes = BTreeSet::from_iter(paths.iter().map(|path| class_of(dir, path)));
+            Ok(serde_json::to_writer(io::stdout(), &classes)?)
+        }
+        _ => bail!("expected `harm` or `classes` with its arguments"),
     }
 }
 
-fn corrupt_here(dir: &Path, suffixes: &str, kind: Corruption, seed: u64) -> anyhow::Result<String> {
-    let mut files = Vec::new();
-    read(dir, suffixes, &mut files).with_context(|| format!("read {}", dir.display()))?;
-    files.sort();
+fn class_of(dir: &Path, path: &Path) -> String {
+    mask::path(&path.strip_prefix(dir).unwrap_or(path).to_string_lossy())
+}
+
+fn corrupt_here(
+    dir: &Path,
+    suffixes: &str,
+    target: Option<&Target>,
+    kind: Corruption,
+    seed: u64,
+) -> anyhow::Result<String> {
+    let mut files = read(dir, suffixes, target).with_context(|| format!("read {}", dir.display()))?;
     let before = files.clone();
-    let description = corrupt_files(&mut files, kind, &mut Pcg64Mcg::seed_from_u64(seed))?;
+    let spares = kind.spares_the_last() && target.is_none_or(|target| !target.is_immutable);
+    let description = corrupt_files(&mut files, kind, spares, &mut Pcg64Mcg::seed_from_u64(seed))?;
     for ((path, now), (_, before)) in files.iter().zip(&before) {
         write_changes(path, before, now).with_context(|| format!("write {}", path.display()))?;
     }
@@ -134,15 +186,24 @@ fn corrupt_here(dir: &Path, suffixes: &str, kind: Corruption, seed: u64) -> anyh
 /// A file's path and contents.
 type NamedFile = (PathBuf, Vec<u8>);
 
-fn read(dir: &Path, suffixes: &str, files: &mut Vec<NamedFile>) -> io::Result<()> {
+/// Reads the files in the order of their paths.
+fn read(dir: &Path, suffixes: &str, target: Option<&Target>) -> io::Result<Vec<NamedFile>> {
+    let mut paths = Vec::new();
+    list(dir, suffixes, &mut paths)?;
+    paths.retain(|path| target.is_none_or(|target| class_of(dir, path) == target.class));
+    paths.sort();
+    paths.into_iter().map(|path| fs::read(&path).map(|bytes| (path, bytes))).collect()
+}
+
+fn list(dir: &Path, suffixes: &str, paths: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            read(&entry.path(), suffixes, files)?;
+            list(&entry.path(), suffixes, paths)?;
         } else if entry.file_type()?.is_file()
             && suffixes.split(' ').any(|suffix| entry.file_name().to_string_lossy().ends_with(suffix))
         {
-            files.push((entry.path(), fs::read(entry.path())?));
+            paths.push(entry.path());
         }
     }
     Ok(())
@@ -163,19 +224,26 @@ fn write_changes(path: &Path, before: &[u8], now: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Corrupts one of `files`, which are ordered oldest first, and describes the change.
-fn corrupt_files(files: &mut [NamedFile], kind: Corruption, rng: &mut Pcg64Mcg) -> anyhow::Result<String> {
+/// Corrupts one of `files`, which are ordered oldest first, and describes the change. With `spares`, the latest
+/// writes stay intact.
+fn corrupt_files(
+    files: &mut [NamedFile],
+    kind: Corruption,
+    spares: bool,
+    rng: &mut Pcg64Mcg,
+) -> anyhow::Result<String> {
     let is_written = |bytes: &[u8]| bytes.iter().any(|&byte| byte != 0);
     let blocks = |(file, (_, bytes)): (usize, &NamedFile)| {
         let blocks = bytes.chunks(BLOCK).enumerate().filter(|(_, block)| is_written(block));
         blocks.map(|(at, _)| (file, at * BLOCK)).collect::<Vec<_>>()
     };
     let written: Vec<(usize, usize)> = files.iter().enumerate().flat_map(blocks).collect();
-    let spared = if kind.spares_the_last() { SPARED_BLOCKS.min(written.len().div_ceil(2)) } else { 0 };
+    let spared = if spares { SPARED_BLOCKS.min(written.len().div_ceil(2)) } else { 0 };
     let old = &written[..written.len() - spared];
-    ensure!(old.len() > 1, "too little was written so far: {} blocks", written.len());
-    let &(file, at) = if kind.spares_the_last() { old.choose(rng) } else { old.last() }
-        .expect("at least two blocks are candidates");
+    let needed = if spares || kind == Corruption::Astray { 2 } else { 1 };
+    ensure!(old.len() >= needed, "too little was written so far: {} blocks", written.len());
+    let &(file, at) =
+        if kind.spares_the_last() { old.choose(rng) } else { old.last() }.expect("a block is a candidate");
     let name = files[file].0.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let end = files[file].1.len().min(at + BLOCK);
     let block = &mut files[file].1[at..end];
@@ -259,7 +327,9 @@ mod tests {
     /// Returns the changed blocks, numbered across both files, and the description of the change.
     fn changed(kind: Corruption, seed: u64) -> (Vec<usize>, String) {
         let (before, mut now) = (files(), files());
-        let description = corrupt_files(&mut now, kind, &mut Pcg64Mcg::seed_from_u64(seed)).unwrap();
+        let description =
+            corrupt_files(&mut now, kind, kind.spares_the_last(), &mut Pcg64Mcg::seed_from_u64(seed))
+                .unwrap();
         let blocks = |files: &[NamedFile]| -> Vec<Vec<u8>> {
             files.iter().flat_map(|(_, bytes)| bytes.chunks(BLOCK).map(<[u8]>::to_vec)).collect()
         };
@@ -288,10 +358,23 @@ mod tests {
         }
         assert_ne!(changed(Corruption::Rot, 1), changed(Corruption::Rot, 2));
         let mut none = vec![("a".into(), vec![0; 2 * BLOCK])];
-        let description = corrupt_files(&mut none, Corruption::Rot, &mut Pcg64Mcg::seed_from_u64(1))
+        let description = corrupt_files(&mut none, Corruption::Rot, true, &mut Pcg64Mcg::seed_from_u64(1))
             .unwrap_err()
             .to_string();
         assert_eq!(description, "too little was written so far: 0 blocks");
+    }
+
+    #[test]
+    fn a_target_selects_one_class_however_small() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("log.1"), vec![1; 100 * BLOCK]).unwrap();
+        fs::write(dir.path().join("epoch-7"), "12").unwrap();
+        let target = |is_immutable| Target { class: "epoch-#".to_owned(), is_immutable };
+        let corrupt = |target: Target| corrupt_here(dir.path(), "", Some(&target), Corruption::Rot, 1);
+        assert!(corrupt(target(false)).is_err(), "its only block may be the latest write");
+        corrupt(target(true)).unwrap();
+        assert_ne!(fs::read(dir.path().join("epoch-7")).unwrap(), b"12");
+        assert_eq!(fs::read(dir.path().join("log.1")).unwrap(), vec![1; 100 * BLOCK]);
     }
 
     #[test]
@@ -305,10 +388,8 @@ mod tests {
         fs::write(data.join("identity"), "n1").unwrap();
         for kind in Corruption::ALL {
             directory::main(&["overwrite".into(), data.clone().into(), backup_path(&data).into()]).unwrap();
-            corrupt_here(&data, ".wal", kind, 7).unwrap();
-            let mut now = Vec::new();
-            read(&data.join("wal"), "", &mut now).unwrap();
-            now.sort();
+            corrupt_here(&data, ".wal", None, kind, 7).unwrap();
+            let now = read(&data.join("wal"), "", None).unwrap();
             assert!(now.iter().zip(files()).any(|(now, before)| now.1 != before.1), "{kind}");
             fs::write(data.join("new"), "left by a failed start").unwrap();
             directory::main(&["overwrite".into(), backup_path(&data).into(), data.clone().into()]).unwrap();

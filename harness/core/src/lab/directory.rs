@@ -4,6 +4,7 @@
 //! ```text
 //!   lab-exec files overwrite FROM TO   writes into the files of TO, after moving back any that were displaced
 //!   lab-exec files displace FROM TO    like `rsync -a --delete`, but hides the files that differ inside TO
+//!   lab-exec files remove DIR NAME     removes one file, if it exists
 //! ```
 //!
 //! The work runs in a child process, like every access to a simulated [`disk`](super::disk).
@@ -30,10 +31,21 @@ pub(crate) fn displace(from: &Path, to: &Path) -> anyhow::Result<()> {
     exec::output(["files".into(), "displace".into(), from.into(), to.into()]).map(drop)
 }
 
+/// Removes the file `name` from `dir`, if it exists.
+pub(crate) fn remove(dir: &Path, name: &str) -> anyhow::Result<()> {
+    exec::output(["files".into(), "remove".into(), dir.into(), name.into()]).map(drop)
+}
+
 /// The entry point of the child process.
 pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
-    let [verb, from, to] = args else { bail!("expected `overwrite` or `displace`, and two directories") };
+    let [verb, from, to] = args else { bail!("expected `overwrite`, `displace` or `remove`, and two paths") };
     let (from, to) = (Path::new(from), Path::new(to));
+    if verb == "remove" {
+        let removed = fs::remove_file(from.join(to));
+        return removed.or_else(|error| {
+            if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error.into()) }
+        });
+    }
     let hidden = to.join(DISPLACED);
     let prepared = match verb.to_str() {
         // Files that an earlier call displaced are outdated by now.

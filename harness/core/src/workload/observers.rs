@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::Part;
@@ -11,6 +11,7 @@ use super::relay::{Relay, ReplyLoss};
 use super::throttle::Throttle;
 use super::traffic::Traffic;
 use crate::node_id::NodeId;
+use crate::observe::{Hub, Kind};
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, derive};
 use crate::system::ClientSetup;
@@ -45,6 +46,8 @@ pub(crate) struct Observers {
     pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
     pub(super) writes: AtomicU64,
     pub(crate) traffic: Traffic,
+    /// Receives the acknowledgements.
+    pub(crate) hub: OnceLock<Arc<Hub>>,
     /// Only aimed clients back off, and record their traffic.
     throttle: Option<Mutex<Throttle>>,
     /// The numbers of the workers that wait for late answers.
@@ -155,6 +158,9 @@ impl Observers {
             if let Some(counts) = node.and_then(|node| self.nodes.get(&node)) {
                 counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
             }
+            if let Some((hub, node)) = self.hub.get().zip(node) {
+                hub.event(node, Kind::Ack, "");
+            }
         }
     }
 
@@ -192,6 +198,7 @@ impl Observers {
             loss,
             writes: AtomicU64::new(0),
             traffic: Traffic::default(),
+            hub: OnceLock::new(),
             throttle: is_aimed.then(|| Mutex::new(Throttle::new(settings.rate, timeout, Instant::now()))),
             patient: part.members.keys().filter_map(last_reader).collect(),
         })

@@ -5,18 +5,36 @@
 //! of an external system keeps its corrupted files unless an episode knows that it refused them, so only one node
 //! at a time is corrupted.
 
+use std::sync::PoisonError;
+
 use anyhow::Context;
 
 use super::Proven;
 use crate::cluster::{Cluster, NodeState, Unmet};
 use crate::lab::corruption;
-use crate::lab::corruption::Corruption;
+use crate::lab::corruption::{Corruption, Target};
 use crate::node_id::NodeId;
 
 impl Cluster {
     /// Returns the node that runs, or refuses to run, on corrupted files.
     pub(crate) fn corrupted(&self) -> Option<NodeId> {
         self.seats.iter().find(|(_, seat)| seat.process.is_corrupted()).map(|(&node, _)| node)
+    }
+
+    /// Returns the classes of a node's files that damage may hit. Files that vanish meanwhile may leave it empty.
+    pub(crate) fn damage_classes(&self, node: NodeId) -> Vec<String> {
+        corruption::classes(&self.data_dir(node), self.system.damaged_endings()).unwrap_or_default()
+    }
+
+    /// Aims the next damage at one class of files.
+    pub(crate) fn aim_damage(&self, class: Option<String>) {
+        // Only a simulated disk shows which files are written in place.
+        let is_watched = self.disks().next().is_some();
+        let target = class.map(|class| {
+            let is_immutable = is_watched && self.hub.known().class(&format!("write {class}")).is_none();
+            Target { class, is_immutable }
+        });
+        *self.damage_target.lock().unwrap_or_else(PoisonError::into_inner) = target;
     }
 
     pub(crate) fn damage(&self, node: NodeId, harm: Corruption, seed: u64) -> Proven {
@@ -32,12 +50,18 @@ impl Cluster {
         };
         // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
-        let dir = self.data_dir(node);
-        if self.capabilities.detects_corruption {
-            let done = corruption::harm(&dir, self.system.damaged_endings(), harm, seed)?;
-            return Ok((applied, format!("{killed}; {done}")));
+        let target = self.damage_target.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let suffixes = self.system.damaged_endings();
+        let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), harm, seed);
+        if let Some(Target { class, .. }) = &target
+            && done.as_ref().is_ok_and(|done| done.starts_with(&format!("in {class}, ")))
+        {
+            self.hub.struck(&format!("damage {class}"), harm.to_string());
         }
-        match corruption::backup_and_corrupt(&dir, self.system.damaged_endings(), harm, seed) {
+        if self.capabilities.detects_corruption {
+            return Ok((applied, format!("{killed}; {}", done?)));
+        }
+        match done {
             Ok(done) => {
                 self.seat(node)?.process.set_corrupted(true);
                 Ok((applied, format!("{killed}; {done}")))

@@ -12,6 +12,7 @@ pub(super) mod power;
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
@@ -21,6 +22,7 @@ use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
 use crate::lab::{Impairment, Link, PATIENCE, all_links};
 use crate::node_id::NodeId;
+use crate::observe::Release;
 
 /// The time at which an action was applied, and the evidence.
 pub(super) type Proven = anyhow::Result<(u64, String)>;
@@ -32,6 +34,14 @@ impl Cluster {
     /// If the action was refused or had no observable effect.
     pub fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let asked_ns = (self.clock)();
+        // These faults are verified inside a node that runs.
+        if let Action::SetClocks { node, .. }
+        | Action::RightClocks { node }
+        | Action::Strain { node, .. }
+        | Action::MendDisk { node } = action
+        {
+            self.hub.release(*node, Release::Proceed);
+        }
         let proven = match action {
             Action::Kill { node } => self.in_turn(*node, Self::kill),
             Action::Start { node } => self.in_turn(*node, Self::start_again),
@@ -106,7 +116,10 @@ impl Cluster {
             NodeState::Down => bail!("it is down"),
             NodeState::Crashed { how, .. } => bail!("it has crashed before: {how}"),
         };
-        let status = process.end(Signal::SIGKILL, KILL_TIME_MAX);
+        process.end(Signal::SIGKILL, Duration::ZERO);
+        // A thread cannot die while its call is held.
+        self.hub.release(node, Release::Abort);
+        let status = process.wait_for_end(KILL_TIME_MAX);
         let applied = (self.clock)();
         let status = status.with_context(|| format!("pid {pid} did not end within {KILL_TIME_MAX:?}"))?;
         ensure!(
@@ -122,6 +135,7 @@ impl Cluster {
         let process = &self.seat(node)?.process;
         let proof = match self.lifecycle().restart(self, node) {
             Err(_) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
+            Ok(_) if self.hub.is_start_struck() => "it was still starting when a trigger fired".to_owned(),
             proof => proof?,
         };
         Ok(((self.clock)(), proof))
@@ -134,6 +148,7 @@ impl Cluster {
         let pid = process.signal(Signal::SIGSTOP)?;
         // A thread that is blocked on a held sync cannot stop.
         self.hold_sync(node, None);
+        self.hub.release(node, Release::Proceed);
         let applied = (self.clock)();
         // Do not leave the node half stopped.
         let proof = process.verify_stopped().inspect_err(|_| _ = process.signal(Signal::SIGCONT))?;

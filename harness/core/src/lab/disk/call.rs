@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::sync::Arc;
 
+use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::tree::{ROOT, Tree};
@@ -45,6 +46,19 @@ pub(crate) enum CallKind {
     Sync,
 }
 
+/// A moment of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Side {
+    /// It has had no effect yet.
+    Before,
+    /// It has succeeded, and its caller does not know yet.
+    After,
+}
+
+/// Sees each call on both sides, and may block it. An error before the call becomes its result. The last argument
+/// is the calling thread, or 0 for the kernel's write-back.
+pub(crate) type Watcher = Box<dyn Fn(Side, &FileCall, u32) -> Result<(), Errno> + Send + Sync>;
+
 /// A path below the data directory. That of a directory ends with a slash when it is synced.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FilePath {
@@ -66,6 +80,10 @@ pub(crate) struct FileCall {
 #[derive(Debug, Default)]
 pub(super) struct Paths(HashMap<u64, Arc<FilePath>>);
 
+impl Side {
+    pub(crate) const BOTH: [Side; 2] = [Side::Before, Side::After];
+}
+
 impl CallKind {
     pub(crate) const ALL: [CallKind; 10] = [
         CallKind::Create,
@@ -79,6 +97,11 @@ impl CallKind {
         CallKind::Chmod,
         CallKind::Sync,
     ];
+
+    /// Returns whether a full disk can refuse it.
+    pub(crate) fn needs_space(self) -> bool {
+        !matches!(self, CallKind::Remove | CallKind::Chmod | CallKind::Sync)
+    }
 }
 
 impl fmt::Display for CallKind {

@@ -25,6 +25,17 @@ pub(super) struct Content {
     /// The smallest size since the last sync. Everything beyond it was appended.
     size_min: usize,
     before: BTreeMap<usize, Block>,
+    truncations: u64,
+    failed_syncs: u64,
+}
+
+/// What a file had unsynced when a sync began. The sync owes nothing to writes that come while it runs.
+#[derive(Debug)]
+pub(super) struct Unsynced {
+    blocks: Vec<usize>,
+    size: usize,
+    truncations: u64,
+    failed_syncs: u64,
 }
 
 impl Content {
@@ -92,6 +103,7 @@ impl Content {
             let within = size % BLOCK;
             self.write_block(count - 1, within, &ZEROS[within..]);
         }
+        self.truncations += u64::from(size < self.size);
         self.size = size;
         self.size_min = self.size_min.min(size);
     }
@@ -101,9 +113,38 @@ impl Content {
         (self.size_synced, self.size_min) = (self.size, self.size);
     }
 
+    pub(super) fn unsynced(&self) -> Unsynced {
+        Unsynced {
+            blocks: self.before.keys().copied().collect(),
+            size: self.size,
+            truncations: self.truncations,
+            failed_syncs: self.failed_syncs,
+        }
+    }
+
+    /// Returns whether a failed sync has discarded data since another one began, which must then fail too.
+    pub(super) fn has_failed_since(&self, covered: &Unsynced) -> bool {
+        self.failed_syncs != covered.failed_syncs
+    }
+
+    /// Ends a sync that began earlier, and returns whether everything is durable. A block that was written both
+    /// before and since becomes durable as it is now, and so does a file that was truncated since.
+    pub(super) fn sync_only(&mut self, covered: &Unsynced) -> bool {
+        if self.truncations != covered.truncations {
+            self.sync();
+            return true;
+        }
+        covered.blocks.iter().for_each(|index| _ = self.before.remove(index));
+        // A later sync may have ended first.
+        let size = covered.size.max(self.size_min);
+        (self.size_synced, self.size_min) = (size, size);
+        self.before.is_empty() && size == self.size
+    }
+
     /// Discards unsynced writes. As on Linux file systems after a failed sync, the kernel's page cache still
     /// shows them and considers them clean.
     pub(super) fn fail_sync(&mut self) {
+        self.failed_syncs += 1;
         for (index, old) in std::mem::take(&mut self.before) {
             if let Some(block) = self.blocks.get_mut(index) {
                 *block = old;

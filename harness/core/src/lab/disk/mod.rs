@@ -17,6 +17,7 @@
 
 pub(crate) mod call;
 mod content;
+mod ext4;
 pub(crate) mod image;
 mod mount;
 pub mod self_test;
@@ -31,6 +32,7 @@ use std::ops::AddAssign;
 use serde::{Deserialize, Serialize};
 
 pub use mount::{Disk, refused};
+pub(crate) use serve::is_being_killed;
 
 // Names of the first release.
 #[doc(hidden)]
@@ -49,7 +51,7 @@ pub enum Disks {
 }
 
 /// The guarantees that a disk gives for data that was not synced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum DiskModel {

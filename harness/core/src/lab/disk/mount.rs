@@ -4,11 +4,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 
+use super::call::Watcher;
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
@@ -18,8 +19,8 @@ use crate::lab::sandbox::exec;
 use crate::lab::{Choice, LabKind, is_inside};
 
 const DEVICE: &str = "/dev/fuse";
-/// One thread can answer while the other waits in a slow sync.
-const THREADS: usize = 2;
+/// Some threads answer while others wait in slow or held calls.
+const THREADS: usize = 4;
 
 /// Returns why simulated disks are unavailable, if they are. Tries to mount one.
 #[must_use]
@@ -141,6 +142,23 @@ impl Disk {
         let mut state = self.state();
         state.sink = sink;
         inspect(&state.tree)
+    }
+
+    pub(crate) fn watch(&self, watcher: Watcher) {
+        self.state().watcher = Some(Arc::new(watcher));
+    }
+
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        self.state().latency = latency;
+    }
+
+    pub(crate) fn set_model(&self, model: DiskModel) {
+        self.state().tree.model = model;
+    }
+
+    /// Returns whether a power loss has lost something that ext4 might have kept.
+    pub(crate) fn has_lost_beyond_ext4(&self) -> bool {
+        self.state().beyond_ext4
     }
 
     /// Fails the first sync that `selects` accepts. It sees the changes of a disk that is being recorded.

@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::{Disk, Loss};
 use crate::lab::sandbox::exec;
 
+/// The file that a probe writes.
+pub(super) const PROBE_FILE: &str = "ordeal-probe";
 const SYNCED: [u8; 4096] = [b's'; 4096];
 const UNSYNCED: [u8; 4096] = [b'u'; 4096];
 
@@ -105,7 +107,7 @@ fn write(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn timed_sync(dir: &Path) -> anyhow::Result<Answer> {
-    let path = dir.join("ordeal-probe");
+    let path = dir.join(PROBE_FILE);
     let since = Instant::now();
     let synced = File::create(&path).and_then(|mut file| {
         file.write_all(&SYNCED)?;

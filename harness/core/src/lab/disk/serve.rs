@@ -16,8 +16,9 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::signal::Signal;
 
-use super::call::Change;
+use super::call::{Change, Side};
 use super::content::BLOCK;
+use super::self_test::PROBE_FILE;
 use super::state::{BYTES, State};
 use super::tree::Node;
 
@@ -74,10 +75,27 @@ impl FuseDisk {
 
     /// Performs a change for the thread that asked for it.
     fn change(&self, request: &Request, change: &Change) -> Result<(), Errno> {
+        let (watched, covered) = {
+            let mut state = self.state();
+            (state.watcher.clone().map(|watcher| (watcher, state.describe(change))), state.begin(change))
+        };
+        let watch = |side| match &watched {
+            Some((watcher, call)) if call.path.raw != PROBE_FILE => watcher(side, call, request.pid()),
+            _ => Ok(()),
+        };
+        watch(Side::Before).inspect_err(|&error| self.state().fail(change, error))?;
         if matches!(change, Change::Sync { .. } | Change::SyncDirectory { .. }) {
             self.wait(request.pid())?;
         }
-        self.state().apply(change)
+        {
+            let mut state = self.state();
+            state.finish(change, covered)?;
+            state.unanswered += 1;
+        }
+        // The call has happened, whatever becomes of its caller.
+        let _ = watch(Side::After);
+        self.state().unanswered -= 1;
+        Ok(())
     }
 
     /// Performs a change that adds a name, and replies with its entry.
@@ -88,19 +106,27 @@ impl FuseDisk {
 
     /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
     fn wait(&self, caller: u32) -> Result<(), Errno> {
-        let due = Instant::now() + self.state().delay;
-        while Instant::now() < due || self.state().is_held() {
+        let delay = {
+            let state = self.state();
+            state.delay + state.latency
+        };
+        let due = Instant::now() + delay;
+        let must_wait = || {
+            let mut state = self.state();
+            Instant::now() < due || state.is_held() || (!delay.is_zero() && state.unanswered > 0)
+        };
+        while must_wait() {
+            std::thread::sleep(POLL_INTERVAL);
             if is_being_killed(caller) {
                 return Err(Errno::EINTR);
             }
-            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 }
 
 /// Returns whether a thread has a pending SIGKILL. It cannot die until its request is answered.
-fn is_being_killed(thread: u32) -> bool {
+pub(crate) fn is_being_killed(thread: u32) -> bool {
     let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return true };
     let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
     let mut signals = pending.filter_map(|(_, set)| u64::from_str_radix(set.trim(), 16).ok());

@@ -1,6 +1,7 @@
 //! The state of a disk: its files and its active faults.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -8,7 +9,9 @@ use nix::fcntl::FallocateFlags;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::call::{Change, FileCall, Paths};
+use super::call::{Change, FileCall, Paths, Watcher};
+use super::content::Unsynced;
+use super::ext4::Ext4Promises;
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 
@@ -27,6 +30,12 @@ pub(super) struct State {
     pub(super) tree: Tree,
     paths: Paths,
     pub(super) sink: Option<Sink>,
+    pub(super) watcher: Option<Arc<Watcher>>,
+    /// What the sync that is being applied covers, if not the whole file.
+    covered: Option<Unsynced>,
+    ext4: Ext4Promises,
+    /// Whether a power loss has lost something that ext4 might have kept.
+    pub(super) beyond_ext4: bool,
     /// The number of completed syncs, including failed ones.
     pub(super) syncs: u64,
     /// The number of the first sync that fails.
@@ -39,10 +48,15 @@ pub(super) struct State {
     pub(super) full: bool,
     /// Added to each sync.
     pub(super) delay: Duration,
+    /// Added too, but no fault: it outlasts restarts.
+    pub(super) latency: Duration,
     /// The number of the first sync that is held.
     held_from: Option<u64>,
     /// Whether a sync is being held.
     pub(super) holding: bool,
+    /// The calls that have taken effect and may be held. Meanwhile no slow sync ends, so that a crash hits the disk
+    /// as it was at that call.
+    pub(super) unanswered: u32,
 }
 
 impl State {
@@ -51,14 +65,20 @@ impl State {
             tree,
             paths: Paths::default(),
             sink: None,
+            watcher: None,
+            covered: None,
+            ext4: Ext4Promises::default(),
+            beyond_ext4: false,
             syncs: 0,
             fails_from: None,
             fails_once: None,
             failed: 0,
             full: false,
             delay: Duration::ZERO,
+            latency: Duration::ZERO,
             held_from: None,
             holding: false,
+            unanswered: 0,
         }
     }
 
@@ -78,6 +98,9 @@ impl State {
             let failed = self.apply(change);
             self.fails_from = fails_from;
             return failed;
+        }
+        if self.tree.model == DiskModel::Strict {
+            self.ext4.note(&mut self.tree, change);
         }
         match change {
             Change::Create { parent, name, mode } => self.tree.create(*parent, name, *mode).map(drop),
@@ -108,6 +131,34 @@ impl State {
             sink(change, &call);
         }
         Ok(())
+    }
+
+    /// Returns what a change would make durable, if it is the sync of a file. In a recording, a sync takes no time.
+    pub(super) fn begin(&mut self, change: &Change) -> Option<Unsynced> {
+        let (Change::Sync { ino }, None) = (change, &self.sink) else { return None };
+        Some(self.tree.file(*ino).ok()?.unsynced())
+    }
+
+    /// Applies a change with the result of [`State::begin`].
+    pub(super) fn finish(&mut self, change: &Change, covered: Option<Unsynced>) -> Result<(), Errno> {
+        self.covered = covered;
+        let applied = self.apply(change);
+        self.covered = None;
+        applied
+    }
+
+    /// Lets a change fail instead of applying it.
+    pub(super) fn fail(&mut self, change: &Change, error: Errno) {
+        if let (Change::Sync { ino }, Errno::EIO) = (change, error) {
+            self.discard_unsynced(*ino);
+        }
+    }
+
+    fn discard_unsynced(&mut self, ino: u64) {
+        if let (DiskModel::Strict, Ok(file)) = (self.tree.model, self.tree.file(ino)) {
+            file.fail_sync();
+            self.ext4.has_discarded = true;
+        }
     }
 
     pub(super) fn inject(&mut self, fault: DiskFault) {
@@ -193,11 +244,17 @@ impl State {
 
     pub(super) fn sync(&mut self, ino: u64) -> Result<(), Errno> {
         if !self.count_sync() {
-            return self.tree.sync_file(ino);
+            let Some(covered) = self.covered.take() else { return self.tree.sync_file(ino) };
+            if self.tree.file(ino)?.has_failed_since(&covered) {
+                return Err(Errno::EIO);
+            }
+            if !self.tree.file(ino)?.sync_only(&covered) {
+                self.ext4.note_unsynced(ino);
+            }
+            self.tree.commit_journal();
+            return Ok(());
         }
-        if self.tree.model == DiskModel::Strict {
-            self.tree.file(ino)?.fail_sync();
-        }
+        self.discard_unsynced(ino);
         Err(Errno::EIO)
     }
 
@@ -219,7 +276,11 @@ impl State {
     pub(super) fn lose_power(&mut self, loss: &Loss) -> Lost {
         self.paths.clear();
         let mut rng = Pcg64Mcg::seed_from_u64(loss.seed);
-        self.tree.lose_power(loss.torn, &mut || rng.random_range(0..100) < loss.keep_percent)
+        let lost = self.tree.lose_power(loss.torn, &mut || rng.random_range(0..100) < loss.keep_percent);
+        let promises = std::mem::take(&mut self.ext4);
+        self.beyond_ext4 |=
+            self.tree.model == DiskModel::Strict && promises.are_broken_by(lost, loss.keep_percent > 0);
+        lost
     }
 }
 

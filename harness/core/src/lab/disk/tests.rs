@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 
 use nix::errno::Errno;
 
+use super::call::Change;
 use super::content::{BLOCK, Content};
 use super::state::State;
 use super::tree::{Node, ROOT, Tree};
@@ -222,4 +223,37 @@ fn fallocate_extends_and_punches_holes() {
     assert_eq!(state.allocate(ino, 0, usize::MAX, 0), Err(Errno::EFBIG));
     state.full = true;
     assert_eq!(state.allocate(ino, 0, 4 * BLOCK, 0), Err(Errno::ENOSPC));
+}
+
+#[test]
+fn a_sync_covers_only_what_was_written_before_it_began() {
+    for model in [DiskModel::Strict, DiskModel::Ext4] {
+        let (mut state, ino) = (State::new(Tree::new(model)), ROOT + 1);
+        let append = |block: u8| Change::Write {
+            ino,
+            offset: usize::from(block) * 4096,
+            bytes: vec![block + 1; 4096],
+        };
+        let create = Change::Create { parent: ROOT, name: "log".into(), mode: 0o600 };
+        let (sync, mut begun) = (Change::Sync { ino }, Vec::new());
+        state.apply(&create).and_then(|()| state.apply(&Change::SyncDirectory { ino: ROOT })).unwrap();
+        for block in 0..3 {
+            state.apply(&append(block)).unwrap();
+            begun.push(state.begin(&sync));
+        }
+        // The second sync overtakes the first, and the third never ends.
+        begun.into_iter().take(2).rev().for_each(|covered| state.finish(&sync, covered).unwrap());
+        state.lose_power(&Loss::ALL);
+        assert_eq!(state.tree.file(ino).unwrap().read(0, usize::MAX), [[1; 4096], [2; 4096]].concat());
+    }
+}
+
+#[test]
+fn a_sync_fails_if_one_that_overlaps_it_discards_its_data() {
+    let (mut state, ino) = with_file();
+    let sync = Change::Sync { ino };
+    state.apply(&Change::Write { ino, offset: 0, bytes: b"new".to_vec() }).unwrap();
+    let covered = state.begin(&sync);
+    state.fail(&sync, Errno::EIO);
+    assert_eq!(state.finish(&sync, covered), Err(Errno::EIO));
 }

@@ -272,10 +272,15 @@ impl Tree {
 
     pub(super) fn sync_file(&mut self, ino: u64) -> Result<(), Errno> {
         self.file(ino)?.sync();
+        self.commit_journal();
+        Ok(())
+    }
+
+    /// On ext4, every sync makes all names durable.
+    pub(super) fn commit_journal(&mut self) {
         if self.model == DiskModel::Ext4 {
             self.commit(|_| true);
         }
-        Ok(())
     }
 
     /// Syncs a directory.

@@ -4,6 +4,7 @@
 //! healing, TCP resumes at its next retransmission, which may take as long as the partition lasted. Impaired
 //! links pass through `shaper`.
 
+pub(crate) mod connections;
 pub(crate) mod firewall;
 mod meter;
 pub(crate) mod namespace;

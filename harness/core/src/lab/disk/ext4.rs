@@ -1,0 +1,97 @@
+//! Tells whether a loss under the strict model could also happen on ext4, so that a finding can name its model.
+//!
+//! It errs in one direction: a loss that it passes is possible on ext4.
+
+use std::collections::BTreeSet;
+
+use super::Lost;
+use super::call::Change;
+use super::tree::Tree;
+
+/// The inodes for which ext4 would promise more than POSIX, since the last power loss.
+#[derive(Debug, Default)]
+pub(super) struct Ext4Promises {
+    /// Directories with unsynced names, and those of them that another sync has committed.
+    dirty: BTreeSet<u64>,
+    committed: BTreeSet<u64>,
+    /// Files that have grown, and that would survive as a prefix.
+    grown: BTreeSet<u64>,
+    /// Files with unsynced data, and those of them that a rename has flushed.
+    written: BTreeSet<u64>,
+    flushed: BTreeSet<u64>,
+    /// Whether a failed sync has discarded data.
+    pub(super) has_discarded: bool,
+}
+
+impl Ext4Promises {
+    /// Takes note of a change that is about to be applied to `tree`.
+    pub(super) fn note(&mut self, tree: &mut Tree, change: &Change) {
+        let mut write = |ino: u64, end: usize| {
+            self.written.insert(ino);
+            self.grown.extend(tree.file(ino).is_ok_and(|file| end > file.size()).then_some(ino));
+        };
+        match change {
+            Change::Write { ino, offset, bytes } => write(*ino, offset.saturating_add(bytes.len())),
+            Change::Allocate { ino, offset, length, .. } => write(*ino, offset.saturating_add(*length)),
+            Change::Resize { ino, .. } => write(*ino, usize::MAX),
+            Change::Create { parent, .. }
+            | Change::MakeDirectory { parent, .. }
+            | Change::MakeNode { parent, .. }
+            | Change::Symlink { parent, .. }
+            | Change::Link { parent, .. }
+            | Change::Remove { parent, .. } => _ = self.dirty.insert(*parent),
+            Change::Rename { parent, name, to, new_name } => {
+                self.dirty.extend([parent, to]);
+                if let (Ok((ino, _)), Ok(_)) = (tree.lookup(*parent, name), tree.lookup(*to, new_name)) {
+                    self.flushed.extend(self.written.get(&ino));
+                }
+            }
+            Change::Sync { ino } | Change::SyncDirectory { ino } => {
+                self.committed.append(&mut self.dirty);
+                for set in [&mut self.committed, &mut self.grown, &mut self.written, &mut self.flushed] {
+                    set.remove(ino);
+                }
+            }
+            Change::Chmod { .. } => {}
+        }
+    }
+
+    /// Takes note of writes that came while their file was being synced.
+    pub(super) fn note_unsynced(&mut self, ino: u64) {
+        self.written.insert(ino);
+        self.grown.insert(ino);
+    }
+
+    /// Returns whether a power loss may have broken one of the promises.
+    pub(super) fn are_broken_by(&self, lost: Lost, is_partial: bool) -> bool {
+        self.has_discarded
+            || (lost.names > 0 && (lost.names_kept > 0 || !self.committed.is_empty()))
+            || (lost.bytes > 0 && !self.flushed.is_empty())
+            || (lost.bytes > 0 && is_partial && !self.grown.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::state::State;
+    use super::super::tree::ROOT;
+    use super::super::{DiskModel, Loss};
+    use super::*;
+
+    #[test]
+    fn a_name_that_only_a_file_sync_covered_needs_the_strict_model() {
+        let create = Change::Create { parent: ROOT, name: "log".into(), mode: 0o600 };
+        let write = Change::Write { ino: ROOT + 1, offset: 0, bytes: vec![1; 10] };
+        let (sync, sync_directory) = (Change::Sync { ino: ROOT + 1 }, Change::SyncDirectory { ino: ROOT });
+        for (changes, is_beyond) in [
+            (vec![&create, &write], false),
+            (vec![&create, &write, &sync], true),
+            (vec![&create, &sync, &sync_directory, &write], false),
+        ] {
+            let mut state = State::new(Tree::new(DiskModel::Strict));
+            changes.iter().for_each(|change| state.apply(change).unwrap());
+            state.lose_power(&Loss::ALL);
+            assert_eq!(state.beyond_ext4, is_beyond, "{changes:?}");
+        }
+    }
+}

@@ -1,0 +1,477 @@
+//! Receives the events of a cluster, counts them by class, and springs traps.
+//!
+//! A trap on a file-system call holds the calling thread until the trap is dropped or the call is released, so a
+//! fault hits exactly that point. Other events have already happened when they arrive.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+
+use super::journal::Journal;
+use super::memory::{Class, Memory};
+use super::{Kind, Pattern};
+use crate::lab::disk::call::{CallKind, FileCall, FilePath, Side};
+use crate::mask;
+use crate::node_id::NodeId;
+
+/// A call is never held for longer, in case the fault itself waits for the node.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(4);
+/// How often a held call checks whether its caller is being killed.
+const HOLD_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a node may go on starting after it has opened its port.
+const WARM_UP_NS: u64 = 3_000_000_000;
+/// While no trap is armed, only this many log lines a second are reduced to templates.
+const LINES_PER_SECOND_MAX: u64 = 5_000;
+
+/// The events of one cluster.
+pub(crate) struct Hub {
+    clock: Arc<dyn Fn() -> u64 + Send + Sync>,
+    state: Mutex<State>,
+    released: Condvar,
+}
+
+/// An event, as a trap sees it.
+pub(crate) struct Seen<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) kind: Kind,
+    pub(crate) class: &'a str,
+    /// The text as it is and masked. A rename adds the same for its old path.
+    pub(crate) texts: &'a [&'a str],
+    /// Whether the node is between a restart and being ready.
+    pub(crate) is_starting: bool,
+    /// Whether the node led when it was last probed.
+    pub(crate) leads: Option<bool>,
+}
+
+/// An event that sprang a trap.
+#[derive(Debug, Clone)]
+pub(crate) struct Hit {
+    pub(crate) node: NodeId,
+    /// Its kind and masked text.
+    pub(crate) pattern: Pattern,
+    pub(crate) is_starting: bool,
+    pub(crate) leads: Option<bool>,
+    pub(crate) at_ns: u64,
+}
+
+/// How far a node's start has got.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    Ready,
+    Starting,
+    /// The outcome of this start decides something, so no trap may disturb it.
+    Guarded,
+}
+
+/// What becomes of a call that was held before it took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Release {
+    Proceed,
+    Fail(Errno),
+    /// The caller has been killed.
+    Abort,
+}
+
+/// Waits for an event. Dropping it releases the calls that it holds.
+pub(crate) struct Trap {
+    hub: Arc<Hub>,
+    id: u64,
+}
+
+type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
+
+#[derive(Default)]
+struct State {
+    /// The memory of earlier runs, and of this one.
+    earlier: Memory,
+    own: Memory,
+    /// The classes and pairs of calls that neither memory had.
+    novelty: u64,
+    situation: String,
+    journal: Journal,
+    nodes: BTreeMap<NodeId, Node>,
+    traps: BTreeMap<u64, Armed>,
+    holds: BTreeMap<u64, Hold>,
+    next_id: u64,
+    /// The current second, and its log lines.
+    lines: (u64, u64),
+}
+
+#[derive(Default)]
+struct Node {
+    /// Calls on the disk of a node that is not running are the harness's own.
+    is_running: bool,
+    phase: Phase,
+    /// Until when a node that has opened its port counts as starting, unless it answers earlier.
+    warming_until_ns: u64,
+    leads: Option<bool>,
+    last_call: u32,
+}
+
+struct Armed {
+    filter: Filter,
+    /// Whether it takes one hit from each node, rather than one in all.
+    gathers: bool,
+    hits: Vec<Hit>,
+}
+
+struct Hold {
+    node: NodeId,
+    trap: u64,
+    kind: Kind,
+    path: Arc<FilePath>,
+    release: Option<Release>,
+}
+
+impl Hub {
+    /// The situation of the first start of a cluster, and that of a node's later starts.
+    pub(crate) const BOOT: &str = "boot";
+    pub(crate) const START_UP: &str = "start-up";
+
+    pub(crate) fn new(clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> Arc<Hub> {
+        let state = State { situation: Hub::BOOT.to_owned(), ..State::default() };
+        Arc::new(Hub { clock, state: Mutex::new(state), released: Condvar::new() })
+    }
+
+    /// Reports an event that is not a call or a log line.
+    pub(crate) fn event(&self, node: NodeId, kind: Kind, text: &str) {
+        let mut state = self.state();
+        if kind == Kind::Ack {
+            state.nodes.entry(node).or_default().warming_until_ns = 0;
+        }
+        state.see((self.clock)(), node, kind, &[text, text]);
+    }
+
+    pub(crate) fn started(&self, node: NodeId) {
+        self.state().nodes.entry(node).or_default().is_running = true;
+        self.event(node, Kind::Start, "");
+    }
+
+    pub(crate) fn exited(&self, node: NodeId) {
+        let mut state = self.state();
+        let known = state.nodes.entry(node).or_default();
+        *known = Node { phase: known.phase, leads: known.leads.map(|_| false), ..Node::default() };
+    }
+
+    pub(crate) fn set_phase(&self, node: NodeId, phase: Phase) {
+        self.state().nodes.entry(node).or_default().phase = phase;
+    }
+
+    /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
+    pub(crate) fn await_answer(&self, node: NodeId) {
+        self.state().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
+    }
+
+    pub(crate) fn is_starting(&self, node: NodeId) -> bool {
+        self.state().nodes.get(&node).is_some_and(|node| node.is_starting((self.clock)()))
+    }
+
+    /// Reports the answer of a leader probe.
+    pub(crate) fn probed(&self, node: NodeId, leads: bool) {
+        let before = {
+            let mut state = self.state();
+            let known = state.nodes.entry(node).or_default();
+            known.warming_until_ns = 0;
+            known.leads.replace(leads)
+        };
+        if leads && before != Some(true) {
+            self.event(node, Kind::Leader, "");
+        }
+    }
+
+    pub(crate) fn log(&self, node: NodeId, line: &str) {
+        let second = (self.clock)() / 1_000_000_000;
+        {
+            let mut state = self.state();
+            state.lines = (second, if state.lines.0 == second { state.lines.1 + 1 } else { 1 });
+            if state.lines.1 > LINES_PER_SECOND_MAX && state.traps.is_empty() {
+                return;
+            }
+        }
+        let template = mask::template(line);
+        if !template.is_empty() {
+            self.state().see((self.clock)(), node, Kind::Log, &[line, &template]);
+        }
+    }
+
+    /// Reports a call, and blocks while a trap holds it.
+    pub(crate) fn call(
+        &self,
+        node: NodeId,
+        side: Side,
+        call: &FileCall,
+        is_killed: &dyn Fn() -> bool,
+    ) -> Release {
+        let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
+        let mut state = self.state();
+        let texts = [&*call.path.raw, &call.path.masked, &from.raw, &from.masked];
+        let sprung = state.see((self.clock)(), node, kind, &texts);
+        // Another thread's sync of the same file would do the work of the one that is held.
+        let is_overtaken = |hold: &&Hold| {
+            (hold.node, hold.kind, &hold.path, hold.release) == (node, kind, &call.path, None)
+                && kind == Kind::Call(Side::Before, CallKind::Sync)
+        };
+        let Some(trap) = sprung.or_else(|| Some(state.holds.values().find(is_overtaken)?.trap)) else {
+            return Release::Proceed;
+        };
+        let (id, deadline) = (state.new_id(), Instant::now() + HOLD_TIME_MAX);
+        state.holds.insert(id, Hold { node, trap, kind, path: Arc::clone(&call.path), release: None });
+        let release = loop {
+            match state.holds[&id].release {
+                Some(release) => break release,
+                None if is_killed() => break Release::Abort,
+                None if Instant::now() >= deadline => break Release::Proceed,
+                None => {}
+            }
+            state =
+                self.released.wait_timeout(state, HOLD_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
+        };
+        state.holds.remove(&id);
+        release
+    }
+
+    /// Arms a trap, which the first event that `filter` accepts springs.
+    pub(crate) fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
+        let mut state = self.state();
+        let id = state.new_id();
+        state.traps.insert(id, Armed { filter: Box::new(filter), gathers: false, hits: Vec::new() });
+        Trap { hub: Arc::clone(self), id }
+    }
+
+    /// Returns the call at which a node is held.
+    pub(crate) fn held(&self, node: NodeId) -> Option<(Side, CallKind)> {
+        self.state().holds.values().find_map(|hold| match hold.kind {
+            Kind::Call(side, call) if hold.node == node && hold.release.is_none() => Some((side, call)),
+            _ => None,
+        })
+    }
+
+    /// Releases the calls of a node, and returns whether any was held.
+    pub(crate) fn release(&self, node: NodeId, release: Release) -> bool {
+        self.release_where(|hold| hold.node == node, release)
+    }
+
+    /// Returns whether the start of a node should return at once, because a fault is due during a start.
+    pub(crate) fn interrupts_start(&self, node: NodeId) -> bool {
+        let is_starting = self.state().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
+        is_starting && self.is_start_struck()
+    }
+
+    /// Returns whether a trap has sprung on a node that is starting.
+    pub(crate) fn is_start_struck(&self) -> bool {
+        self.state().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
+    }
+
+    /// Names the situation to which later events are attributed.
+    pub(crate) fn set_situation(&self, situation: &str) {
+        situation.clone_into(&mut self.state().situation);
+    }
+
+    pub(crate) fn remember(&self, earlier: Memory) {
+        self.state().earlier = earlier;
+    }
+
+    /// Returns the memory of this run together with that of earlier ones.
+    pub(crate) fn known(&self) -> Memory {
+        let (mut known, own) = {
+            let state = self.state();
+            (state.earlier.clone(), state.own.clone())
+        };
+        known.add(&own);
+        known
+    }
+
+    /// Reads or changes the memory of this run.
+    pub(crate) fn with_own<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
+        work(&mut self.state().own)
+    }
+
+    /// Counts a fault that hit a class.
+    pub(crate) fn struck(&self, class: &str, label: String) {
+        self.with_own(|own| own.class_mut(class).map(|class| *class.struck.entry(label).or_default() += 1));
+    }
+
+    /// Returns the number of classes and pairs of calls that were new when they were seen.
+    pub(crate) fn novelty(&self) -> u64 {
+        self.state().novelty
+    }
+
+    pub(crate) fn take_journal(&self) -> Vec<u8> {
+        std::mem::take(&mut self.state().journal.bytes)
+    }
+
+    fn release_where(&self, selected: impl Fn(&Hold) -> bool, release: Release) -> bool {
+        let mut state = self.state();
+        let holds = state.holds.values_mut().filter(|hold| hold.release.is_none() && selected(hold));
+        let count = holds.fold(0, |count, hold| {
+            hold.release = Some(release);
+            count + 1
+        });
+        self.released.notify_all();
+        count > 0
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Node {
+    fn is_starting(&self, at_ns: u64) -> bool {
+        self.phase != Phase::Ready || at_ns < self.warming_until_ns
+    }
+}
+
+impl State {
+    /// Counts an event and offers it to the traps. Returns the one that it sprang.
+    fn see(&mut self, at_ns: u64, node: NodeId, kind: Kind, texts: &[&str]) -> Option<u64> {
+        let known = self.nodes.get(&node).filter(|node| node.is_running)?;
+        let (phase, leads, is_starting) = (known.phase, known.leads, known.is_starting(at_ns));
+        let mut class = String::with_capacity(16 + texts[1].len());
+        write!(class, "{kind} {}", texts[1]).expect("a string takes any text");
+        let class = class.trim_end();
+        let seen = Seen { node, kind, class, texts, is_starting, leads };
+        if !matches!(kind, Kind::Call(Side::After, _)) {
+            self.count(at_ns, &seen);
+        }
+        let is_open = |trap: &Armed| {
+            trap.hits.is_empty() || (trap.gathers && trap.hits.iter().all(|hit| hit.node != node))
+        };
+        let mut sprung = None;
+        for (&id, trap) in self.traps.iter_mut().filter(|(_, trap)| phase != Phase::Guarded && is_open(trap))
+        {
+            if (trap.filter)(&seen) {
+                let pattern = Pattern { kind, text: texts[1].to_owned() };
+                trap.hits.push(Hit { node, pattern, is_starting: seen.is_starting, leads, at_ns });
+                sprung = sprung.or(Some(id));
+            }
+        }
+        sprung
+    }
+
+    fn count(&mut self, at_ns: u64, seen: &Seen<'_>) {
+        let is_restart = seen.is_starting && self.situation != Hub::BOOT;
+        let situation = if is_restart { Hub::START_UP } else { &self.situation };
+        let Some(class) = self.own.class_mut(seen.class) else { return };
+        match class.seen.get_mut(situation) {
+            Some(count) => *count += 1,
+            None => _ = class.seen.insert(situation.to_owned(), 1),
+        }
+        let n = Class::times_seen(class);
+        self.journal.add(at_ns, seen, n);
+        self.novelty += u64::from(n == 1 && self.earlier.class(seen.class).is_none());
+        if let (Kind::Call(..), Some(node)) = (seen.kind, self.nodes.get_mut(&seen.node)) {
+            let hash = crc32fast::hash(seen.class.as_bytes());
+            let pair = std::mem::replace(&mut node.last_call, hash).rotate_left(1) ^ hash;
+            self.novelty +=
+                u64::from(self.own.add_call_pair(pair) && !self.earlier.call_pairs.contains(&pair));
+        }
+    }
+
+    fn new_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
+    }
+}
+
+impl Hit {
+    /// Returns the start of its labels in [`Class::struck`], such as `start-up before`.
+    pub(crate) fn moment(kind: Kind, is_starting: bool) -> String {
+        format!("{}{}", if is_starting { "start-up " } else { "" }, kind.preposition())
+    }
+}
+
+impl Trap {
+    /// Returns the events that sprang it, in order.
+    pub(crate) fn hits(&self) -> Vec<Hit> {
+        self.hub.state().traps[&self.id].hits.clone()
+    }
+
+    /// Lets the other nodes run into the same class of event, and holds their calls too.
+    pub(crate) fn gather(&self, pattern: Pattern) {
+        let mut state = self.hub.state();
+        let trap = state.traps.get_mut(&self.id).expect("a trap is armed until it is dropped");
+        trap.filter = Box::new(move |seen| seen.kind == pattern.kind && seen.texts[1] == pattern.text);
+        trap.gathers = true;
+    }
+}
+
+impl Drop for Trap {
+    fn drop(&mut self) {
+        self.hub.state().traps.remove(&self.id);
+        self.hub.release_where(|hold| hold.trap == self.id, Release::Proceed);
+    }
+}
+
+impl std::fmt::Debug for Trap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "trap {}", self.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId(1);
+
+    fn hub() -> Arc<Hub> {
+        let hub = Hub::new(Arc::new(|| 0));
+        hub.started(NODE);
+        hub
+    }
+
+    fn sync(hub: &Hub, node: NodeId, path: &str) -> Release {
+        let call = FileCall { kind: CallKind::Sync, path: FilePath::new(path.to_owned()), from: None };
+        hub.call(node, Side::Before, &call, &|| false)
+    }
+
+    #[test]
+    fn a_trap_holds_one_call_until_it_is_released() {
+        let hub = hub();
+        let trap = hub.arm(|seen| seen.class == "sync wal/#.log");
+        assert_eq!(sync(&hub, NODE, "meta"), Release::Proceed);
+        assert_eq!(sync(&hub, NodeId(2), "wal/1.log"), Release::Proceed, "n2 is not running");
+        std::thread::scope(|scope| {
+            let held = scope.spawn(|| sync(&hub, NODE, "wal/7.log"));
+            while hub.held(NODE).is_none() {
+                std::thread::yield_now();
+            }
+            assert_eq!(sync(&hub, NODE, "wal/8.log"), Release::Proceed, "the trap has sprung");
+            assert_eq!(trap.hits()[0].pattern.to_string(), "before sync \"wal/#.log\"");
+            assert!(hub.release(NODE, Release::Fail(Errno::EIO)));
+            drop(trap);
+            assert_eq!(held.join().unwrap(), Release::Fail(Errno::EIO));
+        });
+        assert_eq!(hub.known().class("sync wal/#.log").map(Class::times_seen), Some(2));
+    }
+
+    #[test]
+    fn only_what_no_run_has_seen_is_new() {
+        let (first, second) = (hub(), hub());
+        first.log(NODE, "sent 7 bytes");
+        second.remember(first.known());
+        let before = second.novelty();
+        second.log(NODE, "sent 8 bytes");
+        assert_eq!(second.novelty(), before);
+        second.log(NODE, "lost 8 bytes");
+        assert_eq!(second.novelty(), before + 1);
+    }
+
+    #[test]
+    fn the_journal_stays_within_its_limit_and_keeps_a_late_rare_event() {
+        let clock = std::sync::atomic::AtomicU64::new(0);
+        let hub = Hub::new(Arc::new(move || clock.fetch_add(1 << 30, std::sync::atomic::Ordering::Relaxed)));
+        hub.started(NODE);
+        let text = "x".repeat(400);
+        (0..15_000).for_each(|_| hub.event(NODE, Kind::Connect, &text));
+        hub.log(NODE, "rare");
+        let journal = String::from_utf8(hub.take_journal()).unwrap();
+        assert!((8 << 20..9 << 20).contains(&journal.len()), "{}", journal.len());
+        assert!(journal.ends_with("\"class\":\"log rare\",\"n\":1,\"text\":\"rare\"}\n"));
+    }
+}
