@@ -7,6 +7,8 @@ use std::str::FromStr;
 pub struct Words<'a> {
     words: Vec<&'a str>,
     at: usize,
+    /// Whether an event trigger has been read, whose node a fault may call `it`.
+    pub(super) has_event: bool,
 }
 
 /// An unexpected word.
@@ -22,11 +24,33 @@ pub struct SyntaxError {
 }
 
 impl<'a> Words<'a> {
-    /// Splits a line into words. A `#` starts a comment.
+    /// Splits a line into words. A JSON string is one word, and outside of one a `#` starts a comment.
     #[must_use]
     pub fn of(line: &'a str) -> Words<'a> {
-        let text = line.split('#').next().unwrap_or_default();
-        Words { words: text.split_whitespace().collect(), at: 0 }
+        let (mut words, mut rest) = (Vec::new(), line.trim_start());
+        while !rest.is_empty() && !rest.starts_with('#') {
+            let plain =
+                || rest.find(|letter: char| letter.is_whitespace() || letter == '#').unwrap_or(rest.len());
+            let (word, behind) = rest.split_at(leading_string(rest).map_or_else(plain, |(_, length)| length));
+            words.push(word);
+            rest = behind.trim_start();
+        }
+        Words { words, at: 0, has_event: false }
+    }
+
+    /// Consumes the next word if it is a JSON string, and returns its value.
+    pub(super) fn string(&mut self) -> Option<String> {
+        let (value, _) = leading_string(self.peek()?)?;
+        self.at += 1;
+        Some(value)
+    }
+
+    /// Returns a cursor over the words up to the next colon, without it, and one over the words after it.
+    pub(super) fn split_at_colon(&self) -> Option<(Words<'a>, Words<'a>)> {
+        let last = (self.at..self.words.len()).find(|&at| self.words[at].ends_with(':'))?;
+        let mut words = self.words[..last].to_vec();
+        words.extend(self.words[last].strip_suffix(':').filter(|word| !word.is_empty()));
+        Some((Words { words, ..*self }, Words { at: last + 1, ..self.clone() }))
     }
 
     /// Returns the next word without consuming it.
@@ -141,10 +165,16 @@ pub(super) fn unquoted(rest: &str) -> Option<String> {
         let value = rest.split('#').next()?.trim_end();
         return (!value.is_empty()).then(|| value.to_owned());
     }
-    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-    let value = values.next()?.ok()?;
-    let behind = rest[values.byte_offset()..].trim_start();
+    let (value, length) = leading_string(rest)?;
+    let behind = rest[length..].trim_start();
     (behind.is_empty() || behind.starts_with('#')).then_some(value)
+}
+
+/// Parses the JSON string with which `text` starts, and returns its value and its length in `text`.
+fn leading_string(text: &str) -> Option<(String, usize)> {
+    let mut values =
+        text.starts_with('"').then(|| serde_json::Deserializer::from_str(text).into_iter::<String>())?;
+    Some((values.next()?.ok()?, values.byte_offset()))
 }
 
 /// Accepts six decimals, as the simulator prints them, and truncates to milliseconds.

@@ -2,6 +2,7 @@
 //!
 //! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
 
+mod event_trigger;
 mod faults;
 mod generate;
 mod lexer;
@@ -25,6 +26,7 @@ use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 
+pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
 pub use faults::FaultKind;
 pub(crate) use faults::Injection;
 #[doc(hidden)]
@@ -203,7 +205,7 @@ pub enum Fault {
     },
     /// A short sequence of faults that reacts to the cluster. Episodes run one after another.
     Episode {
-        /// Its name in the catalogue.
+        /// Its name in the catalogue. Explicit steps may follow it, after a space.
         name: String,
         /// The seed of its random choices.
         seed: u64,
@@ -262,6 +264,16 @@ impl PlannedFault {
                 PlannedFault { at_ms, anchor: Some(Trigger::Answered(answered)), ..self.clone() }
             }
             Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) => self.clone(),
+        }
+    }
+
+    /// Returns the event triggers of the fault, or of the steps of an episode.
+    pub(crate) fn event_triggers(&self) -> Vec<EventTrigger> {
+        match &self.fault {
+            Fault::Episode { name, .. } => {
+                Sequence::of(name).1.steps.into_iter().map(|step| step.0).collect()
+            }
+            _ => Vec::from_iter(self.anchor.as_ref().and_then(Trigger::event)),
         }
     }
 
@@ -352,14 +364,18 @@ impl Plan {
     /// Returns the file system that the nodes' data directories need.
     #[must_use]
     pub fn disks(&self) -> Disks {
-        let holds = |planned: &PlannedFault| matches!(planned.anchor, Some(Trigger::BeforeSync { .. }));
+        let holds = |planned: &PlannedFault| {
+            matches!(planned.anchor, Some(Trigger::BeforeSync { .. }))
+                || planned.event_triggers().iter().any(EventTrigger::is_of_disks)
+        };
         if self.faults.iter().any(holds) { Disks::Forgetting } else { self.settings.disks() }
     }
 
     /// Returns whether any trigger needs messages to be counted.
     #[must_use]
     pub fn counts_messages(&self) -> bool {
-        self.faults.iter().any(|planned| matches!(planned.anchor, Some(Trigger::Passed { .. })))
+        let mut triggers = self.faults.iter().filter_map(|planned| planned.anchor.as_ref());
+        triggers.any(|trigger| matches!(trigger, Trigger::Passed { .. }) && trigger.event().is_none())
     }
 
     /// Returns the number of faults of a kind.

@@ -11,6 +11,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 use super::lexer::quoted;
 use super::overrides::parse_flag;
 use super::{FaultSet, Overrides, Settings, WorkloadKind};
+use crate::lab::disk::DiskModel;
 
 /// How faults and clients are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -42,7 +43,8 @@ pub struct Options {
     /// The full name of that test; NAME#2 is its second call of `Test::run`
     #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
     pub test: Option<String>,
-    /// Run only these episodes, separated by commas [default: all that the faults allow]
+    /// Run only these episodes, separated by commas [default: all that the faults allow]. `uniform` instead injects
+    /// the faults of that strategy, and changes nothing else
     #[arg(long, value_name = "EPISODES", value_delimiter = ',')]
     pub nemesis: Vec<String>,
     /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
@@ -73,6 +75,12 @@ pub struct Options {
     /// Start the nodes from this older executable, and replace them one at a time during the run
     #[arg(long, value_name = "PATH")]
     pub upgrade_from: Option<PathBuf>,
+    /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
+    #[arg(long, value_name = "FILE")]
+    pub memory: Option<PathBuf>,
+    /// What a power loss may do to unsynced data [default: the system's own model]
+    #[arg(long, value_enum, value_name = "MODEL")]
+    pub disk_model: Option<DiskModel>,
 }
 
 #[derive(Parser)]
@@ -104,12 +112,19 @@ impl Options {
                 false => self.consistency_models,
             },
             upgrade_from: self.upgrade_from.or(other.upgrade_from),
+            memory: self.memory.or(other.memory),
+            disk_model: self.disk_model.or(other.disk_model),
         }
     }
 
     #[doc(hidden)]
     pub fn is_aimed(&self) -> bool {
         self.strategy == Some(Strategy::Aimed)
+    }
+
+    #[doc(hidden)]
+    pub fn has_uniform_nemesis(&self) -> bool {
+        self.nemesis == ["uniform"]
     }
 
     /// Returns the name of the run's workload.
@@ -168,6 +183,9 @@ impl fmt::Display for Options {
         }
         if let Some(path) = &self.upgrade_from {
             writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
+        }
+        if let Some(model) = self.disk_model.and_then(|model| model.to_possible_value()) {
+            writeln!(f, "set disk-model {}", model.get_name())?;
         }
         if self.tls == Some(true) {
             writeln!(f, "set tls true")?;

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use super::lexer::unquoted;
 use super::settings::wrong;
 use super::{
-    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Settings, SettingsError, Trigger,
-    Words,
+    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Sequence, Settings, SettingsError,
+    Source, Trigger, Words,
 };
 use crate::node_id::NodeId;
 
@@ -59,6 +59,10 @@ pub fn check_written_for(
                 (vec![*node], Vec::from_iter(settings.spare()))
             }
             Fault::Transfer { order } => (order.clone(), cluster.to_vec()),
+            Fault::Episode { name, .. } => {
+                let victims = Sequence::of(name).1.steps.into_iter().filter_map(|(_, fault)| fault.victims());
+                (victims.flat_map(|victims| victims.named().to_vec()).collect(), cluster.to_vec())
+            }
             fault => {
                 let named = fault.victims().map(|victims| victims.named().to_vec());
                 (named.unwrap_or_default(), cluster.to_vec())
@@ -80,7 +84,12 @@ fn check_anchor(
     settings: &Settings,
     cluster: &[NodeId],
 ) -> Result<(), SettingsError> {
+    let events = planned.event_triggers();
     let nodes = match &planned.anchor {
+        _ if !events.is_empty() => events
+            .iter()
+            .filter_map(|it| if let Source::Node(node) = it.source { Some(node) } else { None })
+            .collect(),
         None | Some(Trigger::Answered(_)) => return Ok(()),
         Some(Trigger::Leads { node, group }) => {
             if *group > settings.groups {

@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-use super::{Fault, FaultKind, Overrides, Plan, PlannedFault, Script, SyntaxError, Trigger, Words};
+use super::EventTrigger;
+use super::{Fault, FaultKind, Overrides, Plan, PlannedFault, Script, SyntaxError, Trigger, Victims, Words};
+
+/// The duration of a fault that follows an event, unless its line has one.
+const FOR_MS: u64 = 1_000;
 
 impl PlannedFault {
     /// Parses a planned fault in its printed form.
@@ -14,9 +18,22 @@ impl PlannedFault {
             let fault = Fault::read(words)?;
             return words.end().map(|()| PlannedFault::untimed(fault));
         }
-        let (at_ms, anchor, fault) = (words.seconds()?, Trigger::read(words)?, Fault::read(words)?);
-        words.must("for")?;
-        let for_ms = words.seconds()?;
+        let is_untimed = EventTrigger::read(&mut words.clone())?.is_some();
+        let (at_ms, anchor) = (if is_untimed { 0 } else { words.seconds()? }, Trigger::read(words)?);
+        let (before, fault) = (words.clone(), Fault::read(words)?);
+        if fault.kind().is_change() && fault.victims() == Some(Victims::IT) {
+            return Err(before.wrong("a membership change of a node or a role"));
+        }
+        let for_ms = match words.peek() {
+            None if words.has_event => {
+                if fault.is_moment() {
+                    0
+                } else {
+                    FOR_MS
+                }
+            }
+            _ => words.must("for").and_then(|()| words.seconds())?,
+        };
         words.end().map(|()| PlannedFault { at_ms, for_ms, anchor, fault })
     }
 }

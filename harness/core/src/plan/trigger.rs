@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 use ordeal_client::wire::{GroupId, Kind, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::event_trigger::{EventTrigger, names_after};
 use super::lexer::{SyntaxError, Words};
 use crate::lab::Link;
 
@@ -27,6 +28,8 @@ pub enum Trigger {
     },
     /// `count` messages of a kind have crossed a link since the fault's start time. A TCP segment counts as
     /// its first message.
+    ///
+    /// A trigger on any other event is stored here too, as its text on a link from `n0` to `n0`.
     Passed {
         /// The number of messages.
         count: u64,
@@ -49,8 +52,12 @@ impl Trigger {
     /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
     /// colon.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Trigger>, SyntaxError> {
-        let anchor = if words.take("on") {
-            words.must("answer")?;
+        let anchor = if let Some(trigger) = EventTrigger::read(words)? {
+            trigger.into()
+        } else if words.take("on") {
+            words
+                .must("answer")
+                .map_err(|_| words.wrong(&format!("one of answer, {}", names_after("on"))))?;
             Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
             let node = words.read("a node like n3")?;
@@ -58,14 +65,15 @@ impl Trigger {
             let GroupId(group) = words.before_colon("a group like g1:")?;
             Trigger::Leads { node, group }
         } else if words.take("after") {
-            let count = words.read::<NonZeroU64>("a message count, like 5")?.get();
+            let expected = format!("a message count, like 5, or one of {}", names_after("after"));
+            let count = words.read::<NonZeroU64>(&expected)?.get();
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
             let message = message.ok_or_else(|| words.wrong("a message like AppendEntries"))?;
             let (from, to) = (words.read("a node like n1")?, words.before_colon("a node like n2:")?);
             Trigger::Passed { count, message, link: Link { from, to } }
         } else if words.take("before") {
-            words.must("sync")?;
+            words.must("sync").map_err(|_| words.wrong(&format!("one of {}", names_after("before"))))?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
             Trigger::BeforeSync { count, node: words.before_colon("a node like n1:")? }
@@ -81,6 +89,7 @@ impl fmt::Display for Trigger {
         match self {
             Trigger::Answered(operations) => write!(f, "on answer {operations}:"),
             Trigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
+            Trigger::Passed { message, .. } if self.event().is_some() => f.write_str(message),
             Trigger::Passed { count, message, link: Link { from, to } } => {
                 write!(f, "after {count} {message} {from} {to}:")
             }

@@ -1,4 +1,6 @@
 //! The targets of a fault: named nodes (`n2 n4`), or a role with optional fallbacks (`leader n3`).
+//!
+//! After an event trigger, `it` is the node of the event. Until the event comes, that is an empty list of nodes.
 
 use std::fmt;
 
@@ -78,6 +80,9 @@ impl Role {
 }
 
 impl Victims {
+    /// The node of the triggering event.
+    pub(crate) const IT: Victims = Victims::Nodes(Vec::new());
+
     /// Targets the leader, or `otherwise` if there is none.
     #[must_use]
     pub fn leader(otherwise: NodeId) -> Victims {
@@ -117,6 +122,11 @@ impl Victims {
             words.next("a role")?;
             return Ok(Victims::Role { role, otherwise: words.all() });
         }
+        if words.has_event
+            && (words.take("it") || words.peek().is_none_or(|word| word.parse::<NodeId>().is_err()))
+        {
+            return Ok(Victims::IT);
+        }
         let mut nodes = vec![words.read("a node like n3, or a role like leader, follower, minority, all")?];
         nodes.extend(words.all::<NodeId>());
         Ok(Victims::Nodes(nodes))
@@ -145,6 +155,7 @@ impl fmt::Display for Victims {
         match self {
             Victims::Role { role, .. } if named.is_empty() => write!(f, "{role}"),
             Victims::Role { role, .. } => write!(f, "{role} {}", named.join(" ")),
+            Victims::Nodes(_) if named.is_empty() => f.write_str("it"),
             Victims::Nodes(_) => f.write_str(&named.join(" ")),
         }
     }

@@ -4,7 +4,7 @@
 //! episode the start and duration that it had; such an episode always runs, and not before that start.
 
 use super::{Descriptor, Generator, Needs};
-use crate::plan::{Fault, FaultKind, PlannedFault, SyntaxError, Words};
+use crate::plan::{Fault, FaultKind, PlannedFault, Sequence, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "episode",
@@ -32,7 +32,7 @@ impl PlannedFault {
 }
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let name = words.next("an episode like figure-8")?.to_owned();
+    let name = words.next("an episode like figure-8")?.to_owned() + &Sequence::read(words)?.to_string();
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
     Ok(Fault::Episode { name, seed })
 }

@@ -151,7 +151,11 @@ fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 }
 
 fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let (victims, ways) = (Victims::read(words)?, words.one_of(&Ways::ALL)?);
+    let victims = Victims::read(words)?;
+    if words.peek().is_none_or(|word| ["for", "then", "seed"].contains(&word)) {
+        return Ok(Fault::Cut { victims, ways: Ways::Both });
+    }
+    let ways = words.one_of(&Ways::ALL)?;
     words.must("rest").map(|()| Fault::Cut { victims, ways })
 }
 

@@ -8,7 +8,7 @@ use super::active::ActiveFaults;
 pub use super::injector::ScheduleError;
 use super::injector::{Injector, note_not_verified};
 use super::target::Stage;
-use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
+use super::trigger::{IN_VAIN, LOOK, Watch, note_missed, note_strike};
 use crate::artifacts::{EventLog, StoreError};
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::exit::Cause;
@@ -71,7 +71,7 @@ impl<'a> Schedule<'a> {
             let stopped = stop.wait_until(start + Duration::from_millis(at_ms));
             let planned = &self.plan.faults[fault];
             match step {
-                Step::Begin if stopped => {}
+                Step::Begin if stopped => self.let_go(fault),
                 Step::Begin if !self.has_come(fault) => {
                     if now_ms() < self.plan.settings.time_ms {
                         steps.insert((now_ms() + ms(LOOK), Step::Begin, fault));
@@ -127,14 +127,21 @@ impl<'a> Schedule<'a> {
         let planned = &self.plan.faults[number];
         let answered = self.stage.answered();
         let _turn = self.trouble.turn();
-        let fault = match self.injector.resolve(&planned.fault) {
+        let hits = self.watches.get(&number).map(Watch::hits).unwrap_or_default();
+        let fault = match self.injector.resolve(&planned.fault.aimed_at(&hits)) {
             Ok(fault) => fault,
             Err(why) => return Ok(note_missed(self.events, (self.now_ns)(), number, planned, &why)?),
         };
-        let done =
-            PlannedFault { fault: self.without_spare(fault.clone()), ..planned.as_it_came(at_ms, answered) };
+        // In a replay the event may happen on another node.
+        let stored = if hits.is_empty() { self.without_spare(fault.clone()) } else { planned.fault.clone() };
+        let done = PlannedFault { fault: stored, ..planned.as_it_came(at_ms, answered) };
         let is_instant = done.for_ms == 0;
         self.injector.inject(number, &fault, Some(done))?;
+        if let Some(hit) = hits.first().filter(|_| self.injector.name(number).is_some()) {
+            note_strike(self.stage, hit, &fault);
+        }
+        // The trap must be gone before a node restarts.
+        self.let_go(number);
         if is_instant {
             // The lock is still held, so that no other thread chooses a victim while the nodes are down.
             self.injector.undo(number)?;

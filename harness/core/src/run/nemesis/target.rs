@@ -72,6 +72,12 @@ pub trait Stage: Send + Sync {
         false
     }
 
+    /// Returns the processes, whose events triggers can wait for.
+    #[doc(hidden)]
+    fn cluster(&self) -> Option<&Cluster> {
+        None
+    }
+
     /// Returns the leader of the most groups, if any node claims to lead.
     fn leader(&self) -> Option<NodeId> {
         leader_of_most(&leaders(&self.views()))
@@ -79,6 +85,10 @@ pub trait Stage: Send + Sync {
 }
 
 impl Stage for Cluster {
+    fn cluster(&self) -> Option<&Cluster> {
+        Some(self)
+    }
+
     fn impair(
         &self,
         action: &Action,
@@ -133,6 +143,10 @@ pub(crate) struct Observed<'a> {
 }
 
 impl Stage for Observed<'_> {
+    fn cluster(&self) -> Option<&Cluster> {
+        Some(self.cluster)
+    }
+
     fn impair(
         &self,
         action: &Action,

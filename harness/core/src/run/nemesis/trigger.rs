@@ -1,10 +1,14 @@
 //! Evaluates the triggers of timed faults.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
 
 use super::target::Stage;
 use crate::artifacts::{Event, EventLog, StoreError};
-use crate::plan::{PlannedFault, Trigger};
+use crate::lab::{LabKind, NetChoice, choose, disk};
+use crate::observe::{Hit, Kind, Trap};
+use crate::plan::{EventTrigger, Fault, PlannedFault, Trigger};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
@@ -12,6 +16,8 @@ pub(crate) const IN_VAIN: &str = "its trigger never fired";
 
 /// The interval at which triggers are polled.
 pub(crate) const LOOK: Duration = Duration::from_millis(2);
+/// The interval at which the nodes are probed for a trigger that depends on their roles.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of a trigger, from its fault's start time on.
 #[derive(Debug, Default)]
@@ -20,11 +26,28 @@ pub(crate) struct Watch {
     passed: Option<u64>,
     /// Whether the trigger holds a sync.
     holds: bool,
+    /// An event trigger, with its trap.
+    armed: Option<(EventTrigger, Trap)>,
+    probed: Option<Instant>,
 }
 
 impl Watch {
     /// Returns whether the trigger has fired.
     pub(crate) fn has_come(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) -> bool {
+        if self.armed.is_none()
+            && let Some((trigger, cluster)) = anchor.and_then(Trigger::event).zip(stage.cluster())
+        {
+            // Roles must be known before the first event is judged.
+            self.probe(&trigger, stage);
+            self.armed = Some((trigger.clone(), cluster.hub.arm(trigger.filter())));
+        }
+        if let Some((trigger, trap)) = &self.armed {
+            let has_come = !trap.hits().is_empty();
+            if !has_come {
+                self.probe(&trigger.clone(), stage);
+            }
+            return has_come;
+        }
         match anchor {
             None => true,
             Some(Trigger::Answered(operations)) => stage.answered() >= *operations,
@@ -44,12 +67,63 @@ impl Watch {
         }
     }
 
-    /// Releases a held sync once the fault has been injected or missed.
+    fn probe(&mut self, trigger: &EventTrigger, stage: &dyn Stage) {
+        if trigger.is_of_roles() && self.probed.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+            stage.views();
+            self.probed = Some(Instant::now());
+        }
+    }
+
+    /// Returns the event that fired the trigger, if it waited for one.
+    pub(crate) fn hits(&self) -> Vec<Hit> {
+        self.armed.as_ref().map(|(_, trap)| trap.hits()).unwrap_or_default()
+    }
+
+    /// Releases a held call once the fault has been injected or missed.
     pub(crate) fn ends(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) {
+        self.armed = None;
         if let Some(Trigger::BeforeSync { node, .. }) = anchor {
             stage.hold_sync(*node, None);
         }
     }
+}
+
+/// Counts a fault that an event has triggered.
+pub(crate) fn note_strike(stage: &dyn Stage, hit: &Hit, fault: &Fault) {
+    if let Some(cluster) = stage.cluster() {
+        let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
+        cluster.hub.struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
+    }
+}
+
+/// Refuses an event trigger that a system can never fire on a network backend. Only Maelstrom nodes are routed.
+pub fn check_triggers(
+    faults: &[PlannedFault],
+    nodes: u32,
+    (has_leader_probe, is_routed): (bool, bool),
+    net: NetChoice,
+) -> anyhow::Result<()> {
+    for trigger in faults.iter().flat_map(PlannedFault::event_triggers) {
+        // If the backend is unavailable, the run itself reports why.
+        let lab = || choose(net).map_or(LabKind::Kernel, |choice| choice.kind);
+        let is_of_connections = matches!(trigger.pattern.kind, Kind::Connect | Kind::Disconnect);
+        let reason = if trigger.is_of_roles() && !has_leader_probe {
+            "the system does not say who leads\nhint: add a [leader] probe to its file, or name a node"
+                .to_owned()
+        } else if is_routed && (trigger.is_of_disks() || is_of_connections) {
+            "Maelstrom nodes have no disk and no connections\nhint: wait for a log line".to_owned()
+        } else if is_of_connections && nodes < 2 {
+            "one node has no peer\nhint: use --nodes 3".to_owned()
+        } else if is_of_connections && lab() != LabKind::Kernel {
+            "the proxy backend does not report connections\nhint: use --net kernel".to_owned()
+        } else if let Some(why) = trigger.is_of_disks().then(|| disk::refused(lab())).flatten() {
+            format!("it needs the simulated disk, and {why}\nhint: see `ordeal doctor`")
+        } else {
+            continue;
+        };
+        bail!("the trigger `{}` can never fire: {reason}", trigger.to_string().trim_end_matches(':'));
+    }
+    Ok(())
 }
 
 /// Logs a missed fault with the reason.

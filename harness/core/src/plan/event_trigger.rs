@@ -1,0 +1,306 @@
+//! Triggers that wait for an event of any system, and the sequences of them that some episodes consist of.
+//!
+//! ```text
+//! after rename "dump*" on leader: kill all
+//! on 3 log "Sending snapshot": cut it
+//! episode compose during transfer on elected: pause it then before sync "wal/*" on follower: power it
+//! ```
+
+use std::fmt;
+use std::num::NonZeroU64;
+
+use super::{Fault, Role, SyntaxError, Trigger, Victims, Words};
+use crate::lab::Link;
+use crate::lab::disk::DiskFault;
+use crate::lab::disk::call::{CallKind, Side};
+use crate::node_id::NodeId;
+use crate::observe::{Hit, Kind, Pattern, Seen};
+
+/// [`Trigger`] cannot get another variant, so an event trigger is stored as the text of a [`Trigger::Passed`] on this
+/// link, which no cluster has.
+const NO_LINK: Link = Link { from: NodeId(0), to: NodeId(0) };
+/// Far more than an episode has time for.
+const STEPS_MAX: usize = 16;
+
+/// Waits for the `count`th matching event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EventTrigger {
+    pub(crate) pattern: Pattern,
+    pub(crate) count: u64,
+    pub(crate) source: Source,
+}
+
+/// The nodes whose events count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Any,
+    Node(NodeId),
+    Leader,
+    /// A node that has started and does not lead.
+    Follower,
+    /// A node between its start and being ready, and one that is ready.
+    Starting,
+    Ready,
+}
+
+/// The explicit part of an episode, which follows its name. An episode that has none makes its own choices, and the
+/// stored schedule has those that it made.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Sequence {
+    /// The situation in which it waits for its first event.
+    pub(crate) during: Option<String>,
+    /// The class of files that it corrupts.
+    pub(crate) file: Option<String>,
+    pub(crate) steps: Vec<(EventTrigger, Fault)>,
+}
+
+impl Source {
+    const NAMED: [(&str, Source); 4] = [
+        ("leader", Source::Leader),
+        ("follower", Source::Follower),
+        ("starting", Source::Starting),
+        ("ready", Source::Ready),
+    ];
+}
+
+impl EventTrigger {
+    /// Parses an event trigger, unless the words begin with something else.
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<EventTrigger>, SyntaxError> {
+        let mut ahead = words.clone();
+        let Some((kind, _)) = read_kind(&mut ahead) else { return Ok(None) };
+        let is_numbered_sync = kind == Kind::Call(Side::Before, CallKind::Sync)
+            && ahead.peek().is_some_and(|word| word.starts_with(|letter: char| letter.is_ascii_digit()));
+        if is_numbered_sync {
+            return Ok(None);
+        }
+        let (mut own, rest) =
+            words.split_at_colon().ok_or_else(|| ahead.wrong("a trigger that ends with a colon"))?;
+        let (kind, count) = read_kind(&mut own).ok_or_else(|| words.wrong("an event"))?;
+        let text = kind.has_text().then(|| own.string()).flatten().unwrap_or_default();
+        let source = match own.peek() {
+            None => Source::Any,
+            Some("on") => {
+                own.must("on")?;
+                let named = Source::NAMED.into_iter().find(|(name, _)| own.take(name));
+                let mut node = || own.read("a node like n1, or one of leader, follower, starting, ready");
+                named.map_or_else(|| node().map(Source::Node), |(_, source)| Ok(source))?
+            }
+            Some(_) if kind.has_text() && text.is_empty() => {
+                return Err(own.wrong("a pattern in double quotes"));
+            }
+            Some(_) => return Err(own.wrong("`on` or a colon")),
+        };
+        own.end()?;
+        *words = rest;
+        words.has_event = true;
+        Ok(Some(EventTrigger { pattern: Pattern { kind, text }, count, source }))
+    }
+
+    /// Returns the trigger that would have waited for a hit, on a node of the same role.
+    pub(crate) fn of_hit(hit: &Hit) -> EventTrigger {
+        let source = match hit.leads {
+            _ if hit.is_starting => Source::Starting,
+            Some(true) => Source::Leader,
+            Some(false) => Source::Follower,
+            None => Source::Ready,
+        };
+        EventTrigger { pattern: hit.pattern.clone(), count: 1, source }
+    }
+
+    /// Returns the filter of its trap.
+    pub(crate) fn filter(&self) -> impl FnMut(&Seen<'_>) -> bool + Send + use<> {
+        let EventTrigger { pattern, mut count, source } = self.clone();
+        move |seen| {
+            let is_source = match source {
+                Source::Any => true,
+                Source::Node(node) => seen.node == node,
+                Source::Leader => seen.leads == Some(true),
+                Source::Follower => seen.leads != Some(true) && !seen.is_starting,
+                Source::Starting => seen.is_starting,
+                Source::Ready => !seen.is_starting,
+            };
+            let is_match =
+                is_source && seen.kind == pattern.kind && seen.texts.iter().any(|text| pattern.matches(text));
+            count = count.saturating_sub(is_match.into());
+            is_match && count == 0
+        }
+    }
+
+    /// Whether it needs the simulated disk.
+    pub(crate) fn is_of_disks(&self) -> bool {
+        matches!(self.pattern.kind, Kind::Call(..))
+    }
+
+    /// Whether it needs a leader probe.
+    pub(crate) fn is_of_roles(&self) -> bool {
+        self.pattern.kind == Kind::Leader || matches!(self.source, Source::Leader | Source::Follower)
+    }
+}
+
+fn read_kind(words: &mut Words<'_>) -> Option<(Kind, u64)> {
+    let preposition = words.next("").ok()?;
+    let count = words.read::<NonZeroU64>("").map_or(1, NonZeroU64::get);
+    let name = words.next("").ok()?.trim_end_matches(':');
+    let kind = Kind::all().find(|kind| kind.preposition() == preposition && kind.to_string() == name)?;
+    Some((kind, count))
+}
+
+/// Lists the events that can follow `before`, `after` or `on`, for an error message.
+pub(super) fn names_after(preposition: &str) -> String {
+    let kinds = Kind::all().filter(|kind| kind.preposition() == preposition);
+    Vec::from_iter(kinds.map(|kind| kind.to_string())).join(", ")
+}
+
+impl fmt::Display for EventTrigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pattern = self.pattern.to_string();
+        match self.count {
+            1 => f.write_str(&pattern)?,
+            count => f.write_str(&pattern.replacen(' ', &format!(" {count} "), 1))?,
+        }
+        if let Source::Node(node) = self.source {
+            write!(f, " on {node}")?;
+        }
+        let mut named = Source::NAMED.into_iter().filter(|(_, source)| *source == self.source);
+        named.try_for_each(|(name, _)| write!(f, " on {name}"))?;
+        f.write_str(":")
+    }
+}
+
+impl From<EventTrigger> for Trigger {
+    fn from(trigger: EventTrigger) -> Trigger {
+        Trigger::Passed { count: trigger.count, message: trigger.to_string(), link: NO_LINK }
+    }
+}
+
+impl Trigger {
+    /// Returns the event trigger that this one stores, if it does.
+    pub(crate) fn event(&self) -> Option<EventTrigger> {
+        let Trigger::Passed { message, link: NO_LINK, .. } = self else { return None };
+        EventTrigger::read(&mut Words::of(message)).ok()?
+    }
+}
+
+impl Fault {
+    /// Returns the name under which strikes are counted: its kind, except that a failed call and a full disk differ.
+    pub(crate) fn label(&self) -> String {
+        match self {
+            Fault::Disk { trouble: DiskFault::Errors { .. }, .. } => "error".to_owned(),
+            Fault::Disk { trouble: DiskFault::Full, .. } => "full".to_owned(),
+            fault => fault.kind().to_string(),
+        }
+    }
+
+    /// Aims a fault at the nodes on which its event happened: `it` is the first, and a set of nodes starts with them.
+    pub(crate) fn aimed_at(&self, hits: &[Hit]) -> Fault {
+        let (mut fault, nodes) = (self.clone(), hits.iter().map(|hit| hit.node));
+        match fault.victims_mut() {
+            Some(Victims::Nodes(named)) if named.is_empty() => named.extend(nodes.take(1)),
+            Some(Victims::Role { role: Role::Majority | Role::Minority, otherwise })
+                if otherwise.is_empty() =>
+            {
+                otherwise.extend(nodes);
+            }
+            _ => {}
+        }
+        fault
+    }
+}
+
+impl Sequence {
+    /// Splits the name of a [`Fault::Episode`] into the episode's own name and its sequence.
+    pub(crate) fn of(text: &str) -> (&str, Sequence) {
+        let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
+        (name, Sequence::read(&mut Words::of(rest)).unwrap_or_default())
+    }
+
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
+        let during = words.take("during").then(|| words.next("a situation like restart")).transpose()?;
+        let file =
+            words.take("file").then(|| words.string().ok_or_else(|| words.wrong("a class in double quotes")));
+        let mut sequence =
+            Sequence { during: during.map(str::to_owned), file: file.transpose()?, steps: Vec::new() };
+        let mut is_required = matches!(words.peek(), Some("before" | "after" | "on"));
+        while is_required {
+            if sequence.steps.len() == STEPS_MAX {
+                return Err(words.wrong(&format!("at most {STEPS_MAX} steps")));
+            }
+            let trigger =
+                EventTrigger::read(words)?.ok_or_else(|| words.wrong("a trigger like `on elected:`"))?;
+            if words.peek() == Some("episode") {
+                return Err(words.wrong("a fault"));
+            }
+            sequence.steps.push((trigger, Fault::read(words)?));
+            is_required = words.take("then");
+        }
+        Ok(sequence)
+    }
+}
+
+/// Each part has a leading space.
+impl fmt::Display for Sequence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.during.iter().try_for_each(|name| write!(f, " during {name}"))?;
+        self.file.iter().try_for_each(|class| write!(f, " file {}", serde_json::Value::from(&**class)))?;
+        self.steps.iter().enumerate().try_for_each(|(at, (trigger, fault))| {
+            write!(f, "{} {trigger} {fault}", if at == 0 { "" } else { " then" })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::plan::{PlannedFault, Script};
+
+    #[test]
+    fn schedules_with_events_are_completed_and_survive_printing_and_json() {
+        for (written, printed) in [
+            (
+                r#"after rename "dump*" on leader: kill all"#,
+                r#"0.000 after rename "dump*" on leader: kill all for 1.000"#,
+            ),
+            (
+                r#"on log "Sending #: \"x\"" : cut # why"#,
+                r#"0.000 on log "Sending #: \"x\"": cut it <> rest for 1.000"#,
+            ),
+            (
+                "2 before 3 sync on n2: disk it fails 1",
+                "2.000 before 3 sync on n2: disk it fails 1 for 0.000",
+            ),
+            ("1 on start: power for 2", "1.000 on start: power it for 2.000"),
+            ("1 before sync 3 of n1: kill n1 for 2", "1.000 before sync 3 of n1: kill n1 for 2.000"),
+            (
+                r#"episode compose during transfer on elected: cut then after write "a b": packets to it hold seed 1 seed 7"#,
+                r#"episode compose during transfer on elected: cut it <> rest then after write "a b": packets to it hold seed 1 seed 7"#,
+            ),
+            (r#"episode corrupt-replica file "wal/#""#, r#"episode corrupt-replica file "wal/#" seed 0"#),
+        ] {
+            let script: Script = written.parse().unwrap_or_else(|error| panic!("{written}: {error}"));
+            assert_eq!(script.to_string().trim_end(), printed);
+            assert_eq!(printed.parse(), Ok(script.clone()));
+            let json = serde_json::to_string(&script.faults).unwrap();
+            assert_eq!(serde_json::from_str::<Vec<PlannedFault>>(&json).unwrap(), script.faults);
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (written, expected) in [
+            ("after rename dump: kill", "a pattern in double quotes"),
+            ("after rename \"dump: kill", "a pattern in double quotes"),
+            ("after rename \"dump\" kill", "ends with a colon"),
+            ("1 after renaming \"dump\": kill", "create, mkdir"),
+            ("1 on logs \"x\": kill", "log, connect"),
+            ("on ack \"x\": kill", "`on` or a colon"),
+            ("on start on n1 n2: kill", "the end of the line"),
+            ("on start: kill ledaer", "`ledaer`"),
+            ("on start: remove it", "a node or a role"),
+            ("1 kill it for 1", "a node like n3"),
+            ("episode compose on ack: kill then", "a trigger like"),
+            ("episode compose on ack: episode compose", "a fault"),
+        ] {
+            let error = written.parse::<Script>().expect_err(written).to_string();
+            assert!(error.contains(expected), "{written}: {error}");
+        }
+    }
+}
