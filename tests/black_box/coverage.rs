@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::example::Example;
 
 /// Every episode of a default plan, with a text that its evidence must contain.
-const EPISODES: [(&str, &str); 29] = [
+const EPISODES: [(&str, &str); 31] = [
     ("depose-leader", "leads in term"),
     ("crash-leader", "leads in term"),
     ("restart-voter", "leads in term"),
@@ -38,6 +38,8 @@ const EPISODES: [(&str, &str); 29] = [
     ("flaky-links", "packets"),
     ("starve", "strain n"),
     ("long-outage", "was away for"),
+    ("crash-point", " on n"),
+    ("compose", " on n"),
 ];
 
 /// A schedule whose episodes all run, however long they take.

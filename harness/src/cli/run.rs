@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use ordeal_harness_core::observe::memory::Memories;
 use ordeal_history::Budget;
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
@@ -24,7 +25,7 @@ use crate::plan::{
 };
 use crate::report::text;
 use crate::rng::fresh_seed;
-use crate::run::nemesis::episodes;
+use crate::run::nemesis::{check_triggers, episodes};
 use crate::run::progress::say;
 use crate::run::replay::delegate;
 use crate::run::{Ended, Order, execute_with, setup};
@@ -42,6 +43,8 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     "strategy",
     "failover",
     "upgrade_from",
+    "memory",
+    "disk_model",
     "nodes",
     "clients",
     "time",
@@ -182,7 +185,7 @@ impl RunArgs {
             Some(faults) => FaultSet::Named(kinds(faults)),
             None => self.faults.clone(),
         };
-        let is_uniform = written.is_none() && !options.is_aimed();
+        let is_uniform = written.is_none() && (!options.is_aimed() || options.has_uniform_nemesis());
         let capabilities = match options.is_maelstrom() {
             true => setup::maelstrom_capabilities(&settings, &wanted),
             false => setup::capabilities(&settings, self.net, external.as_ref(), &wanted, &options),
@@ -200,8 +203,10 @@ impl RunArgs {
             settings.faults = kinds(&faults);
             written = is_uniform.then_some(faults);
         }
+        let has_probe =
+            !options.is_maelstrom() && external.as_ref().is_none_or(ExternalSystem::has_leader_probe);
         let actions = external.map(|system| system.summary().actions).unwrap_or_default();
-        if written.is_none() && options.is_aimed() {
+        if written.is_none() && options.is_aimed() && !is_uniform {
             // An action is no fault kind, so a list of kinds does not include it.
             let drawn = if let FaultSet::Named(_) = wanted { &[] } else { &actions[..] };
             written = Some(episodes::draw(&settings, &options, drawn));
@@ -213,6 +218,13 @@ impl RunArgs {
         self.check_flags(&options, settings.workload, written.as_deref())
             .map_err(Failure::of(Cause::Usage))?;
         check_written_for(faults, &settings, &nodes).map_err(Failure::of(Cause::Usage))?;
+        check_triggers(faults, settings.nodes, (has_probe, options.is_maelstrom()), self.net)
+            .map_err(Failure::of(Cause::Usage))?;
+        if let Some(path) = &options.memory {
+            let checked =
+                if self.dry_run { Memories::read(path).map(drop) } else { Memories::update(path, |_| {}) };
+            checked.map_err(Failure::of(Cause::BadInput))?;
+        }
         let order = Order {
             settings,
             written,
@@ -238,7 +250,9 @@ impl RunArgs {
     ) -> anyhow::Result<()> {
         let workload = options.workload.clone().unwrap_or_else(|| kind.to_string());
         ensure!(
-            self.options.nemesis.is_empty() || (self.schedule.is_none() && faults.is_some_and(has_episodes)),
+            self.options.nemesis.is_empty()
+                || (self.schedule.is_none()
+                    && (options.has_uniform_nemesis() || faults.is_some_and(has_episodes))),
             "--nemesis chooses episodes\nhint: use --strategy aimed, and no --schedule"
         );
         if let Some(name) = options.first.iter().find(|name| !episodes::can_come_first(name)) {

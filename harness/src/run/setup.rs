@@ -167,7 +167,7 @@ pub(crate) fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) ->
         "--upgrade-from applies only to the built-in store\nhint: leave out --system"
     );
     ensure!(
-        options.is_aimed() && (faults.is_empty() || has_episodes(faults)),
+        options.is_aimed() && !options.has_uniform_nemesis() && (faults.is_empty() || has_episodes(faults)),
         "--upgrade-from replaces nodes between episodes\nhint: use --strategy aimed, and no timed faults"
     );
     ensure!(old.is_file(), "--upgrade-from {}: not a file\nhint: name an older `ordeal`", old.display());
@@ -186,17 +186,18 @@ pub(crate) fn capabilities(
     let mut means =
         Capabilities { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
     let Some(system) = external else { return means };
-    let supported = system.summary().faults;
+    let (supported, has_episodes) =
+        (system.summary().faults, options.is_aimed() && !options.has_uniform_nemesis());
     for kind in FaultKind::ALL {
         let reason = match kind {
             _ if kind.is_of_groups() => "built-in store only".to_owned(),
             _ if kind.is_change() && !supported.contains(&kind.to_string()) => {
                 "not in the system file's [admin] or `faults`".to_owned()
             }
-            FaultKind::Members if !options.is_aimed() => {
+            FaultKind::Members if !has_episodes => {
                 "only the episode `reconfigure` changes these members".to_owned()
             }
-            FaultKind::Transfer if !options.is_aimed() && !wanted.names(kind) => {
+            FaultKind::Transfer if !has_episodes && !wanted.names(kind) => {
                 "only if named in --faults".to_owned()
             }
             FaultKind::Damage if system.data_files().is_empty() => {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Results, RunDir, Summary};
+use crate::lab::disk::DiskModel;
 
 /// How hard a run tested the system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,29 @@ pub struct Coverage {
     pub never_reached: Vec<String>,
     /// The episodes, in order.
     pub episodes: Vec<EpisodeSpan>,
+    /// Both sides of each class of file-system call that the nodes made.
+    pub crash_points: Vec<EventCount>,
+    /// The templates of the nodes' log lines.
+    pub log_templates: Vec<EventCount>,
+    /// How often each class of files was corrupted on purpose.
+    pub damaged_files: BTreeMap<String, u64>,
+    /// The triggers of the schedule that never fired.
+    pub unfired_triggers: Vec<String>,
+    /// The most lenient disk model that allows everything that the run's power losses did, if it had any.
+    pub disk_model: Option<DiskModel>,
+}
+
+/// A class of events.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EventCount {
+    /// The class as a trigger, such as `before rename "snap/#.db"`.
+    pub event: String,
+    /// How often it happened.
+    pub seen: u64,
+    /// How many faults it triggered.
+    pub struck: u64,
 }
 
 /// One episode of a run.
@@ -47,6 +71,9 @@ pub struct Coverage {
 pub struct EpisodeSpan {
     /// Its name in the catalogue.
     pub name: String,
+    /// The events that it waited for with their faults, as they follow its name in a schedule.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub steps: String,
     /// Its start, in nanoseconds of the run.
     pub from_ns: u64,
     /// The time at which the cluster was serving again.
@@ -65,7 +92,7 @@ pub struct EpisodeSpan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Weakness {
-    /// `no-failover`, `missing-faults`, `short-episodes` or `few-operations`.
+    /// `no-failover`, `missing-faults`, `unfired-triggers`, `short-episodes` or `few-operations`.
     pub kind: String,
     /// The facts.
     pub reason: String,
@@ -97,10 +124,32 @@ impl Coverage {
         let mut rows = vec![
             ("coverage", join(&counts[..3])),
             ("", join(&counts[3..])),
+            ("struck", self.struck()),
             ("not reached", self.never_reached.join(", ")),
         ];
         rows.retain(|(_, value)| !value.is_empty());
         rows
+    }
+
+    /// Describes how many of the classes of events triggered a fault, if any did or could have.
+    fn struck(&self) -> String {
+        let lists = [(&self.crash_points, "crash points"), (&self.log_templates, "log templates")];
+        let struck = |list: &[EventCount]| list.iter().filter(|count| count.struck > 0).count();
+        if self.episodes.is_empty() && lists.iter().all(|(list, _)| struck(list) == 0) {
+            return String::new();
+        }
+        let seen = lists.into_iter().filter(|(list, _)| !list.is_empty());
+        Vec::from_iter(seen.map(|(list, noun)| format!("{} of {} {noun}", struck(list), list.len())))
+            .join(", ")
+    }
+
+    /// Says which disk model a failure needs.
+    pub(crate) fn disk_model_row(&self) -> Option<(&'static str, String)> {
+        let text = match self.disk_model? {
+            DiskModel::Ext4 => "ext4: it allows all that the power losses did",
+            DiskModel::Strict => "strict (POSIX): ext4 may lose less; try --disk-model ext4",
+        };
+        Some(("disk model", text.to_owned()))
     }
 
     /// Adds to the count of a situation. A count of zero only declares that it is possible.

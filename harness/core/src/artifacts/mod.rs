@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
-pub use coverage::{Coverage, EpisodeSpan, Weakness};
+pub use coverage::{Coverage, EpisodeSpan, EventCount, Weakness};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};

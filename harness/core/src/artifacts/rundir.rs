@@ -20,6 +20,7 @@ const HISTORY: &str = "history.jsonl";
 pub(super) const EVENTS: &str = "events.jsonl";
 const VERDICT: &str = "verdict.json";
 const COVERAGE: &str = "coverage.json";
+const OBSERVATIONS: &str = "observations.jsonl";
 const NETWORK: &str = "network.json";
 const RESULTS: &str = "results.json";
 const WORKLOAD: &str = "workload.json";
@@ -279,6 +280,11 @@ impl RunDir {
 
     pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
         write_json(&self.path.join(COVERAGE), coverage)
+    }
+
+    pub(crate) fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
+        let path = self.path.join(OBSERVATIONS);
+        fs::write(&path, lines).map_err(|error| StoreError::io(&path, error))
     }
 
     /// Reads the router's counts. Only a Maelstrom test has them.

@@ -107,6 +107,18 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
         });
         markup::table(page, ["start", "episode", "result", "evidence"], rows);
     });
+    for (title, counts) in
+        [("Crash points", &coverage.crash_points), ("Log templates", &coverage.log_templates)]
+    {
+        markup::foldable(page, title, counts.len(), |page| {
+            let rows = counts.iter().map(|it| [it.event.clone(), it.seen.to_string(), it.struck.to_string()]);
+            markup::table(page, ["event", "seen", "struck"], rows);
+        });
+    }
+    markup::foldable(page, "Classes of files that were corrupted", coverage.damaged_files.len(), |page| {
+        let rows = coverage.damaged_files.iter().map(|(class, count)| [class.clone(), count.to_string()]);
+        markup::table(page, ["files", "times"], rows);
+    });
 }
 
 pub(super) fn faults(page: &mut String, spans: &[FaultSpan], events: &[Event]) {

@@ -67,8 +67,8 @@ pub fn brief(summary: &Summary) -> String {
     );
     notes.extend(summary.warnings.iter().map(|warning| row("warning", warning)));
     let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
-    // The reasons for a weak verdict matter more than the list of situations.
-    lines.retain(|line| weak.is_empty() || !line.starts_with("  not reached"));
+    // A violation and the reasons for a weak verdict matter more than the list of situations.
+    lines.retain(|line| (weak.is_empty() && !has_violation(summary)) || !line.starts_with("  not reached"));
     notes.splice(..0, weak);
     let space = LINES_MAX.saturating_sub(lines.len() + verdict.len()).max(1);
     if notes.len() > space {
@@ -86,8 +86,15 @@ fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
         .collect()
 }
 
+/// The assumptions on which the verdict rests.
 fn permitted(summary: &Summary) -> Vec<(&'static str, String)> {
-    summary.run_dir().read_workload().ok().flatten().map(|record| record.rows()).unwrap_or_default()
+    let dir = summary.run_dir();
+    let disk = dir.read_coverage().filter(|_| has_violation(summary)).and_then(|it| it.disk_model_row());
+    dir.read_workload().ok().flatten().iter().flat_map(|record| record.rows()).chain(disk).collect()
+}
+
+fn has_violation(summary: &Summary) -> bool {
+    [Cause::NotLinearizable, Cause::Cluster].iter().any(|cause| cause.code() == summary.exit)
 }
 
 /// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis.

@@ -2,7 +2,7 @@
 //!
 //! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
-//! checks what the nodes report. `record` stores the schedule.
+//! checks what the nodes report. `observation` stores what they did, and `record` the schedule.
 
 mod capabilities;
 pub mod interrupt;
@@ -10,6 +10,7 @@ mod memory;
 #[doc(hidden)]
 pub mod monitor;
 pub mod nemesis;
+mod observation;
 pub mod perform;
 pub mod progress;
 mod record;

@@ -54,7 +54,7 @@ impl Run<'_> {
             lab.keep(&Keep { dir: self.session.dir.path().to_owned(), origin: self.session.origin, pcap })?;
         }
         self.session.with_cluster(lab, |cluster| {
-            let result = self.drive(cluster, course);
+            let result = self.observed(cluster, || self.drive(cluster, course));
             self.coverage().snapshots_installed = super::monitor::snapshots_installed(cluster);
             self.monitor
                 .violations()
@@ -73,7 +73,9 @@ impl Run<'_> {
         if !aliases.is_empty() {
             session.screen.say(&format!("in faults and file names, {}", aliases.join(", ")));
         }
-        let result = session.with_cluster(Arc::clone(router) as Arc<dyn Lab>, |it| self.drive(it, course));
+        let result = session.with_cluster(Arc::clone(router) as Arc<dyn Lab>, |cluster| {
+            self.observed(cluster, || self.drive(cluster, course))
+        });
         let written = router.counts().and_then(|counts| Ok(session.dir.write_network_counts(&counts)?));
         result.and(written)
     }

@@ -26,6 +26,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
     [
         failover,
         missing_faults(coverage, expected, &run.summary),
+        unfired_triggers(coverage),
         short_episodes(coverage, &run.summary),
         operations,
     ]
@@ -79,6 +80,17 @@ fn missing_faults(coverage: &Coverage, expected: &Expected, summary: &Summary) -
     };
     (!kinds.is_empty())
         .then(|| weakness("missing-faults", format!("never injected: {}", names.join(", ")), hint))
+}
+
+fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
+    (!coverage.unfired_triggers.is_empty()).then(|| {
+        let reason = format!("never fired: {}", coverage.unfired_triggers.join("; "));
+        weakness(
+            "unfired-triggers",
+            reason,
+            "an event from the run's observations.jsonl, or a longer --time".to_owned(),
+        )
+    })
 }
 
 fn short_episodes(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {

@@ -14,6 +14,7 @@ pub mod schedule;
 pub mod target;
 pub(super) mod trigger;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -29,6 +30,8 @@ use active::ActiveFaults;
 use admin::{CALM_TIME_MAX, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
+#[doc(hidden)]
+pub use trigger::check_triggers;
 
 /// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -46,6 +49,8 @@ impl Run<'_> {
     ) -> anyhow::Result<Option<Pending>> {
         let start = Instant::now();
         let over = Latch::new();
+        let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
+        cluster.hub.set_situation(episodes::STEADY);
         let stage = Observed { cluster, tally: clients.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::ensure;
 
-use super::{Context, Step, admin, elections, general, reads, replication, storage};
+use super::{Context, Step, admin, compose, crash_points, elections, general, reads, replication, storage};
 use crate::plan::FaultKind::{
     self, Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause,
     Power, Resources, Transfer,
@@ -14,6 +14,16 @@ use crate::plan::Settings;
 /// The episode of an action is named by this and the action's name.
 pub(super) const ACTION_PREFIX: &str = "action-";
 pub(super) const LONG_OUTAGE: &str = "long-outage";
+/// The episodes that can have explicit steps, and the one that can name its files.
+pub(super) const CRASH_POINT: &str = "crash-point";
+pub(super) const COMPOSE: &str = "compose";
+pub(super) const CORRUPT_REPLICA: &str = "corrupt-replica";
+/// The situations that are no episode: a cluster without faults, and a node that recovers from a crash.
+pub(in crate::run) const STEADY: &str = "steady";
+pub(super) const RESTART: &str = "restart";
+/// Those of crash points only: a follower that lags, and writes that only a bare quorum has.
+pub(super) const CATCH_UP: &str = "catch-up";
+pub(super) const BARE_QUORUM: &str = "bare-quorum";
 
 /// A sequence of faults. It starts from a serving cluster, and the cluster is healed when it returns.
 ///
@@ -55,16 +65,16 @@ static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 const LINKS: &[FaultKind] = &[Packets, Partition];
 const CRASHES: &[FaultKind] = &[Kill, Power];
 
-/// The episodes of a default plan.
+/// The episodes of a default plan. With these weights, one round on the built-in store takes about as long as a run.
 pub(super) const CATALOGUE: &[Episode] = &[
     episode("depose-leader", 1, 3, &[LINKS], elections::depose_leader),
     episode("crash-leader", 1, 1, &[&[Kill]], elections::crash_leader),
-    episode("restart-voter", 2, 3, &[&[Packets], CRASHES], elections::restart_voter),
+    episode("restart-voter", 1, 3, &[&[Packets], CRASHES], elections::restart_voter),
     episode("late-votes", 1, 3, &[&[Packets]], elections::late_votes),
     episode("competing-candidates", 1, 3, &[LINKS], elections::competing_candidates),
-    episode("stale-candidate", 2, 3, &[LINKS, CRASHES], elections::stale_candidate),
-    episode("figure-8", 2, 3, &[&[Packets]], replication::figure_8),
-    episode("swap-quorum", 2, 3, &[LINKS], replication::swap_quorum),
+    episode("stale-candidate", 1, 3, &[LINKS, CRASHES], elections::stale_candidate),
+    episode("figure-8", 1, 3, &[&[Packets]], replication::figure_8),
+    episode("swap-quorum", 1, 3, &[LINKS], replication::swap_quorum),
     episode("late-acks", 1, 3, &[&[Packets], &[Disk]], replication::late_acks),
     episode("late-appends", 1, 3, &[&[Packets]], replication::late_appends),
     episode("lagging-follower", 1, 3, &[&[Kill, Partition]], replication::lagging_follower),
@@ -73,11 +83,11 @@ pub(super) const CATALOGUE: &[Episode] = &[
     episode("restart-followers", 1, 3, &[LINKS, CRASHES], reads::restart_followers),
     episode("slow-clock", 1, 1, &[&[Clocks]], reads::slow_clock),
     episode("late-confirmation", 1, 3, &[&[Pause], &[Packets]], reads::late_confirmation),
-    episode("power-after-ack", 2, 1, &[&[Power]], storage::power_after_ack),
+    episode("power-after-ack", 1, 1, &[&[Power]], storage::power_after_ack),
     episode("restart-all", 1, 1, &[CRASHES], storage::restart_all),
     episode("disk-error", 1, 1, &[&[Disk]], storage::disk_error),
-    episode("corrupt-replica", 2, 3, &[&[Damage]], storage::corrupt_replica),
-    episode("reconfigure", 2, 3, &[&[Members]], admin::reconfigure),
+    episode(CORRUPT_REPLICA, 2, 3, &[&[Damage]], storage::corrupt_replica),
+    episode("reconfigure", 1, 3, &[&[Members]], admin::reconfigure),
     episode("transfer", 1, 2, &[&[Transfer]], admin::transfer),
     episode("interrupt-migration", 6, 1, &[&[MoveShards]], admin::interrupt_migration),
     episode("kill-mover", 3, 1, &[&[KillMover]], |cx| admin::random(cx, KillMover)),
@@ -86,6 +96,8 @@ pub(super) const CATALOGUE: &[Episode] = &[
     episode("flaky-links", 1, 2, &[&[Packets]], |cx| general::degrade(cx, Packets)),
     episode("starve", 1, 1, &[&[Resources]], |cx| general::degrade(cx, Resources)),
     episode(LONG_OUTAGE, 1, 1, &[&[Kill, Pause, Partition]], general::long_outage),
+    episode(CRASH_POINT, 8, 1, &[&[Power]], crash_points::crash_point),
+    episode(COMPOSE, 3, 1, &[&[Kill, Pause, Partition, Packets, Power]], compose::compose),
 ];
 
 /// Episodes that run only if they are named, because few systems promise to survive them.
@@ -141,6 +153,15 @@ impl Nemesis for Episode {
 pub(super) fn fits(episode: &dyn Nemesis, settings: &Settings) -> bool {
     let is_allowed = |kinds: &&[FaultKind]| kinds.iter().any(|kind| settings.faults.contains(kind));
     settings.nodes >= episode.nodes_min() && episode.needs().iter().all(is_allowed)
+}
+
+/// Returns the script of an episode that a trap may interrupt at any wait, if the settings allow it. One that changes
+/// members or files has to finish what it began.
+pub(super) fn situation(name: &str, settings: &Settings) -> Option<fn(&mut Context<'_>) -> Step> {
+    let episode = CATALOGUE.iter().find(|episode| episode.name == name && fits(*episode, settings))?;
+    let is_plain = |kind| [Kill, Pause, Partition, Packets, Power, Transfer, MoveShards].contains(kind);
+    let is_script = ![LONG_OUTAGE, CRASH_POINT, COMPOSE].contains(&name);
+    (is_script && episode.needs.iter().copied().flatten().all(is_plain)).then_some(episode.run)
 }
 
 /// Returns the names of the built-in episodes.

@@ -16,7 +16,8 @@ use super::observe::Leaders;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
-use crate::plan::FaultKind;
+use crate::observe::Trap;
+use crate::plan::{FaultKind, Sequence};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::injector::{Injector, ScheduleError};
@@ -86,6 +87,11 @@ pub struct Context<'a> {
     pub(super) rng: Pcg64Mcg,
     /// The name of the current episode.
     pub(super) name: String,
+    /// Its explicit steps, and those that it has taken.
+    pub(super) given: Sequence,
+    pub(super) done: Sequence,
+    /// Once this has sprung, every wait ends early.
+    pub(super) trap: Option<Trap>,
     /// The group under attack, its voters in random order, and its leader when the episode began.
     pub(super) group: u32,
     pub(super) nodes: Vec<NodeId>,
@@ -136,6 +142,9 @@ impl<'a> Context<'a> {
             deadline: end,
             rng: generator(0, Stream::Episodes),
             name: String::new(),
+            given: Sequence::default(),
+            done: Sequence::default(),
+            trap: None,
             group: 1,
             nodes: cluster.nodes().to_vec(),
             leader: cluster.nodes()[0],
@@ -170,7 +179,10 @@ impl<'a> Context<'a> {
         };
         self.rng = generator(seed, Stream::Episodes);
         self.limit = must_fit.then(|| self.end + self.run.time() / OVERRUN_DIVISOR);
-        let outcome = ended(self.prepare().and_then(|()| episode(self)));
+        let outcome = ended(self.prepare().and_then(|()| {
+            self.cluster.hub.set_situation(&self.name);
+            episode(self)
+        }));
         self.clients.lose_replies(false);
         if !outcome? {
             self.lacks("the cluster did not get there");
@@ -242,6 +254,11 @@ impl<'a> Context<'a> {
     /// Like [`Context::allow`], for a wait that is followed by the rest of the episode.
     pub(super) fn extend(&mut self, time: Duration) {
         self.allow(time + self.deadline.saturating_duration_since(Instant::now()));
+    }
+
+    /// Returns whether this many failover times fit before the deadline.
+    pub(super) fn has_time_for(&self, time: f64) -> bool {
+        Instant::now() + self.failover().mul_f64(time) <= self.deadline
     }
 
     /// Gives the episode a new budget, once the failover time is known.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
 
 use super::context::{Context, FaultId, HOP, Step};
 use crate::artifacts::Event;
@@ -74,15 +75,22 @@ impl Context<'_> {
 
     /// Draws one fault as the uniform strategy would.
     pub(super) fn sample(&mut self, kind: FaultKind) -> Fault {
+        let mut rng = self.rng.clone();
+        let fault = self.sample_with(kind, &mut rng);
+        self.rng = rng;
+        fault
+    }
+
+    pub(super) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
         let settings = Settings {
-            seed: self.rng.random(),
+            seed: rng.random(),
             faults: vec![kind],
             time_ms: 30_000,
             ..self.run.order.settings.clone()
         };
         plan::draw(&settings)
             .faults
-            .choose(&mut self.rng)
+            .choose(rng)
             .expect("every kind has a generator")
             .fault
             .clone()
@@ -107,12 +115,7 @@ impl Context<'_> {
     }
 
     pub(super) fn cut_power(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
-        let torn = Loss {
-            keep_percent: self.rng.random_range(20..=80),
-            torn: Torn::Sector,
-            seed: self.rng.random(),
-        };
-        let loss = if self.rng.random_bool(0.3) { torn } else { Loss::ALL };
+        let loss = draw_loss(&mut self.rng);
         self.log_stalls()?;
         self.inject(&Fault::Power { victims: Victims::Nodes(nodes.to_vec()), loss })
     }
@@ -227,6 +230,13 @@ impl Context<'_> {
                 self.clients.reads_sent(node) - before;
         }
     }
+}
+
+/// Draws what a power loss does to unsynced data. Mostly it loses all.
+pub(super) fn draw_loss(rng: &mut Pcg64Mcg) -> Loss {
+    let seed = rng.random::<u32>().into();
+    let torn = Loss { keep_percent: rng.random_range(20..=80), torn: Torn::Sector, seed };
+    if rng.random_bool(0.4) { torn } else { Loss::ALL }
 }
 
 /// `n1 | n2 n3` if the links split the nodes in two, and otherwise a list.

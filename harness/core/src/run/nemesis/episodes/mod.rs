@@ -6,7 +6,9 @@
 
 mod admin;
 mod catalogue;
+mod compose;
 mod context;
+mod crash_points;
 mod elections;
 mod failover;
 mod faults;
@@ -16,6 +18,8 @@ mod order;
 mod reads;
 mod replication;
 mod storage;
+mod strikes;
+mod targets;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -24,9 +28,10 @@ use std::time::{Duration, Instant};
 use super::injector::ScheduleError;
 use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
-use crate::plan::{Fault, FaultKind, PlannedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
 use crate::run::Run;
 use crate::workload::Observers;
+pub(super) use catalogue::STEADY;
 pub use catalogue::{Nemesis, register};
 pub use context::{Context, Halt, Step};
 pub use order::{can_come_first, draw, validate};
@@ -46,7 +51,7 @@ pub(super) fn run(
     let (session, end) = (&run.session, start + run.time());
     let now_ns = || session.now_ns();
     let mut cx = Context::new(run, cluster, clients, &now_ns, end);
-    episodes(&session.plan.faults).for_each(|(_, name, ..)| run.coverage().count(name, 0));
+    episodes(&session.plan.faults).for_each(|(_, text, ..)| run.coverage().count(Sequence::of(text).0, 0));
     // The position of the last episode of each kind that has not had its turn.
     let positions = episodes(&session.plan.faults).enumerate();
     let mut waiting =
@@ -90,19 +95,29 @@ pub(super) fn run(
 
 fn run_one(
     cx: &mut Context<'_>,
-    name: &str,
+    text: &str,
     episode: &dyn Nemesis,
     seed: u64,
     must_fit: bool,
 ) -> Result<(), ScheduleError> {
     let (run, from_ns) = (cx.run, cx.run.session.now_ns());
-    name.clone_into(&mut cx.name);
+    let ((name, given), novelty) = (Sequence::of(text), cx.cluster.hub.novelty());
+    (cx.name, cx.given) = (name.to_owned(), given);
     let result = cx.perform(&|cx| episode.run(cx), seed, must_fit);
+    // A replay of this replay waits for the same events, even those that did not come.
+    let done = std::mem::take(&mut cx.done);
+    let steps = if cx.given.steps.is_empty() { done } else { cx.given.clone() };
+    let (has_steps, steps) = (!steps.steps.is_empty(), steps.to_string().trim_start().to_owned());
+    let novelty = cx.cluster.hub.novelty() - novelty;
+    if name == catalogue::COMPOSE && has_steps && novelty > 0 {
+        cx.cluster.hub.with_own(|own| own.sequences.insert(steps.clone(), novelty));
+    }
     if result.is_err() || !run.monitor.violations().is_empty() {
         run.session.stop.set();
     }
     let mut span = EpisodeSpan {
         name: name.to_owned(),
+        steps,
         seed,
         from_ns,
         until_ns: run.session.now_ns(),
@@ -120,12 +135,14 @@ fn run_one(
     result.map(drop)
 }
 
-/// Returns each episode of a plan with its name and seed.
+/// Returns each episode of a plan with its text, which starts with its name, and its seed.
 fn episodes(
     faults: &[PlannedFault],
 ) -> impl Iterator<Item = (&PlannedFault, &str, &'static dyn Nemesis, u64)> {
     faults.iter().filter_map(|planned| match &planned.fault {
-        Fault::Episode { name, seed } => Some((planned, name.as_str(), catalogue::find(name)?, *seed)),
+        Fault::Episode { name, seed } => {
+            Some((planned, name.as_str(), catalogue::find(name.split(' ').next()?)?, *seed))
+        }
         _ => None,
     })
 }

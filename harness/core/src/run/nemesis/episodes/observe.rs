@@ -16,6 +16,8 @@ use crate::workload::Effect;
 
 const POLLS_PER_FAILOVER: u32 = 50;
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+/// How often a wait looks at the trap.
+pub(super) const TRAP_INTERVAL: Duration = Duration::from_millis(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Failover times after which a node whose loss has had no effect counts as a follower.
 const QUIET_MAX: f64 = 1.5;
@@ -79,8 +81,18 @@ impl Context<'_> {
 
     pub(super) fn sleep(&self, time: Duration) -> Step {
         let until = Instant::now() + time;
-        if self.run.session.stop.wait_until(until.min(self.deadline)) {
-            return Err(self.lacks("the run ended"));
+        let end = until.min(self.deadline);
+        loop {
+            if self.trap.as_ref().is_some_and(|trap| !trap.hits().is_empty()) {
+                return Err(Halt::NotReached);
+            }
+            let next = if self.trap.is_some() { end.min(Instant::now() + TRAP_INTERVAL) } else { end };
+            if self.run.session.stop.wait_until(next) {
+                return Err(self.lacks("the run ended"));
+            }
+            if next == end {
+                break;
+            }
         }
         if until > self.deadline { Err(self.lacks("the episode's time was up")) } else { Ok(()) }
     }
@@ -129,8 +141,10 @@ impl Context<'_> {
 
     /// Probes a node. The invariant monitor sees the answer too.
     pub(super) fn view(&self, node: NodeId) -> Option<GroupView> {
-        let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && self.is_up(node))?;
-        let view = self.cluster.system().view(address, PROBE_TIMEOUT)?;
+        // A node whose call is held may not answer, and its fault is due.
+        let can_answer = || self.is_up(node) && self.cluster.hub.held(node).is_none();
+        let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && can_answer())?;
+        let view = self.cluster.view(node, address, PROBE_TIMEOUT)?;
         self.run.monitor.observe(&self.run.session, &view);
         view.groups.into_iter().find(|of| of.group == self.group)
     }

@@ -8,8 +8,11 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::catalogue::{self, ACTION_PREFIX, CATALOGUE, LONG_OUTAGE, find, fits, main_kind};
-use crate::plan::{Fault, FaultKind, Options, PlannedFault, Settings, has_episodes};
+use super::catalogue::{
+    self, ACTION_PREFIX, BARE_QUORUM, CATALOGUE, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT,
+    LONG_OUTAGE, RESTART, STEADY, find, fits, main_kind,
+};
+use crate::plan::{Fault, FaultKind, Options, PlannedFault, Sequence, Settings, has_episodes};
 use crate::rng::{Stream, generator};
 
 /// A plan has one episode for each such interval, which is more than can run.
@@ -75,7 +78,9 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
         place(&|name| name == wanted || kind(name).is_some_and(|kind| kind.to_string() == *wanted));
     }
     for wanted in kinds {
-        place(&|name| kind(name) == Some(wanted));
+        if !(wanted == FaultKind::Power && place(&|name| name == CRASH_POINT)) {
+            place(&|name| kind(name) == Some(wanted));
+        }
     }
     if rng.random() {
         place(&|name| name == LONG_OUTAGE);
@@ -95,7 +100,9 @@ pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]
                 "`{planned}` cannot run in a schedule of episodes\nhint: use either episodes, or timed faults and triggers"
             );
         };
-        let Some(episode) = find(name).filter(|it| it.name() == name || actions.contains(name)) else {
+        let (name, sequence) = Sequence::of(name);
+        let Some(episode) = find(name).filter(|it| it.name() == name || actions.iter().any(|it| it == name))
+        else {
             let names = Vec::from_iter(catalogue::names().map(str::to_owned).chain(actions));
             bail!("unknown episode `{}`\nhint: the episodes are {}", name.escape_debug(), names.join(", "));
         };
@@ -107,6 +114,38 @@ pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]
              hint: check `set nodes` and `set faults`; `ordeal doctor` shows what this machine supports",
             episode.nodes_min(),
             Vec::from_iter(episode.needs().iter().map(either)).join(", ")
+        );
+        check_sequence(name, &sequence, settings)?;
+    }
+    Ok(())
+}
+
+/// Checks the explicit part of an episode.
+pub(super) fn check_sequence(name: &str, sequence: &Sequence, settings: &Settings) -> anyhow::Result<()> {
+    ensure!(
+        (sequence.file.is_none() || name == CORRUPT_REPLICA)
+            && ((sequence.during.is_none() && sequence.steps.is_empty())
+                || [CRASH_POINT, COMPOSE].contains(&name)),
+        "episode {name} cannot be followed by `{}`\n\
+         hint: {CRASH_POINT} and {COMPOSE} take `during` and steps, and {CORRUPT_REPLICA} takes `file`",
+        sequence.to_string().trim_start().escape_debug()
+    );
+    if let Some(during) = &sequence.during {
+        let scripts = catalogue::names().filter(|name| catalogue::situation(name, settings).is_some());
+        let own = [BARE_QUORUM, CATCH_UP].into_iter().filter(|_| name == CRASH_POINT);
+        let known = Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts));
+        ensure!(
+            known.contains(&during.as_str()),
+            "episode {name} cannot run during `{}`\nhint: with these settings, it can during {}",
+            during.escape_debug(),
+            known.join(", ")
+        );
+    }
+    for kind in sequence.steps.iter().map(|(_, fault)| fault.kind()) {
+        ensure!(
+            super::compose::KINDS.contains(&kind) && settings.faults.contains(&kind),
+            "a step of episode {name} cannot inject `{kind}`\n\
+             hint: check `set faults`; a fault that needs the admin API needs a timed schedule"
         );
     }
     Ok(())
@@ -159,6 +198,9 @@ mod tests {
             ("episode figure-9", "unknown episode"),
             ("episode action-compact", "unknown episode"),
             ("episode figure-8", "packets"),
+            ("episode crash-leader on ack: kill it", "cannot be followed"),
+            ("episode compose during figure-8", "steady, restart"),
+            ("episode compose on ack: pause it", "cannot inject `pause`"),
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {
             let faults = text.parse::<Script>().unwrap().faults;

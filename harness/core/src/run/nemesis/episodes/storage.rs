@@ -3,6 +3,8 @@
 //! Replication hides one node's lost data. So these episodes write on a bare quorum, damage one of its
 //! members, and then form the next quorum from that member and the nodes that never had the data.
 
+use rand::seq::SliceRandom;
+
 use super::context::{Context, PATIENCE, Sides, Step};
 use crate::cluster::Action;
 use crate::exit::Cause;
@@ -57,13 +59,15 @@ pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
     })
 }
 
-/// Corrupts a file of one replica. A correct system waits for an intact copy.
+/// Corrupts one class of files of one replica. A correct system waits for an intact copy.
 pub(super) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
     // A second node with corrupted files would exceed what replication can hide.
     on_bare_quorum(cx, cx.cluster.corrupted(), |cx, victim| {
         let (mut fault, was_intact) = (cx.sample(FaultKind::Damage), cx.cluster.corrupted().is_none());
         *fault.victims_mut().expect("damage has victims") = Victims::Nodes(vec![victim]);
         cx.serve(30)?;
+        cx.done.file = cx.given.file.clone().or_else(|| least_damaged(cx, victim));
+        cx.cluster.aim_damage(cx.done.file.clone());
         let damage = cx.inject(&fault)?;
         disconnect(cx)?;
         cx.undo(damage)?;
@@ -77,6 +81,16 @@ pub(super) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
         }
         Ok(())
     })
+}
+
+/// Chooses one of the classes of a node's files that have been corrupted least.
+fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
+    let (mut classes, known) = (cx.cluster.damage_classes(node), cx.cluster.hub.known());
+    // A copy of the generator, so that a replay draws the same numbers.
+    classes.shuffle(&mut cx.rng.clone());
+    classes
+        .into_iter()
+        .min_by_key(|class| known.class(&format!("damage {class}")).map(|it| it.times_struck("")))
 }
 
 /// Puts one node's older files back, as an operator with a stale backup would. The node has then forgotten writes
@@ -131,15 +145,17 @@ fn failed(cause: Cause, node: NodeId, error: &anyhow::Error) -> ScheduleError {
     ScheduleError::of(cause, format!("replace the files of {node}"), &format!("{error:#}"))
 }
 
-/// Attacks `victim`, or else the leader or one of its followers.
-fn on_bare_quorum(
-    cx: &mut Context<'_>,
-    victim: Option<NodeId>,
-    attack: fn(&mut Context<'_>, NodeId) -> Step,
-) -> Step {
+/// The outcome of [`bare_quorum`].
+pub(super) struct BareQuorum {
+    pub(super) victim: NodeId,
+    /// The victim and the nodes that lack the latest writes. Empty if the cluster cannot be split.
+    pub(super) next: Vec<NodeId>,
+}
+
+/// Commits writes on a bare quorum that has `victim`, or else the leader or one of its followers.
+pub(super) fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuorum> {
     if !cx.can_split() || victim.is_some_and(|node| !cx.is_up(node)) {
-        attack(cx, victim.unwrap_or(cx.nodes[0]))?;
-        return cx.serve(100);
+        return Ok(BareQuorum { victim: victim.unwrap_or(cx.nodes[0]), next: Vec::new() });
     }
     let mut followers = cx.others(&[cx.leader]);
     if let Some(at) = followers.iter().position(|&node| Some(node) == victim) {
@@ -153,13 +169,26 @@ fn on_bare_quorum(
     if victim == cx.leader {
         cx.restart(&sides.rest)?;
     }
-    attack(cx, victim)?;
-    let quorum = [&sides.rest[..], &[victim]].concat();
-    cx.isolate(&quorum)?;
-    if cx.elected_within(PATIENCE, &quorum).is_ok() {
-        cx.serve(6)?;
+    Ok(BareQuorum { victim, next: [&sides.rest[..], &[victim]].concat() })
+}
+
+/// Leaves the next quorum to itself, and lets it serve if it will.
+pub(super) fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
+    if quorum.is_empty() {
+        return cx.serve(100);
     }
-    Ok(())
+    cx.isolate(quorum)?;
+    if cx.elected_within(PATIENCE, quorum).is_ok() { cx.serve(6) } else { Ok(()) }
+}
+
+fn on_bare_quorum(
+    cx: &mut Context<'_>,
+    victim: Option<NodeId>,
+    attack: fn(&mut Context<'_>, NodeId) -> Step,
+) -> Step {
+    let BareQuorum { victim, next } = bare_quorum(cx, victim)?;
+    attack(cx, victim)?;
+    rely_on_quorum(cx, &next)
 }
 
 fn lose_unsynced(cx: &mut Context<'_>, nodes: &[NodeId]) -> Step {
@@ -173,6 +202,6 @@ fn lose_unsynced(cx: &mut Context<'_>, nodes: &[NodeId]) -> Step {
 }
 
 /// Keeps a restarting node from being repaired by its peers.
-fn disconnect(cx: &mut Context<'_>) -> Step {
+pub(super) fn disconnect(cx: &mut Context<'_>) -> Step {
     if cx.can_split() { cx.block(|_, _| true) } else { Ok(()) }
 }

@@ -1,0 +1,278 @@
+//! The `crash-point` episode: strikes nodes just before or after file-system calls, as ALICE and PACE do.
+//!
+//! It brings about a situation, and waits for a point that `targets` has chosen. The trap is armed again while the
+//! node starts, recovers and catches up. Then the node has to matter: the next quorum consists of it and of nodes
+//! that lack the latest writes.
+
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use super::catalogue::{self, BARE_QUORUM, CATCH_UP, RESTART, STEADY};
+use super::context::{Context, FaultId, PATIENCE, Step};
+use super::storage::{self, BareQuorum};
+use super::strikes::{Sprung, Strikes, situation_of};
+use super::targets::{self, Aim, Point};
+use crate::node_id::NodeId;
+use crate::plan::{FaultKind, Source};
+
+const STRIKES_MAX: usize = 7;
+/// The points that one episode in the steady state strikes in turn.
+const SWEEP: usize = 5;
+/// The chance that a restart is aimed at, beyond its rare points.
+const RESTART_CHANCE: f64 = 0.2;
+/// A disk in memory syncs so quickly that nothing overlaps a sync. Real disks take about this long.
+const SYNC_LATENCIES_MS: [u64; 3] = [0, 2, 5];
+const RARE_ONLY: Aim = Aim { regular: 0, starting: None };
+/// The strikes of one episode during a start. More would crowd out the other points, since each strike is followed
+/// by a start.
+const STARTS_MAX: usize = 2;
+
+/// One episode in progress.
+struct Hunt {
+    strikes: Strikes,
+    /// The rare point for which the situation was chosen, until it comes.
+    target: Option<Point>,
+    /// After this it starts no further strike, so that the struck node has time to matter.
+    half_time: Instant,
+}
+
+pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
+    let half_time = Instant::now() + cx.deadline.saturating_duration_since(Instant::now()) / 2;
+    let mut hunt = Hunt { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
+    let situation = cx.given.during.clone().unwrap_or_else(|| hunt.choose_situation(cx));
+    cx.cluster.hub.set_situation(&situation);
+    cx.done.during = Some(situation.clone());
+    let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
+    cx.cluster.disks().for_each(|disk| disk.set_latency(latency));
+    let outcome = match (situation.as_str(), catalogue::situation(&situation, &cx.run.order.settings)) {
+        (_, Some(script)) => hunt.in_script(cx, script),
+        (CATCH_UP, _) => hunt.in_catch_up(cx),
+        (BARE_QUORUM | RESTART, _) => hunt.on_bare_quorum(cx, situation == RESTART),
+        _ => hunt.sweep(cx),
+    };
+    cx.cluster.disks().for_each(|disk| disk.set_latency(Duration::ZERO));
+    if let Some(Point { pattern, .. }) = hunt.target {
+        cx.cluster.hub.with_own(|own| own.class_mut(&pattern.class()).map(|class| class.missed += 1));
+    }
+    hunt.strikes.finish(cx, outcome)
+}
+
+impl Hunt {
+    fn choose_situation(&mut self, cx: &Context<'_>) -> String {
+        if !self.strikes.is_free() {
+            return STEADY.to_owned();
+        }
+        let (known, rng) = (cx.cluster.hub.known(), &mut self.strikes.rng);
+        let best = targets::ranked(&known, rng).into_iter().find(|point| !point.is_starting);
+        if let Some(point) = best.filter(|point| !point.is_regular)
+            && let Some(name) =
+                known.class(&point.pattern.class()).and_then(|class| situation_of(cx, class, rng))
+        {
+            self.target = Some(point);
+            return name.to_owned();
+        }
+        let mut situations = vec![STEADY, STEADY, STEADY, STEADY, RESTART];
+        if cx.can_split() {
+            situations.extend([BARE_QUORUM, BARE_QUORUM, CATCH_UP, CATCH_UP, CATCH_UP]);
+        }
+        (*situations.choose(rng).expect("there are situations")).to_owned()
+    }
+
+    /// Strikes one point after another, each on whichever node reaches it first.
+    fn sweep(&mut self, cx: &mut Context<'_>) -> Step {
+        let (nodes, mut last) = (cx.nodes.clone(), None);
+        for _ in 0..if self.strikes.is_free() { SWEEP } else { usize::MAX } {
+            let Some(sprung) = self.await_point(cx, &nodes)? else { break };
+            last = Some(self.strike_all(cx, sprung, false)?);
+        }
+        match last {
+            Some(victim) => self.promote(cx, victim),
+            None => self.lose_power(cx, nodes[0], false),
+        }
+    }
+
+    /// Strikes a member of a bare quorum while it serves, or while it restarts. Its peers cannot repair it.
+    fn on_bare_quorum(&mut self, cx: &mut Context<'_>, restarts: bool) -> Step {
+        let BareQuorum { victim, next } = storage::bare_quorum(cx, None)?;
+        let sprung = if restarts {
+            let crash = cx.crash(&[victim])?;
+            let aim = Aim { regular: 0, starting: Some(1) };
+            self.watch(cx, &[victim], aim, |cx| cx.undo(crash).and_then(|()| await_start(cx, victim)))?
+        } else {
+            self.await_point(cx, &[victim])?
+        };
+        match sprung {
+            Some(sprung) => self.strike_all(cx, sprung, true).map(drop)?,
+            None => self.lose_power(cx, victim, true)?,
+        }
+        self.until_unstruck(cx, victim, |cx| storage::rely_on_quorum(cx, &next))?;
+        self.until_unstruck(cx, victim, rejoin)
+    }
+
+    /// Strikes a follower while it catches up, from a snapshot if the system takes them. Its calls then look like
+    /// those of the steady state, but come in another order and depend on each other.
+    fn in_catch_up(&mut self, cx: &mut Context<'_>) -> Step {
+        let victim = cx.others(&[cx.leader]).first().copied().unwrap_or(cx.leader);
+        // Behind blocked links it would get the held messages, and no snapshot.
+        let crash = cx.crash(&[victim])?;
+        if cx.can_split() {
+            cx.commit(40)?;
+            cx.next_snapshot(cx.leader)?;
+        }
+        let mut down = Some(crash);
+        for _ in 0..3 {
+            let sprung = self.watch(cx, &[victim], Aim { regular: 2, starting: None }, |cx| {
+                down.take().map_or(Ok(()), |crash| cx.undo(crash))?;
+                rejoin(cx)
+            })?;
+            let Some(sprung) = sprung else { break };
+            // The next restart belongs to the next round, which keeps aiming at the catch-up.
+            down = Some(self.strike(cx, sprung)?.0);
+        }
+        down.map_or(Ok(()), |crash| cx.undo(crash))?;
+        if cx.done.steps.is_empty() {
+            return self.sweep(cx);
+        }
+        self.until_unstruck(cx, victim, rejoin)?;
+        self.promote(cx, victim)
+    }
+
+    /// Strikes whichever node reaches the target while a scripted episode runs.
+    fn in_script(&mut self, cx: &mut Context<'_>, script: fn(&mut Context<'_>) -> Step) -> Step {
+        let nodes = cx.nodes.clone();
+        let sprung = self.watch(cx, &nodes, RARE_ONLY, |cx| script(cx).and_then(|()| rejoin(cx)))?;
+        let Some(sprung) = sprung else { return self.sweep(cx) };
+        let victim = self.strike_all(cx, sprung, false)?;
+        self.until_unstruck(cx, victim, rejoin)?;
+        self.promote(cx, victim)
+    }
+
+    /// Makes a node the only one of a quorum that has the latest writes, so that it leads and serves from its state.
+    fn promote(&mut self, cx: &mut Context<'_>, victim: NodeId) -> Step {
+        if !cx.can_split() || !cx.has_time_for(PATIENCE) {
+            return cx.serve(10);
+        }
+        cx.choose_leader()?;
+        if cx.leader == victim {
+            return cx.serve(10);
+        }
+        let BareQuorum { next, .. } = storage::bare_quorum(cx, Some(victim))?;
+        storage::rely_on_quorum(cx, &next)
+    }
+
+    /// Waits for the best regular point, and then for any of the next best.
+    fn await_point(&mut self, cx: &mut Context<'_>, nodes: &[NodeId]) -> Step<Option<Sprung>> {
+        for regular in [2, 12] {
+            if self.is_done(cx) {
+                break;
+            }
+            let sprung =
+                self.watch(cx, nodes, Aim { regular, starting: None }, |cx| cx.linger(PATIENCE, || false))?;
+            if sprung.is_some() {
+                return Ok(sprung);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs `body`, and again after each strike that interrupts it.
+    fn until_unstruck(
+        &mut self,
+        cx: &mut Context<'_>,
+        victim: NodeId,
+        body: impl Fn(&mut Context<'_>) -> Step,
+    ) -> Step {
+        while let Some(sprung) = self.watch(cx, &[victim], RARE_ONLY, &body)? {
+            self.strike_all(cx, sprung, false)?;
+        }
+        Ok(())
+    }
+
+    /// Strikes a node, and again whenever its recovery springs the trap. With `disconnects`, peers cannot repair it
+    /// after a power loss. Returns the node.
+    fn strike_all(&mut self, cx: &mut Context<'_>, sprung: Sprung, disconnects: bool) -> Step<NodeId> {
+        let victim = sprung.hit.node;
+        let strike = self.strike(cx, sprung)?;
+        self.recover(cx, victim, strike, disconnects)?;
+        Ok(victim)
+    }
+
+    fn lose_power(&mut self, cx: &mut Context<'_>, victim: NodeId, disconnects: bool) -> Step {
+        let outage = cx.cut_power(&[victim])?;
+        self.recover(cx, victim, (outage, true), disconnects)
+    }
+
+    /// Undoes a strike. A kill or an error loses nothing by itself, so the node then serves and loses power.
+    fn recover(
+        &mut self,
+        cx: &mut Context<'_>,
+        victim: NodeId,
+        mut last: (FaultId, bool),
+        disconnects: bool,
+    ) -> Step {
+        let mut is_connected = true;
+        loop {
+            let (fault, is_power_loss) = last;
+            if disconnects && is_power_loss && cx.can_split() {
+                storage::disconnect(cx)?;
+                is_connected = false;
+            }
+            let starts =
+                cx.done.steps.iter().filter(|(trigger, _)| trigger.source == Source::Starting).count();
+            let regular = self.strikes.rng.random_bool(RESTART_CHANCE).into();
+            let aim = Aim { regular: 0, starting: (starts < STARTS_MAX).then_some(regular) };
+            let sprung = self.watch(cx, &[victim], aim, |cx| {
+                cx.undo(fault)?;
+                if aim.starting.is_some() {
+                    await_start(cx, victim)?;
+                }
+                if is_connected && !is_power_loss { cx.serve(10) } else { Ok(()) }
+            })?;
+            last = match sprung {
+                Some(sprung) => self.strike(cx, sprung)?,
+                None if is_power_loss => return Ok(()),
+                None => (cx.cut_power(&[victim])?, true),
+            };
+        }
+    }
+
+    /// Returns the fault, and whether it is a power loss.
+    fn strike(&mut self, cx: &mut Context<'_>, sprung: Sprung) -> Step<(FaultId, bool)> {
+        let hit = sprung.hit.clone();
+        self.target.take_if(|point| point.pattern == hit.pattern);
+        let (id, fault) = self.strikes.strike(cx, sprung, |cx, rng| targets::fault(cx, &hit, rng))?;
+        Ok((id, fault.kind() == FaultKind::Power))
+    }
+
+    fn is_done(&self, cx: &Context<'_>) -> bool {
+        let is_late = !cx.done.steps.is_empty() && Instant::now() >= self.half_time;
+        self.strikes.is_done() || (self.strikes.is_free() && is_late)
+    }
+
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        nodes: &[NodeId],
+        aim: Aim,
+        body: impl FnOnce(&mut Context<'_>) -> Step,
+    ) -> Step<Option<Sprung>> {
+        if self.is_done(cx) {
+            return body(cx).map(|()| None);
+        }
+        let (hub, target) = (&cx.cluster.hub, self.target.as_ref());
+        self.strikes.during(cx, nodes, |rng| targets::filter(hub.known(), aim, target, rng), body)
+    }
+}
+
+fn await_start(cx: &Context<'_>, node: NodeId) -> Step {
+    cx.linger(PATIENCE, || !cx.cluster.hub.is_starting(node) || cx.view(node).is_some())
+}
+
+/// Heals the cluster, and lets its nodes catch up.
+fn rejoin(cx: &mut Context<'_>) -> Step {
+    cx.heal()?;
+    cx.serve(5)?;
+    cx.catch_up(&cx.others(cx.cluster.corrupted().as_slice()))
+}

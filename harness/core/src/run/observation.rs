@@ -1,0 +1,94 @@
+//! Connects a run to the events of its cluster: loads the memory, and stores what was seen and struck.
+
+use std::sync::Arc;
+
+use super::Run;
+use super::nemesis::trigger::IN_VAIN;
+use crate::artifacts::{Event, EventCount};
+use crate::cluster::Cluster;
+use crate::lab::LabKind;
+use crate::lab::disk::{Disk, DiskModel};
+use crate::lab::net::kernel::connections::{ConnectionWatch, Transition};
+use crate::observe::memory::{Class, Memories, Memory};
+use crate::observe::{Hit, Kind, Pattern};
+use crate::plan::FaultKind;
+
+impl Run<'_> {
+    /// Runs `drive`, and afterwards stores the events whatever it returned.
+    pub(super) fn observed(
+        &self,
+        cluster: &Cluster,
+        drive: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        // The name without the version, so that the memory outlasts an upgrade.
+        let name = self.session.system.name();
+        let name = name.split(" (").next().unwrap_or_default();
+        if let Some(path) = &self.options.memory {
+            cluster.hub.remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
+        }
+        if let Some(model) = self.options.disk_model {
+            cluster.disks().for_each(|disk| disk.set_model(model));
+        }
+        let connections = self.watch_connections(cluster)?;
+        let result = drive();
+        drop(connections);
+
+        let own = cluster.hub.with_own(|own| own.clone());
+        let stored = self
+            .cover(cluster, &own)
+            .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub.take_journal())?));
+        let remembered = self.options.memory.iter().try_for_each(|path| {
+            Memories::update(path, |memories| memories.systems.entry(name.to_owned()).or_default().add(&own))
+        });
+        result.and(stored).and(remembered)
+    }
+
+    fn watch_connections(&self, cluster: &Cluster) -> anyhow::Result<Option<ConnectionWatch>> {
+        let has_links = self.choice.kind == LabKind::Kernel && self.session.system.router().is_none();
+        if !has_links || cluster.nodes().len() < 2 || self.session.plan.faults.is_empty() {
+            return Ok(None);
+        }
+        let hub = Arc::clone(&cluster.hub);
+        let report = move |Transition { node, port, is_open }| {
+            hub.event(node, if is_open { Kind::Connect } else { Kind::Disconnect }, &port.to_string());
+        };
+        ConnectionWatch::start(report).map(Some)
+    }
+
+    fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
+        let (events, plan) = (self.session.dir.read_events()?, &self.session.plan);
+        let mut coverage = self.coverage();
+        for (name, class) in own.events.iter().chain(&own.templates) {
+            for pattern in Pattern::of_class(name) {
+                let list = match pattern.kind {
+                    Kind::Call(..) => &mut coverage.crash_points,
+                    Kind::Log => &mut coverage.log_templates,
+                    _ => continue,
+                };
+                let moments = [false, true].map(|is_starting| Hit::moment(pattern.kind, is_starting));
+                let struck = moments.iter().map(|moment| class.times_struck(moment)).sum();
+                list.push(EventCount { event: pattern.to_string(), seen: Class::times_seen(class), struck });
+            }
+            if let Some(files) = name.strip_prefix("damage ") {
+                coverage.damaged_files.insert(files.to_owned(), class.times_struck(""));
+            }
+        }
+        let unfired = events.iter().filter_map(|event| match event {
+            Event::FaultMissed { fault, reason, .. } if reason == IN_VAIN => {
+                plan.faults.get(*fault)?.anchor.as_ref()
+            }
+            _ => None,
+        });
+        coverage
+            .unfired_triggers
+            .extend(unfired.map(|trigger| trigger.to_string().trim_end_matches(':').to_owned()));
+        if events.iter().any(|event| matches!(event, Event::FaultBegan { kind: FaultKind::Power, .. })) {
+            coverage.disk_model = Some(if cluster.disks().any(Disk::has_lost_beyond_ext4) {
+                DiskModel::Strict
+            } else {
+                DiskModel::Ext4
+            });
+        }
+        Ok(())
+    }
+}
