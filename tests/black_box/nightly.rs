@@ -160,6 +160,13 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
         assert_eq!(merged[field], a[field].as_u64().unwrap() + b[field].as_u64().unwrap(), "{field}");
     }
 
+    let starts = |store: &str| {
+        let memory = json(&fixture.read(&format!("{store}/memory.json")));
+        let system = memory["systems"].as_object().unwrap().values().next().unwrap();
+        system["events"]["start"]["seen"]["boot"].as_u64().unwrap()
+    };
+    assert_eq!(starts("all"), starts("a").max(starts("b")));
+
     let xml = fixture.read("junit.xml");
     let xml = roxmltree::Document::parse(&xml).unwrap();
     assert!(

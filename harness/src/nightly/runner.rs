@@ -22,7 +22,7 @@ use super::process::{self, Process, STDERR};
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
 use super::scheduler::{Draw, Scheduler};
-use super::store::{Store, WORK, at};
+use super::store::{MEMORY, Store, WORK, at};
 use super::triage::{self, RATE_REPLAYS, Stored};
 use super::{millis, retention};
 use crate::exit::Cause;
@@ -388,6 +388,14 @@ impl Runner<'_> {
                 let path = dir.join("schedule");
                 fs::write(&path, schedule).map_err(at(&path))?;
                 command.arg("--schedule").arg(path);
+            } else if matches!(task.purpose, Purpose::Explore { .. })
+                && !task
+                    .recipe
+                    .args
+                    .iter()
+                    .any(|arg| arg.starts_with("--scenario") || arg.starts_with("--memory"))
+            {
+                command.arg("--memory").arg(std::path::absolute(self.store.dir.join(MEMORY))?);
             }
         }
         let process = Process::spawn(command, &dir)?;

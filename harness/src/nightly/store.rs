@@ -5,6 +5,7 @@
 //!   nights/ID.json      one record per night and shard
 //!   failures/ID-N/      run directories of the best failures
 //!   schedules/GROUP     the schedule that reproduces a group
+//!   memory.json         the crash points and events that runs have seen and struck
 //!   work/ID-N/          runs in progress
 //!   index.html, report.json, summary.md
 //! ```
@@ -16,6 +17,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use ordeal_harness_core::observe::memory::Memories;
 
 use super::config::is_plain_name;
 use super::record::{self, Record, VERSION};
@@ -27,6 +29,7 @@ const NIGHTS: &str = "nights";
 pub(super) const FAILURES: &str = "failures";
 pub(super) const SCHEDULES: &str = "schedules";
 pub(super) const WORK: &str = "work";
+pub(super) const MEMORY: &str = "memory.json";
 pub(super) const PAGE: &str = "index.html";
 pub(super) const JSON: &str = "report.json";
 pub(super) const MARKDOWN: &str = "summary.md";
@@ -42,7 +45,7 @@ impl Store {
     pub(crate) fn open(dir: &Path) -> anyhow::Result<Store> {
         artifacts::Store::prepare(dir)?;
         let path = dir.join(LOCK);
-        let mut names = DIRECTORIES.iter().chain(&[PAGE, JSON, MARKDOWN]);
+        let mut names = DIRECTORIES.iter().chain(&[MEMORY, PAGE, JSON, MARKDOWN]);
         if let Some(name) = names.find(|name| dir.join(name).symlink_metadata().is_ok())
             && !path.exists()
         {
@@ -63,6 +66,8 @@ impl Store {
         for path in DIRECTORIES.map(|name| dir.join(name)) {
             fs::create_dir_all(&path).map_err(at(&path))?;
         }
+        // Otherwise every run of the night would fail over it.
+        Memories::read(&dir.join(MEMORY))?;
         Ok(Store { dir: dir.to_owned(), _lock: lock })
     }
 
@@ -81,7 +86,7 @@ impl Store {
 
     /// The size of the records and the reports.
     pub(super) fn report_bytes(&self) -> u64 {
-        [NIGHTS, SCHEDULES, PAGE, JSON, MARKDOWN]
+        [NIGHTS, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN]
             .iter()
             .map(|name| retention::size(&self.dir.join(name)))
             .sum()
@@ -100,7 +105,7 @@ impl Store {
         }
     }
 
-    /// Adds the records and failures of other stores to `records`. A record that several stores hold counts
+    /// Adds the records, failures and memory of other stores to `records`. A record that several stores hold counts
     /// once.
     pub(crate) fn merge(
         &self,
@@ -117,6 +122,8 @@ impl Store {
         }
         sort(records);
         for (dir, _) in sources {
+            let memories = Memories::read(&dir.join(MEMORY))?;
+            Memories::update(&self.dir.join(MEMORY), |own| own.merge(&memories))?;
             for id in retention::ranks(records).into_keys().filter(|id| !self.failure(id).exists()) {
                 let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
                 retention::copy(&dir.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;
