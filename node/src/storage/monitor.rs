@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{DirectoryId, NodeId};
 
+use super::durable::sync_dir;
 use super::error::{Mishap, io_error, unless_full};
 use super::fingerprint::{Fingerprint, Likeness, Segment};
 use super::history::{History, Mark};
@@ -237,8 +238,7 @@ impl Worker {
         let state = self.ledger.state();
         (self.stamp.standing, self.stamp.peers) = (state.standing, state.peers.clone());
         drop(state);
-        self.stamp.segment.clone_from(&self.segment);
-        let written = self.stamp.write(&self.dir);
+        let written = self.record_segment().and_then(|()| self.stamp.write(&self.dir));
         (self.renewed, self.is_overdue) = (Instant::now(), written.is_err());
         // A failed write may or may not have replaced the file.
         self.stamp_file = written.is_ok().then_some(self.stamp.file);
@@ -246,6 +246,16 @@ impl Worker {
             self.ledger.state().history.clone_from(&self.stamp.history);
         }
         unless_full(written)
+    }
+
+    /// The log may still be syncing the name of its newest segment. If a power failure kept the stamp and lost that
+    /// name, the directory would seem to have gone back in time.
+    fn record_segment(&mut self) -> Result<(), StorageError> {
+        if self.stamp.is_synced && self.stamp.segment != self.segment {
+            sync_dir(&self.dir.join("wal"))?;
+        }
+        self.stamp.segment.clone_from(&self.segment);
+        Ok(())
     }
 }
 
