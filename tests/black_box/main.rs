@@ -33,6 +33,7 @@ mod store;
 mod systems;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;
+mod triggers;
 mod watch;
 mod workloads;
 

@@ -1,0 +1,251 @@
+//! Faults that wait for events: triggers in schedules, crash points, composed episodes and their memory.
+
+use serde_json::Value;
+
+use super::example::Example;
+use super::json;
+
+/// Acknowledges a write once it is durable, except that saving removes the old file before it renames the new one.
+/// The window between those two calls is some microseconds long.
+const SERVER: &str = r#"
+import json, os, socketserver, sys, threading
+address, directory, is_careless = sys.argv[1], sys.argv[2], sys.argv[3] == "yes"
+path, lock = f"{directory}/state", threading.Lock()
+state = json.load(open(path)) if os.path.exists(path) else {}
+def save():
+    with open(f"{path}.{len(state)}.tmp", "w") as file:
+        json.dump(state, file)
+        file.flush()
+        os.fsync(file.fileno())
+    if is_careless and os.path.exists(path):
+        os.remove(path)
+    os.rename(file.name, path)
+    names = os.open(directory, os.O_RDONLY)
+    os.fsync(names)
+    os.close(names)
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        while (header := self.rfile.readline()):
+            words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2].decode() for _ in range(int(header[1:]))]
+            with lock:
+                if words[0] == "SET":
+                    state[words[1]] = words[2]
+                    save()
+                    print(f"saved {len(state)} keys \x1b[31m<b>", flush=True)
+                    reply = "+OK"
+                else:
+                    value = state.get(words[1]) if words[0] == "GET" else "master"
+                    reply = "$-1" if value is None else f"${len(value)}\r\n{value}"
+            self.wfile.write(f"{reply}\r\n".encode())
+# A start makes what it has read durable.
+save()
+socketserver.ThreadingTCPServer.allow_reuse_address = True
+socketserver.ThreadingTCPServer((address, 6379), Handler).serve_forever()
+"#;
+
+const SYSTEM: &str = r#"
+name = "saver"
+faults = ["kill", "power"]
+workloads = ["register"]
+[parameters]
+careless = "yes"
+[ports]
+client = 6379
+[defaults]
+nodes = 1
+clients = 3
+rate = 200
+workload = "register"
+failover = "100ms"
+[[process]]
+command = ["python3", "{{ here }}/saver.py", "{{ ip }}", "{{ dir }}", "{{ careless }}"]
+[ready]
+send = "*1\r\n$4\r\nPING\r\n"
+expect = "master"
+[client]
+builtin = "redis"
+"#;
+
+/// Returns a directory with `saver.toml`, unless the machine has no simulated disk.
+fn example() -> Option<Example> {
+    let can_mount = std::fs::File::options().read(true).write(true).open("/dev/fuse").is_ok();
+    let mut unshare = std::process::Command::new("unshare");
+    if !can_mount
+        || !unshare
+            .args(["-Urnm", "ip", "link", "add", "x", "type", "veth"])
+            .status()
+            .is_ok_and(|it| it.success())
+    {
+        println!("skipped: needs /dev/fuse and user namespaces");
+        return None;
+    }
+    let example = Example::new();
+    example.write("saver.py", SERVER);
+    example.write("saver.toml", SYSTEM);
+    Some(example)
+}
+
+fn lines(example: &Example, file: &str) -> Vec<Value> {
+    example.read(&format!("ordeal-runs/latest/{file}")).lines().map(json).collect()
+}
+
+fn struck(summary: &Value, list: &str) -> Vec<String> {
+    let counts = summary["coverage"][list].as_array().unwrap().iter();
+    counts.filter(|it| it["struck"] != 0).map(|it| it["event"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
+    let Some(example) = example() else { return };
+    for (trigger, code) in
+        [("after 20 remove \"st*\"", 10), ("before 20 remove \"state\"", 0), ("after 20 rename", 0)]
+    {
+        example.write("schedule", &format!("set system saver.toml\nset time 3s\n{trigger}: kill for 0.1\n"));
+        let summary = example.json("run --schedule schedule", code);
+        assert_eq!(struck(&summary, "crash_points").len(), 1, "{summary}");
+        assert!(example.read("ordeal-runs/latest/schedule").contains(&format!("{trigger}: kill it for")));
+        if code == 10 {
+            example.run("run --schedule ordeal-runs/latest/schedule").exits(10);
+        }
+    }
+}
+
+#[test]
+fn crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
+    let Some(example) = example() else { return };
+    // Episodes with a time all run, however slow the machine is.
+    let write_schedule = |count| {
+        let episodes =
+            (0..count).map(|seed| format!("0 episode crash-point during steady seed {seed} for 0.1\n"));
+        example.write(
+            "schedule",
+            &format!("set system saver.toml\nset time 1s\n{}", String::from_iter(episodes)),
+        );
+    };
+    write_schedule(3);
+    let summary = example.json("run --schedule schedule --set careless=no", 0);
+    assert!(struck(&summary, "crash_points").len() >= 3, "{summary}");
+    write_schedule(12);
+    let summary = example.json("run --schedule schedule", 10);
+    assert_eq!(summary["coverage"]["disk_model"], "ext4");
+    assert!(example.read("ordeal-runs/latest/schedule").contains("episode crash-point during"));
+    let report = example.read("ordeal-runs/latest/report.html");
+    assert!(report.contains("saved # keys &lt;b&gt;") && !report.contains("keys <b>"));
+}
+
+#[test]
+fn every_kind_of_event_fires_and_is_stored() {
+    let Some(example) = example() else { return };
+    let schedule = r#"
+        set nodes 3
+        set time 7s
+        0.3 on 20 ack on leader: kill it for 2
+        0.3 on log "lost contact" : pause for 0
+        0.3 on elected: cut for 0.3
+        0.3 on disconnect: packets around it delay=1ms for 0.1
+        0.3 on start: pause it for 0
+        0.3 on connect "7000": pause follower for 0
+        5 before sync "wal/*" on starting: disk it fails 1
+        5.1 kill follower for 0.1
+    "#;
+    example.write("schedule", schedule);
+    let summary = example.json("run --schedule schedule", 0);
+    assert_eq!(summary["coverage"]["unfired_triggers"], json("[]"));
+    assert_eq!(struck(&summary, "log_templates").len(), 1);
+    let observations = lines(&example, "observations.jsonl");
+    assert!(observations.is_sorted_by_key(|line| line["at_ns"].as_u64()));
+    for class in
+        ["ack", "elected", "start", "connect 7000", "disconnect 7000", "sync wal/#.wal", "log ready #"]
+    {
+        assert!(observations.iter().any(|line| line["class"] == class), "{class}");
+    }
+}
+
+#[test]
+fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
+    let Some(example) = example() else { return };
+    for (schedule, reason) in [
+        ("set system saver.toml\non elected: kill", "does not say who leads"),
+        ("set system saver.toml\nafter rename on leader: kill", "does not say who leads"),
+        ("set system saver.toml\nepisode compose on connect: kill it", "no peer"),
+        ("set nodes 3\non start on n7: kill", "cannot wait for n7"),
+    ] {
+        example.write("schedule", schedule);
+        example.run("run --schedule schedule --dry-run").exits(2).explains(reason);
+    }
+    example.write("schedule", "after sync: kill");
+    example.run("run --schedule schedule --net proxy").exits(2).explains("simulated disk");
+
+    example.write(
+        "schedule",
+        "set system saver.toml\nset time 1s\nafter rename \"dump*\": kill\non ack: kill for 0",
+    );
+    let summary = example.json("run --schedule schedule --require-coverage", 14);
+    assert_eq!(summary["coverage"]["unfired_triggers"], json(r#"["after rename \"dump*\""]"#));
+    assert!(summary["weak"].to_string().contains("unfired-triggers"), "{summary}");
+}
+
+#[test]
+fn composed_episodes_are_stored_as_steps_and_remembered() {
+    let Some(example) = example() else { return };
+    example.write(
+        "schedule",
+        "set nodes 3\nset time 1s\n0 episode compose seed 1 for 1\n0 episode compose seed 2 for 1\n",
+    );
+    let strikes = || {
+        let memory = json(&example.read("memory.json"));
+        let system = memory["systems"].as_object().unwrap().values().next().unwrap().clone();
+        assert!(
+            !system["sequences"].as_object().unwrap().is_empty(),
+            "the first fault of a run leads to something new"
+        );
+        let classes = ["events", "templates"].map(|list| system[list].as_object().unwrap().clone());
+        let counts =
+            classes.iter().flatten().flat_map(|(_, class)| class["struck"].as_object().unwrap().values());
+        counts.map(|count| count.as_u64().unwrap()).sum::<u64>()
+    };
+    let summary = example.json("run --schedule schedule --memory memory.json", 0);
+    let (first, steps) = (strikes(), summary["coverage"]["episodes"][0]["steps"].as_str().unwrap());
+    let stored = example.read("ordeal-runs/latest/schedule");
+    assert!(first > 0 && stored.contains(&format!("episode compose {steps} seed 1")), "{stored}");
+    assert!(!stored.contains("memory"), "{stored}");
+    example.write("stored", &stored);
+    let summary = example.json("run --schedule stored --memory memory.json", 0);
+    assert_eq!(summary["coverage"]["episodes"][0]["steps"], steps);
+    assert!(strikes() > first);
+
+    example.write("memory.json", "{\"version\":");
+    example.run("run --memory memory.json").exits(3).explains("memory.json");
+    assert_eq!(example.read("memory.json"), "{\"version\":");
+}
+
+#[test]
+fn the_uniform_nemesis_changes_only_the_faults() {
+    let example = Example::new();
+    let schedule =
+        |flags: &str| example.run(&format!("run --seed 1 --faults kill --dry-run{flags}")).exits(0).stdout;
+    let (aimed, uniform) = (schedule(""), schedule(" --nemesis uniform"));
+    let settings = |text: &str| {
+        Vec::from_iter(
+            text.lines()
+                .filter(|line| line.starts_with("set ") && !line.starts_with("set faults"))
+                .map(str::to_owned),
+        )
+    };
+    assert_eq!(settings(&aimed), settings(&uniform));
+    assert!(
+        aimed.contains("\nepisode ") && !uniform.contains("episode") && uniform.contains(" kill "),
+        "{uniform}"
+    );
+}
+
+/// The stamp is renewed on a thread of its own, while the sync of the log's directory is held.
+#[test]
+fn the_store_restarts_after_a_power_loss_that_undoes_a_rollover() {
+    let Some(example) = example() else { return };
+    let steps = ["before sync \"wal/\" on ready: power it"; 10].join(" then ");
+    let settings = "set nodes 3\nset time 1s\nset failover 1500ms\nset node-arg --segment-bytes=262144";
+    example.write("schedule", &format!("{settings}\n0 episode crash-point {steps} for 1"));
+    let summary = example.json("run --schedule schedule", 0);
+    assert!(struck(&summary, "crash_points").contains(&"before sync \"wal/\"".to_owned()), "{summary}");
+}
