@@ -249,3 +249,14 @@ fn the_store_restarts_after_a_power_loss_that_undoes_a_rollover() {
     let summary = example.json("run --schedule schedule", 0);
     assert!(struck(&summary, "crash_points").contains(&"before sync \"wal/\"".to_owned()), "{summary}");
 }
+
+#[test]
+fn a_report_of_corruption_fails_a_run_without_damage() {
+    let Some(example) = example() else { return };
+    example.edit("saver.toml", "[parameters]", "corruption_patterns = ['saved 3 keys']\n[parameters]");
+    let summary = example.json("run --system saver.toml --set careless=no --faults power --time 5s", 12);
+    assert!(
+        summary["findings"][0]["what"].as_str().unwrap().starts_with("n1 reports corruption"),
+        "{summary}"
+    );
+}

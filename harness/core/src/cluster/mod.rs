@@ -33,6 +33,7 @@ use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
 pub use freeze::Frozen;
+pub(crate) use process::CORRUPTION_REPORT;
 pub use running::{Clock, Cluster};
 
 /// An operation on a cluster. It counts only once its effect is verified.

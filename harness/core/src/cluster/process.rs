@@ -40,6 +40,9 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long after a disk or resource fault the exit of an external system is still attributed to the fault.
 const AFTERMATH: Duration = Duration::from_secs(10);
 
+/// The start of the description of a [`Crash`] that is no exit.
+pub(crate) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
+
 /// The supervisor of a node.
 pub(super) struct Process {
     node: NodeId,
@@ -60,6 +63,8 @@ struct Life {
     crashes: Vec<Crash>,
     /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
     corrupted: bool,
+    /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
+    has_intact_files: bool,
     /// An excuse that applies from the next start.
     next_excuse: Option<Excuse>,
     current: Incarnation,
@@ -84,7 +89,7 @@ struct Incarnation {
     ended: Option<ExitStatus>,
 }
 
-/// An unexpected exit, or a log line that matches a crash pattern.
+/// An unexpected exit, or a log line that matches a crash or corruption pattern.
 #[derive(Debug, Clone)]
 pub(super) struct Crash {
     /// The exit code, signal or log line.
@@ -121,6 +126,7 @@ impl Process {
             generation: 0,
             crashes: Vec::new(),
             corrupted: false,
+            has_intact_files: false,
             next_excuse: None,
             current: Incarnation::default(),
         });
@@ -299,6 +305,10 @@ impl Process {
         self.life().corrupted = corrupted;
     }
 
+    pub(super) fn set_intact_files(&self, are_intact: bool) {
+        self.life().has_intact_files = are_intact;
+    }
+
     pub(super) fn is_corrupted(&self) -> bool {
         self.life().corrupted
     }
@@ -422,6 +432,15 @@ impl Process {
     }
 
     fn check_crash_patterns(&self, line: &str) {
+        if self.system.is_corruption_line(line) {
+            let mut life = self.life();
+            if std::mem::take(&mut life.has_intact_files) {
+                life.crashes.push(Crash {
+                    how: format!("{CORRUPTION_REPORT}: {}", printable(line)),
+                    in_order: false,
+                });
+            }
+        }
         if !self.system.is_crash_line(line) {
             return;
         }

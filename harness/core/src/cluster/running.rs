@@ -161,6 +161,7 @@ impl Cluster {
                     Release::Proceed | Release::Abort => Ok(()),
                 }
             }));
+            self.seat(node)?.process.set_intact_files(true);
             self.seats.entry(node).and_modify(|seat| seat.disk = Some(disk));
         }
         Ok(())

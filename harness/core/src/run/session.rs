@@ -14,7 +14,7 @@ use ordeal_history::{Budget, Header, Recorder};
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
 use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summary};
-use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
+use crate::cluster::{Action, CORRUPTION_REPORT, Cluster, ClusterConfig, NodeState};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::latch::Latch;
@@ -226,6 +226,10 @@ impl<'a> Session<'a> {
             if self.interrupt.asked() { cluster.crashed_in_disorder() } else { cluster.crashed() };
         crashes.retain(|crash| reported.insert(crash.clone()));
         for (node, how) in crashes.iter().cloned() {
+            if how.starts_with(CORRUPTION_REPORT) {
+                self.report(Cause::Cluster, format!("{node} {how}"));
+                continue;
+            }
             let last_words = match cluster.state(node) {
                 NodeState::Crashed { last_words, .. } => last_words,
                 NodeState::Down | NodeState::Up { .. } | NodeState::Paused { .. } => Vec::new(),

@@ -83,6 +83,12 @@ pub trait System: Send + Sync {
         false
     }
 
+    /// Returns whether a line of a node's output reports corrupted files. A node that repairs them from its peers
+    /// would otherwise hide a bug in its own recovery.
+    fn is_corruption_line(&self, _line: &str) -> bool {
+        false
+    }
+
     /// Stores what a replay needs in the directory of a run.
     ///
     /// # Errors

@@ -126,6 +126,13 @@ impl System for OrdealSystem {
         Some(command)
     }
 
+    fn is_corruption_line(&self, line: &str) -> bool {
+        // Without syncs, a power loss does corrupt the files.
+        ["damage in the log", "a snapshot is damaged"].iter().any(|text| line.contains(text))
+            && line.contains("ERROR")
+            && !self.options.node_args.iter().any(|arg| arg.ends_with("never"))
+    }
+
     fn damaged_endings(&self) -> &str {
         ".wal .snap"
     }

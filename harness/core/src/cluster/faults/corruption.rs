@@ -50,6 +50,7 @@ impl Cluster {
         };
         // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
+        self.seat(node)?.process.set_intact_files(false);
         let target = self.damage_target.lock().unwrap_or_else(PoisonError::into_inner).take();
         let suffixes = self.system.damaged_endings();
         let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), harm, seed);

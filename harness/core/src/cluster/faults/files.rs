@@ -22,6 +22,7 @@ impl Cluster {
         let dir = self.data_dir(node);
         directory::overwrite(&dir, &dir.with_extension(NEWEST))?;
         directory::displace(&dir.with_extension(OLDER), &dir)?;
+        self.seat(node)?.process.set_intact_files(false);
         self.seat(node)?.process.excuse_next_start(Excuse::Discarded);
         Ok(match self.start_node(node, true) {
             Ok((pid, _)) => format!("pid {pid} runs on the older files"),

@@ -61,6 +61,8 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) crash_patterns: Vec<Pattern>,
     #[serde(default)]
+    pub(super) corruption_patterns: Vec<Pattern>,
+    #[serde(default)]
     pub(super) one_leader_per_term: bool,
     #[serde(default)]
     pub(super) tolerates_clock_drift: bool,

@@ -520,6 +520,10 @@ impl System for ExternalSystem {
         self.file.crash_patterns.iter().any(|pattern| pattern.0.is_match(line))
     }
 
+    fn is_corruption_line(&self, line: &str) -> bool {
+        self.file.corruption_patterns.iter().any(|pattern| pattern.0.is_match(line))
+    }
+
     fn damaged_endings(&self) -> &str {
         &self.data_suffixes
     }
