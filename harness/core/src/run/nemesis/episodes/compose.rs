@@ -14,6 +14,7 @@ use super::context::{Context, FaultId, Step};
 use super::faults::draw_loss;
 use super::strikes::{Filter, Sprung, Strikes, lot, situation_of};
 use crate::lab::Impairment;
+use crate::lab::clocks::ClockFault;
 use crate::observe::memory::Memory;
 use crate::observe::{Hit, Kind, Pattern};
 use crate::plan::{Fault, FaultKind, Reach, Role, Sequence, Source, Victims, Ways};
@@ -152,8 +153,12 @@ fn mutate(cx: &mut Context<'_>, known: &Memory, rng: &mut Pcg64Mcg) -> Option<(S
     let mut sequence = Sequence::of(&format!("compose {text}")).1;
     // Another run may have had other faults, or another size.
     super::order::check_sequence(catalogue::COMPOSE, &sequence, &cx.run.order.settings).ok()?;
-    let names_nodes = |fault: &Fault| fault.victims().is_some_and(|victims| !victims.named().is_empty());
-    if sequence.steps.is_empty() || sequence.steps.iter().any(|(_, fault)| names_nodes(fault)) {
+    // Whether damage or a clock fault is fair depends on the run and on the other steps.
+    let is_bound = |fault: &Fault| {
+        matches!(fault.kind(), FaultKind::Damage | FaultKind::Clocks)
+            || fault.victims().is_some_and(|victims| !victims.named().is_empty())
+    };
+    if sequence.steps.is_empty() || sequence.steps.iter().any(|(_, fault)| is_bound(fault)) {
         return None;
     }
     let at = rng.random_range(0..sequence.steps.len());
@@ -168,14 +173,16 @@ fn mutate(cx: &mut Context<'_>, known: &Memory, rng: &mut Pcg64Mcg) -> Option<(S
 
 /// Chooses among the kinds that have followed this event least.
 fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &mut Pcg64Mcg) -> Fault {
-    use FaultKind::{Damage, Kill, Packets, Partition, Pause, Power};
+    use FaultKind::{Clocks, Damage, Kill, Packets, Partition, Pause, Power};
     // Crashes and network faults change the course of a protocol most often.
     let mut kinds = [KINDS, &[Kill, Pause, Partition, Packets, Packets, Power]].concat();
-    let detects_corruption = cx.cluster.system().capabilities().detects_corruption;
+    // A second damaged node could exceed what replication can hide.
+    let can_damage = cx.cluster.system().capabilities().detects_corruption
+        && cx.done.steps.iter().all(|(_, fault)| fault.kind() != Damage);
     kinds.retain(|&kind| {
         cx.allows(kind)
             && kind.unsupported(cx.run.order.settings.nodes, 1).is_none_or(|_| is_crash(kind))
-            && (kind != Damage || detects_corruption)
+            && (kind != Damage || can_damage)
     });
     kinds.shuffle(rng);
     let (known, moment) = (cx.cluster.hub.known(), Hit::moment(event.kind, is_starting));
@@ -187,7 +194,7 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
 
     let mut roles = vec![None, None, None, Some(Role::Leader), Some(Role::Follower)];
     roles.extend(is_crash(kind).then_some([Some(Role::Majority), Some(Role::All)]).into_iter().flatten());
-    let role = *roles.choose(rng).expect("there are roles");
+    let role = roles.choose(rng).expect("there are roles").filter(|_| kind != Damage);
     let victims = role.map_or(Victims::IT, |role| Victims::Role { role, otherwise: Vec::new() });
     let mut fault = match kind {
         Power => Fault::Power { victims: Victims::IT, loss: draw_loss(rng) },
@@ -200,6 +207,9 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
             treatment: Impairment { hold: true, ..Impairment::default() },
             seed: 0,
         },
+        Clocks if cx.cluster.system().assumes_bounded_drift() => {
+            Fault::Clocks { victims: Victims::IT, wrong: ClockFault::Jump { ms: -3_600_000 } }
+        }
         kind => cx.sample_with(kind, rng),
     };
     if let Fault::Packets { reach: reach @ Reach::Along, .. } = &mut fault {
