@@ -17,14 +17,7 @@ const SMALL: &str = "crash-test --seed 1 --operations 200 --recovery-timeout 2m"
 
 /// Returns a directory with the SQLite example, unless the machine cannot run a crash test or fails `probe`.
 fn example_if(probe: &str) -> Option<Example> {
-    let script =
-        format!("exec 3<>/dev/fuse && PATH=$PATH:/usr/sbin:/sbin && ip link && iptables -L && {probe}");
-    let output = Command::new("unshare").args(["-r", "-m", "-n", "sh", "-c", &script]).output();
-    if !output.is_ok_and(|output| output.status.success()) {
-        println!("skipped: needs user namespaces and `{script}`");
-        return None;
-    }
-    let example = Example(tempfile::tempdir().expect("a directory"));
+    let example = Example::with_simulated_disk(probe)?;
     for file in ["system.toml", "sqlite_server.py"] {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/sqlite").join(file);
         example.write(file, &fs::read_to_string(source).expect(file));

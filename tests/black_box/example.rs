@@ -29,6 +29,18 @@ impl Example {
         (doctor.code == Some(0)).then_some(example)
     }
 
+    /// Returns an empty directory, unless the machine cannot mount a simulated disk or fails the shell command `probe`.
+    pub(super) fn with_simulated_disk(probe: &str) -> Option<Example> {
+        let script =
+            format!("exec 3<>/dev/fuse && PATH=$PATH:/usr/sbin:/sbin && ip link && iptables -L && {probe}");
+        let output = Command::new("unshare").args(["-r", "-m", "-n", "sh", "-c", &script]).output();
+        if !output.is_ok_and(|output| output.status.success()) {
+            println!("skipped: needs user namespaces and `{script}`");
+            return None;
+        }
+        Some(Example(tempfile::tempdir().expect("a directory")))
+    }
+
     pub(super) fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split(' '));
         command.current_dir(self.0.path()).env("TMPDIR", self.0.path());

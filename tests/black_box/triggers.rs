@@ -68,18 +68,7 @@ builtin = "redis"
 
 /// Returns a directory with `saver.toml`, unless the machine has no simulated disk.
 fn example() -> Option<Example> {
-    let can_mount = std::fs::File::options().read(true).write(true).open("/dev/fuse").is_ok();
-    let mut unshare = std::process::Command::new("unshare");
-    if !can_mount
-        || !unshare
-            .args(["-Urnm", "ip", "link", "add", "x", "type", "veth"])
-            .status()
-            .is_ok_and(|it| it.success())
-    {
-        println!("skipped: needs /dev/fuse and user namespaces");
-        return None;
-    }
-    let example = Example::new();
+    let example = Example::with_simulated_disk("python3 --version")?;
     example.write("saver.py", SERVER);
     example.write("saver.toml", SYSTEM);
     Some(example)

@@ -178,7 +178,7 @@ mod tests {
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 let add = |all: &mut Memories| {
-                    all.systems.entry("etcd".into()).or_default().add(&shard.systems["etcd"])
+                    all.systems.entry("etcd".into()).or_default().add(&shard.systems["etcd"]);
                 };
                 let path = &path;
                 scope.spawn(move || Memories::update(path, add).unwrap());
