@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -46,6 +46,10 @@ pub(super) fn write_throttled<T>(
     // Open the directory first, so that running out of descriptors cannot leave an unsynced name.
     let names = File::open(dir).map_err(io_error("open", dir))?;
     let aside = dir.join(format!("{name}{ASIDE}"));
+    // A power failure during the rename can leave this as a second name of the file itself.
+    if aside.metadata().is_ok_and(|file| file.nlink() > 1) {
+        fs::remove_file(&aside).map_err(io_error("remove", &aside))?;
+    }
     let mut file = Portions::new(
         private_file().truncate(true).open(&aside).map_err(io_error("create", &aside))?,
         is_waiting,

@@ -53,12 +53,16 @@ pub fn unlink(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes a file and frees its space before returning, which some file systems otherwise defer.
+/// Removes a file and frees its space before returning, which some file systems otherwise defer. Its contents stay
+/// intact if it has another link, which a power failure during a rename can leave.
 ///
 /// # Errors
 /// I/O errors.
 pub fn unlink_at_once(path: &Path) -> io::Result<()> {
-    OpenOptions::new().write(true).open(path)?.set_len(0)?;
+    let file = OpenOptions::new().write(true).open(path)?;
+    if file.metadata()?.nlink() == 1 {
+        file.set_len(0)?;
+    }
     std::fs::remove_file(path)
 }
 
@@ -104,6 +108,17 @@ mod tests {
             std::thread::yield_now();
         }
         assert_eq!(unlink(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn removing_a_temporary_name_leaves_the_final_one_intact() {
+        let dir = tempfile::tempdir().unwrap();
+        let [temporary, segment] = ["1.tmp", "1.wal"].map(|name| dir.path().join(name));
+        fs::write(&temporary, "header").unwrap();
+        fs::hard_link(&temporary, &segment).unwrap();
+        unlink_at_once(&temporary).unwrap();
+        assert!(!temporary.exists());
+        assert_eq!(fs::read(segment).unwrap(), b"header");
     }
 
     #[test]
