@@ -22,7 +22,7 @@ const IMAGES_MAX: usize = 10;
 const IMAGES_OF_A_KIND_MAX: usize = 4;
 const SENTENCE_CHARS_MAX: usize = 600;
 
-/// What went wrong.
+/// The failure of one recovery.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Problem {
     #[serde(skip)]
@@ -65,7 +65,7 @@ pub(super) struct Finding {
     pub(super) recheck: Option<String>,
 }
 
-/// What a recheck needs besides the disk and the history.
+/// The inputs of a recheck besides the disk and the history.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeptState {
     pub(super) class: String,
