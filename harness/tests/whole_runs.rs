@@ -46,7 +46,7 @@ const CASES: [(&str, fn()); 37] = [
         bank(Bug::IgnoresCompares, &["wrong transaction", "wrong total"]);
     }),
     ("the_bank_finds_replies_to_other_transactions", || {
-        bank(Bug::RepeatsPreviousReply, &["stale read", "wrong transaction", "broken claim"]);
+        bank(Bug::RepeatsPreviousReply, &["stale read", "wrong transaction", "inconsistent versions"]);
     }),
     ("membership_faults_are_refused_without_an_admin_api", refuses_changes),
     ("stale_reads_are_found_and_explained", stale_reads),

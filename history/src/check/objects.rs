@@ -14,7 +14,7 @@ use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd};
-use crate::display::{moment, printable};
+use crate::display::{counted, is_or_are, moment, printable};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
@@ -168,10 +168,8 @@ impl<'a> Objects<'a> {
         let operations = objects.values().map(Vec::len).sum();
         let ok = objects.values().flatten().filter(|op| op.ok().is_some()).count();
         let valid = || {
-            Analysis::new(
-                Verdict::Valid,
-                &format!("{operations} operations are linearizable under the {model} model"),
-            )
+            let (subject, verb) = (counted(operations, "operation"), is_or_are(operations));
+            Analysis::new(Verdict::Valid, &format!("{subject} {verb} linearizable under the {model} model"))
         };
         let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
         let mut analysis = worst(problems)?.unwrap_or_else(valid);

@@ -14,7 +14,7 @@ use super::observed::{self, NOTHING_OBSERVED};
 use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Progress, Strictness, maelstrom, transactions};
-use crate::display::{self, Status, moment, printable, shell_word};
+use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
 use crate::models::ModelKind;
@@ -283,7 +283,9 @@ impl Pipeline {
                 let hint = match model {
                     ModelKind::Bank(_) => "--model bank-total checks only the total of the balances",
                     ModelKind::VersionedRegister => "it can only be checked as linearizable",
-                    _ => "weaker promises apply to key-value, set, counter, queue and log histories",
+                    _ => {
+                        "weaker consistency models apply to key-value, set, counter, queue and log histories"
+                    }
                 };
                 model.weakened().map_or_else(|| refusal(promise, hint), Ok)
             }
@@ -302,7 +304,7 @@ impl Pipeline {
     fn refuse_isolation_levels(&self) -> Result<(), CheckError> {
         self.consistency_models.iter().find(|model| model.consistency().is_none()).map_or(Ok(()), |level| {
             Err(CheckError::Options(format!(
-                "the isolation level {level} does not apply to this model\nhint: use --model list-append or rw-register, or promise linearizable, sequential or durable"
+                "the isolation level {level} does not apply to this model\nhint: use --model list-append or rw-register, or check for linearizable, sequential or durable"
             )))
         })
     }
@@ -339,7 +341,8 @@ impl Pipeline {
         let budget =
             maelstrom::observe_errors(&mut history).then(|| maelstrom::warning_budget(&self.budget))?;
         let anomaly = super::check(&history, &budget, &|_| {}).anomalies.into_iter().next()?;
-        Some(maelstrom::warning(&format!("{} in an error reply", anomaly.kind), &anomaly.sentence))
+        // The sentence names the kind itself.
+        Some(maelstrom::warning("error replies contradict other results", &anomaly.sentence))
     }
 
     /// Returns a hint if one of the candidates, as the initial value, makes the history valid.
@@ -429,8 +432,9 @@ impl Caveats {
             // The sentence would quote times that are not in the file.
             if times.any(|time_ns| moment(time_ns) != moment(self.written_ns(time_ns))) {
                 operations.sort_by_key(|operation| operation.id);
+                let excerpts = Excerpts::of(&operations);
                 let described: Vec<String> =
-                    operations.into_iter().map(|operation| self.describe(operation)).collect();
+                    operations.iter().map(|operation| self.describe(operation, &excerpts)).collect();
                 let (kind, key) = (anomaly.kind, &anomaly.key);
                 anomaly.sentence = format!(
                     "{kind} on {key} by the order of the lines, which their timestamps contradict: {}",
@@ -441,11 +445,12 @@ impl Caveats {
         }
     }
 
-    fn describe(&self, operation: &Operation) -> String {
+    fn describe(&self, operation: &Operation, excerpts: &Excerpts<'_>) -> String {
         let time = |time_ns| moment(self.written_ns(time_ns));
-        let seen = display::observed(operation)
-            .map_or_else(String::new, |value| format!(" that found {}", display::shown(value)));
+        let seen = display::observed(operation).map_or_else(String::new, |value| {
+            format!(" that found {}", excerpts.found(value.map(Value::as_str)))
+        });
         let end = operation.answered_ns().map_or_else(|| "an unknown time".to_owned(), time);
-        format!("{}{seen} ({} to {end})", display::deed(operation), time(operation.invoked_ns))
+        format!("{}{seen} ({} to {end})", excerpts.deed(operation), time(operation.invoked_ns))
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Serialize, Serializer};
 
 use crate::check::witness::Certificate;
+use crate::display::{counted, is_or_are};
 use crate::history::History;
 use crate::operation::{OpId, Operation};
 
@@ -96,7 +97,7 @@ impl AnomalyKind {
             AnomalyKind::WrongTransaction => "wrong transaction",
             AnomalyKind::TornTransaction => "torn transaction",
             AnomalyKind::WrongTotal => "wrong total",
-            AnomalyKind::BrokenClaim => "broken claim",
+            AnomalyKind::BrokenClaim => "inconsistent versions",
             AnomalyKind::NotLinearizable => "not linearizable",
         }
     }
@@ -231,10 +232,10 @@ impl Report {
         let Counts { operations, .. } = self.counts;
         let keys = self.keys.len();
         match self.verdict {
-            Verdict::Valid if keys == 1 => {
-                format!("valid: {operations} operations on 1 key are linearizable")
+            Verdict::Valid => {
+                let subject = format!("{} on {}", counted(operations, "operation"), counted(keys, "key"));
+                format!("valid: {subject} {} linearizable", is_or_are(operations))
             }
-            Verdict::Valid => format!("valid: {operations} operations on {keys} keys are linearizable"),
             Verdict::Invalid => {
                 let first = self.anomalies.first().map_or("no reason given", |anomaly| &anomaly.sentence);
                 match self.anomalies.len() {
@@ -247,7 +248,9 @@ impl Report {
                 let undecided: Vec<&KeyReport> =
                     self.keys.iter().filter(|key| key.verdict == Verdict::Unknown).collect();
                 let note = undecided.first().and_then(|key| key.note.as_deref()).unwrap_or("no reason given");
-                format!("unknown: {} of {keys} keys are undecided, the first because {note}", undecided.len())
+                let (count, keys) = (undecided.len(), counted(keys, "key"));
+                let first = if count == 1 { "" } else { ", the first" };
+                format!("unknown: {count} of {keys} {} undecided{first} because {note}", is_or_are(count))
             }
         }
     }

@@ -1,13 +1,15 @@
 //! Runs the linearizability search on the operations of any model, and puts its result into words.
 
+use std::collections::HashSet;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use super::report::Verdict;
 use super::{Analysis, Budget};
-use crate::display::{Row, Status, moment, shortened};
-use crate::formats::Caveats;
+use crate::display::{Excerpts, Row, Status, counted, moment};
+use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
+use crate::formats::{Caveats, Form};
 use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, minimize, replay};
 
 /// The steps of all searches that minimize one counterexample.
@@ -18,6 +20,9 @@ const MINIMIZE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The most operations of a counterexample that are described.
 const DESCRIBED_MAX: usize = 20;
+
+/// The length from which an argument or a result is shortened.
+pub(super) const VALUE_CHARS: usize = 120;
 
 /// The result for one object. Operations are positions in its trace.
 pub(super) enum Found {
@@ -77,8 +82,9 @@ pub(super) fn confirmed<M: Model>(
             let resource = if limit == Limit::Memory { "memory" } else { "time" };
             let completed = trace.iter().filter(|entry| entry.returned.is_some()).count();
             Found::Unknown(format!(
-                "the search ran out of {resource} with {} of {completed} operations in order",
-                stuck.returns
+                "the search ran out of {resource} with {} of {} in order",
+                stuck.returns,
+                counted(completed, "operation")
             ))
         }
     }
@@ -93,37 +99,63 @@ impl Found {
             Found::Invalid { reason, culprits, open } => (reason, culprits, open),
         };
         // A drain has several positions.
-        let mut ids = std::collections::HashSet::new();
+        let mut ids = HashSet::new();
         let mut distinct = |all: Vec<usize>| {
             Vec::from_iter(all.into_iter().map(|at| ops[at]).filter(|op| ids.insert(op.id)))
         };
         let (culprits, open) = (distinct(culprits), distinct(open));
-        let blamed = culprits.first().map_or_else(String::new, |op| describe(op, caveats));
+        let all = culprits
+            .iter()
+            .map(|op| (op, ""))
+            .chain(open.iter().rev().map(|op| (op, " (whether or not it took effect)")));
+        let described = all.clone().take(DESCRIBED_MAX).map(|(op, note)| (op, Row::of(op), note));
+        let described = Vec::from_iter(described);
+        let suspects = culprits.first().map(|culprit| suspects(culprit, ops)).unwrap_or_default();
+        let values = described.iter().flat_map(|(_, row, _)| [row.argument.as_str(), row.result.as_str()]);
+        let values = suspects.iter().map(String::as_str).chain(values);
+        let excerpts = Excerpts::new(values, reason.as_deref().unwrap_or_default(), VALUE_CHARS);
+        let lines =
+            described.iter().map(|(op, row, note)| (op.id, describe(op, row, caveats, &excerpts), *note));
+        let mut lines = Vec::from_iter(lines);
+        let blamed = culprits.first().map_or("", |_| lines[0].1.as_str());
         let reason = reason
             .map_or_else(|| "no order of the operations explains".to_owned(), |reason| reason + ". See");
         let mut analysis = Analysis::new(Verdict::Invalid, &format!("{reason} {blamed}"));
-        let all = culprits.iter().map(|op| (op, "")).chain(open.iter().rev().map(|op| (op, " (optional)")));
-        analysis.counterexample = all.clone().map(|(op, _)| op.id).collect();
+        analysis.counterexample = all.map(|(op, _)| op.id).collect();
         analysis.open = open.iter().map(|op| op.id).collect();
-        let mut described: Vec<_> = all.take(DESCRIBED_MAX).collect();
-        described.sort_by_key(|(op, _)| op.id);
-        let hidden = analysis.counterexample.len() - described.len();
-        analysis.explanation.extend((hidden > 0).then(|| format!("… {hidden} earlier operations")));
-        analysis.explanation.extend(described.into_iter().map(|(op, note)| describe(op, caveats) + note));
+        lines.sort_by_key(|(id, ..)| *id);
+        let hidden = analysis.counterexample.len() - lines.len();
+        analysis
+            .explanation
+            .extend((hidden > 0).then(|| format!("… {}", counted(hidden, "earlier operation"))));
+        analysis.explanation.extend(lines.into_iter().map(|(_, line, note)| line + note));
         Some(analysis)
     }
 }
 
+/// Returns the first element of a result that no operation supplied, and the first that was added earlier and is
+/// not in it. They only guide the shortening of the result, and need not be what is wrong with it.
+fn suspects(culprit: &Op, ops: &[&Op]) -> Vec<String> {
+    let Some(Form::Vector(elements) | Form::Set(elements)) = culprit.ok() else { return Vec::new() };
+    let supplied: HashSet<&Form> = ops.iter().map(|op| &op.argument).collect();
+    let returned: HashSet<&Form> = elements.iter().collect();
+    let is_earlier = |op: &Op| op.ok().is_some() && op.returned_ns < culprit.invoked_ns;
+    let mut added =
+        ops.iter().filter(|op| op.function == Function::Add && is_earlier(op)).map(|op| &op.argument);
+    let stray = elements.iter().find(|element| !supplied.contains(element));
+    stray.into_iter().chain(added.find(|element| !returned.contains(element))).map(Form::to_string).collect()
+}
+
 /// `#7: process 3 called :dequeue at 1.200 s and got 5 at 1.210 s`.
-fn describe(op: &Op, caveats: &Caveats) -> String {
-    let row = Row::of(op);
+fn describe(op: &Op, row: &Row, caveats: &Caveats, excerpts: &Excerpts<'_>) -> String {
     let time = |time_ns| moment(caveats.written_ns(time_ns));
     let outcome = match (row.status, row.returned_ns) {
         (Status::Ok, Some(time_ns)) if row.result.is_empty() => format!("succeeded at {}", time(time_ns)),
-        (Status::Ok, Some(time_ns)) => format!("got {} at {}", shortened(&row.result, 200), time(time_ns)),
+        (Status::Ok, Some(time_ns)) => format!("got {} at {}", excerpts.cut(&row.result), time(time_ns)),
         _ => "never learned the outcome".to_owned(),
     };
-    let call = shortened(format!("{} {}", row.function, row.argument).trim_end(), 200);
+    let call = format!("{} {}", row.function, excerpts.cut(&row.argument));
+    let call = call.trim_end();
     let key = op.key.as_ref().map_or_else(String::new, |key| format!(" on key {key}"));
     let process = if op.process.integer().is_some() { op.client.to_string() } else { op.process.to_string() };
     format!("#{}: process {process} called :{call}{key} at {} and {outcome}", op.id, time(row.invoked_ns))

@@ -4,7 +4,7 @@
 use super::isolation::{self, Atom, Header, InputError, Transactions};
 use super::observed::{self, NOTHING_OBSERVED};
 use super::{Analysis, CheckError, Pipeline, Strictness, maelstrom};
-use crate::display::Status;
+use crate::display::{Status, counted};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{MicroOp, key_name, micro_ops};
@@ -81,8 +81,10 @@ fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis,
         let budget = maelstrom::warning_budget(&pipeline.budget);
         let full = isolation::check_with(txns, models, &budget, Strictness::Strict)?;
         if full.verdict != Verdict::Valid {
-            let reason =
-                format!("Maelstrom's checks find no anomaly in {} transactions", full.counts.operations);
+            let reason = format!(
+                "Maelstrom's checks find no anomaly in {}",
+                counted(full.counts.operations, "transaction")
+            );
             analysis = Analysis::new(Verdict::Valid, &reason);
             analysis.warnings.push(match full.anomalies.first() {
                 Some(anomaly) => maelstrom::warning(&anomaly.kind, &anomaly.sentence),

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
-use crate::display::{deed, from_node, left_behind, moment, observed, quoted, shown, sight, span};
+use crate::display::{Excerpts, deed, from_node, left_behind, moment, observed, sight, span};
 use crate::operation::{Answer, Call, Claim, OpId, Operation, Version, Versions};
 
 /// The most anomalies reported per key. One lost write often causes many, and the first few explain it.
@@ -97,10 +97,6 @@ impl<'a> Chain<'a> {
     }
 }
 
-fn acknowledged(operation: &Operation, made: Version) -> String {
-    format!("{}, acknowledged as version {made}", deed(operation))
-}
-
 fn claims(operation: &Operation) -> Versions {
     operation.claim().map(|claim| **claim).unwrap_or_default()
 }
@@ -109,7 +105,10 @@ fn claims(operation: &Operation) -> Versions {
 fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let broken = chain.writes.iter().filter_map(|&(made, write)| {
         let replaced = claims(write).replaced.filter(|&replaced| replaced >= made)?;
-        let sentence = format!("{}, says it replaced version {replaced}", acknowledged(write, made));
+        let sentence = format!(
+            "{} created version {made}, which is not newer than the version {replaced} that it replaced",
+            deed(write)
+        );
         Some((write, Vec::new(), sentence))
     });
     broken.collect()
@@ -120,7 +119,9 @@ fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let pairs = chain.writes.windows(2).filter(|pair| pair[0].0 == pair[1].0);
     let violations = pairs.map(|pair| {
         let [(made, write), (_, next)] = [pair[0], pair[1]];
-        let sentence = format!("version {made} was created twice, by {} and by {}", deed(write), deed(next));
+        let excerpts = Excerpts::of(&[write, next]);
+        let sentence =
+            format!("{} and {} both created version {made}", excerpts.deed(write), excerpts.deed(next));
         (next, vec![write], sentence)
     });
     violations.collect()
@@ -136,23 +137,27 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         }
         let is_delete = matches!(write.call, Call::Delete);
         let replaced = claims(next).replaced;
-        let says = match replaced {
+        let sibling = match replaced {
             Some(replaced) if replaced < made => {
-                let sibling = chain
-                    .writes
-                    .iter()
-                    .map(|&(_, other)| other)
-                    .find(|other| other.id != next.id && claims(other).replaced == Some(replaced));
-                match sibling.filter(|sibling| sibling.id != write.id) {
-                    Some(sibling) => format!("it replaced {replaced}, which {} had replaced", deed(sibling)),
-                    None => format!("it replaced {replaced}"),
-                }
+                let mut others = chain.writes.iter().map(|&(_, other)| other);
+                others.find(|other| other.id != next.id && claims(other).replaced == Some(replaced))
             }
-            None if !is_delete && !chain.may_be_deleted(next) => "the key was absent".to_owned(),
+            None if !is_delete && !chain.may_be_deleted(next) => None,
             Some(_) | None => continue,
         };
-        let sentence =
-            format!("{}, is not in the chain: version {next_made} says {says}", acknowledged(write, made));
+        let excerpts = Excerpts::of(&[write, next, sibling.unwrap_or(write)]);
+        let found = match (replaced, sibling.filter(|sibling| sibling.id != write.id)) {
+            (Some(replaced), Some(sibling)) => {
+                format!("replaced the older version {replaced}, as did {}", excerpts.deed(sibling))
+            }
+            (Some(replaced), None) => format!("replaced the older version {replaced}"),
+            (None, _) => "found the key absent".to_owned(),
+        };
+        let sentence = format!(
+            "{} was acknowledged as version {made}, but {}, which created version {next_made}, {found}",
+            excerpts.deed(write),
+            excerpts.deed(next),
+        );
         broken.push((next, vec![write], sentence));
     }
     broken
@@ -163,17 +168,14 @@ fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let is_made = |version: Version| chain.writes.binary_search_by_key(&version, |&(made, _)| made).is_ok();
     let can_be_made =
         |by: &Operation| chain.unclaimed.iter().any(|write| Some(write.invoked_ns) <= by.answered_ns());
-    let replaced = chain.writes.iter().filter_map(|&(made, write)| {
-        Some((claims(write).replaced?, write, format!("version {made} says it replaced")))
+    let replaced = chain.writes.iter().filter_map(|&(_, write)| Some((claims(write).replaced?, write, true)));
+    let named = replaced.chain(chain.reads.iter().map(|&(seen, read)| (seen, read, false)));
+    let unknown = named.filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
+    let violations = unknown.map(|(version, by, is_write)| {
+        let clause = if is_write { format!("{} replaced", deed(by)) } else { format!("{} as", sight(by)) };
+        (by, Vec::new(), format!("{clause} version {version}, which no write can have created"))
     });
-    let seen = chain.reads.iter().map(|&(seen, read)| (seen, read, format!("{}, as version", sight(read))));
-    let named: Vec<(Version, &Operation, String)> = replaced.chain(seen).collect();
-    let unknown = named.into_iter().filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
-    unknown
-        .map(|(version, by, says)| {
-            (by, Vec::new(), format!("{says} {version}, which no write can have created"))
-        })
-        .collect()
+    violations.collect()
 }
 
 /// Finds reads whose value differs from that of the write, or of another read, of the same version.
@@ -184,8 +186,11 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let Some(&write) = made.get(&seen) else {
             let value = observed(read)?;
             let other = *first.entry(seen).or_insert(read);
-            let sentence = format!("{}, as version {seen}, but {}", sight(read), sight(other));
-            return (observed(other) != Some(value)).then_some((read, vec![other], sentence));
+            return (observed(other) != Some(value)).then(|| {
+                let excerpts = Excerpts::of(&[other, read]);
+                let (one, two) = (excerpts.sight(other), excerpts.sight(read));
+                (read, vec![other], format!("{one} and {two}, both as version {seen}"))
+            });
         };
         let value = observed(read)?;
         let fits = match &write.call {
@@ -194,8 +199,11 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
             Call::Delete => value.is_none(),
             Call::Read | Call::Txn(_) => true,
         };
-        let sentence = format!("{}, as version {seen}, but that is {}", sight(read), deed(write));
-        (!fits).then_some((read, vec![write], sentence))
+        (!fits).then(|| {
+            let excerpts = Excerpts::of(&[read, write]);
+            let (sight, deed) = (excerpts.sight(read), excerpts.deed(write));
+            (read, vec![write], format!("{sight} as version {seen}, but {deed} created that version"))
+        })
     });
     broken.collect()
 }
@@ -214,11 +222,12 @@ fn stale_reads<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let newer = chain.writes.partition_point(|&(made, _)| made <= seen);
         let &(acknowledged_ns, made, write) = first_from.get(newer)?;
         let late_ns = read.invoked_ns.checked_sub(acknowledged_ns).filter(|&late_ns| late_ns > 0)?;
-        let what = left_behind(write).flatten().map_or_else(|| deed(write), |value| quoted(value));
+        let excerpts = Excerpts::of(&[read, write]);
         let sentence = format!(
-            "{}, as version {seen}, {} after {what}, version {made}, had been acknowledged to {}",
-            sight(read),
+            "{} as version {seen}, {} after version {made} ({}) had been acknowledged to {}",
+            excerpts.sight(read),
             span(late_ns),
+            content(write, &excerpts),
             write.client,
         );
         Some((read, vec![write], sentence))
@@ -277,23 +286,25 @@ fn describe_regression(
     earlier: &Operation,
     known: Version,
 ) -> String {
-    let claim = if is_write {
+    let excerpts = Excerpts::of(&[operation, earlier]);
+    let clause = if is_write {
         let (at, node) = (moment(operation.invoked_ns), from_node(operation));
-        format!("{} at {at}{node} created version {version}", deed(operation))
+        format!("{} at {at}{node} created version {version}", excerpts.deed(operation))
     } else {
-        format!("{}, as version {version}", sight(operation))
+        format!("{} as version {version}", excerpts.sight(operation))
     };
     let returned = moment(earlier.answered_ns().unwrap_or_default());
-    // Describe the earlier version by the value that was read or written. A failed compare-and-set only
-    // reads.
-    let client = earlier.client;
-    let what = match (&earlier.call, observed(earlier)) {
-        (Call::Read, Some(seen)) => shown(seen),
-        (Call::Cas { .. }, Some(seen)) if earlier.answer() != Some(&Answer::CasDone) => shown(seen),
-        (Call::Write(value) | Call::Append(value) | Call::Cas { new: value, .. }, _) => quoted(value),
-        (Call::Read, None) => "a read".to_owned(),
+    let (content, client) = (content(earlier, &excerpts), earlier.client);
+    format!("{clause}, although version {known} ({content}) had been returned to {client} at {returned}")
+}
+
+/// Describes the version that an operation reported by the value that it wrote, or else by the one that it read.
+fn content(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
+    match (&operation.call, left_behind(operation).or(observed(operation))) {
+        (Call::Append(text), _) => format!("the append of {}", excerpts.quoted(text)),
         (Call::Delete, _) => "a delete".to_owned(),
-        (Call::Txn(_), _) => "a transaction".to_owned(),
-    };
-    format!("{claim}, although version {known} ({what}) had been returned to {client} at {returned}")
+        (_, Some(Some(value))) => excerpts.quoted(value),
+        (_, Some(None)) => "an absent key".to_owned(),
+        (_, None) => "an unreported value".to_owned(),
+    }
 }

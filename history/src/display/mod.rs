@@ -1,8 +1,10 @@
 //! Formats times, values and operations for messages and tables.
 
+mod excerpts;
 mod timeline;
 pub mod txn;
 
+pub use excerpts::Excerpts;
 pub use timeline::{Row, Status, Timeline};
 
 use crate::operation::{Answer, Call, Operation, Value};
@@ -56,6 +58,40 @@ pub fn shortened(text: &str, chars_max: usize) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Returns a count with its noun: `1 key` or `2 keys`.
+#[must_use]
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Returns `once`, `twice` or `3 times`.
+#[must_use]
+pub fn times(count: usize) -> String {
+    match count {
+        1 => "once".to_owned(),
+        2 => "twice".to_owned(),
+        _ => format!("{count} times"),
+    }
+}
+
+/// Returns the form of "to be" that agrees with a count.
+pub(crate) fn is_or_are(count: usize) -> &'static str {
+    if count == 1 { "is" } else { "are" }
+}
+
+/// Returns the values that an operation wrote, expected or found.
+#[must_use]
+pub fn values(operation: &Operation) -> Vec<&str> {
+    let mut values = match &operation.call {
+        Call::Read | Call::Delete => Vec::new(),
+        Call::Write(value) | Call::Append(value) => vec![value.as_str()],
+        Call::Cas { expected, new } => expected.iter().chain([new]).map(Value::as_str).collect(),
+        Call::Txn(txn) => return txn::values(txn, operation.answer()),
+    };
+    values.extend(observed(operation).flatten().map(Value::as_str));
+    values
+}
+
 /// Formats a time as `12.550 s`.
 #[must_use]
 pub fn moment(time_ns: u64) -> String {
@@ -73,22 +109,12 @@ pub(crate) fn span(time_ns: u64) -> String {
     }
 }
 
-/// The most characters of a value that a message shows, so that it fits on one line.
-const SHOWN_CHARS_MAX: usize = 48;
+/// The length from which a message shortens a value, so that it fits on one line.
+pub(crate) const SHOWN_CHARS_MAX: usize = 48;
 
-/// Quotes a value. A long one is cut to its end, where appends differ.
+/// Quotes a value that is not compared with another. [`Excerpts::of`] is for those that are.
 pub(crate) fn quoted(text: &str) -> String {
-    let surplus = text.chars().count().saturating_sub(SHOWN_CHARS_MAX);
-    if surplus == 0 {
-        return format!("{text:?}");
-    }
-    let end: String = text.chars().skip(surplus).collect();
-    format!("\"…{}", &format!("{end:?}")[1..])
-}
-
-/// Quotes a value, or returns `nothing` for an absent key.
-pub(crate) fn shown(value: Option<&Value>) -> String {
-    value.map_or_else(|| "nothing".to_owned(), |value| quoted(value))
+    Excerpts::new([text], "", SHOWN_CHARS_MAX).quoted(text)
 }
 
 /// Returns ` from n2`, or an empty string if the node is unknown.
@@ -96,19 +122,9 @@ pub(crate) fn from_node(operation: &Operation) -> String {
     operation.node.as_ref().map_or_else(String::new, |node| format!(" from {node}"))
 }
 
-/// Describes an operation as a noun phrase: `the write of "a" by c3`.
+/// Like [`Excerpts::deed`], for the only operation whose values a sentence quotes.
 pub(crate) fn deed(operation: &Operation) -> String {
-    let client = operation.client;
-    match &operation.call {
-        Call::Read => format!("the read by {client}"),
-        Call::Write(value) => format!("the write of {} by {client}", quoted(value)),
-        Call::Append(value) => format!("the append of {} by {client}", quoted(value)),
-        Call::Cas { expected, new } => {
-            format!("the compare-and-set from {} to {} by {client}", shown(expected.as_ref()), quoted(new))
-        }
-        Call::Delete => format!("the delete by {client}"),
-        Call::Txn(_) => format!("the transaction {} by {client}", operation.id),
-    }
+    Excerpts::of(&[operation]).deed(operation)
 }
 
 /// Returns the value that a completed operation observed: `Some(None)` for an absent key, and `None` if it
@@ -135,19 +151,73 @@ pub(crate) fn left_behind(operation: &Operation) -> Option<Option<&Value>> {
     }
 }
 
-/// Describes an observation: `c4 read "a" at 12.550 s from n2`.
+/// Like [`Excerpts::sight`], for the only operation whose values a sentence quotes.
 pub(crate) fn sight(operation: &Operation) -> String {
-    let seen = observed(operation).map_or_else(|| "something".to_owned(), shown);
-    let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
-    match (&operation.call, operation.answer()) {
-        (Call::Cas { new, .. }, Some(Answer::CasDone)) => {
-            format!("{client} replaced {seen} by {} at {at}{node}", quoted(new))
+    Excerpts::of(&[operation]).sight(operation)
+}
+
+impl<'a> Excerpts<'a> {
+    /// Prepares a sentence about these operations.
+    pub(crate) fn of(operations: &[&'a Operation]) -> Self {
+        Self::naming(operations, "")
+    }
+
+    /// Prepares a sentence about these operations, and about the keys or elements in `names`.
+    pub(crate) fn naming(operations: &[&'a Operation], names: &str) -> Self {
+        Self::new(operations.iter().flat_map(|operation| values(operation)), names, SHOWN_CHARS_MAX)
+    }
+
+    pub(crate) fn quoted(&self, text: &str) -> String {
+        format!("{:?}", self.cut(text))
+    }
+
+    /// Quotes the result of a read, which is `nothing` for an absent key.
+    pub(crate) fn shown(&self, value: Option<&str>) -> String {
+        value.map_or_else(|| "nothing".to_owned(), |value| self.quoted(value))
+    }
+
+    /// Describes what a comparison found: `"a"`, or `the key absent`.
+    pub(crate) fn found(&self, value: Option<&str>) -> String {
+        value.map_or_else(|| "the key absent".to_owned(), |value| self.quoted(value))
+    }
+
+    /// Describes an operation as a noun phrase: `the write of "a" by c3`.
+    pub(crate) fn deed(&self, operation: &Operation) -> String {
+        let client = operation.client;
+        match &operation.call {
+            Call::Read => format!("the read by {client}"),
+            Call::Write(value) => format!("the write of {} by {client}", self.quoted(value)),
+            Call::Append(value) => format!("the append of {} by {client}", self.quoted(value)),
+            Call::Cas { expected, new } => {
+                let expected = expected.as_ref().map_or_else(|| "absent".to_owned(), |it| self.quoted(it));
+                format!("the compare-and-set from {expected} to {} by {client}", self.quoted(new))
+            }
+            Call::Delete => format!("the delete by {client}"),
+            Call::Txn(_) => format!("transaction {} by {client}", operation.id),
         }
-        (Call::Cas { .. }, _) => format!("a compare-and-set by {client} found {seen} at {at}{node}"),
-        (Call::Txn(_), _) => txn::sight(operation),
-        (Call::Read | Call::Write(_) | Call::Append(_) | Call::Delete, _) => {
-            format!("{client} read {seen} at {at}{node}")
-        }
+    }
+
+    /// Describes an observation: `c4 read "a" at 12.550 s from n2`.
+    pub(crate) fn sight(&self, operation: &Operation) -> String {
+        let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
+        let seen = observed(operation).map(|seen| seen.map(Value::as_str));
+        let cas = |what: String| format!("a compare-and-set by {client} {what}");
+        let clause = match (&operation.call, seen) {
+            (Call::Txn(_), _) => return txn::sight(operation, self),
+            (Call::Cas { new, .. }, Some(seen)) if operation.answer() == Some(&Answer::CasDone) => match seen
+            {
+                Some(old) => format!("{client} replaced {} with {}", self.quoted(old), self.quoted(new)),
+                None => cas(format!("found the key absent and wrote {}", self.quoted(new))),
+            },
+            (Call::Cas { .. }, Some(seen)) => cas(format!("found {}", self.found(seen))),
+            (Call::Cas { expected: Some(expected), .. }, None) => {
+                cas(format!("did not find the expected {}", self.quoted(expected)))
+            }
+            (Call::Cas { expected: None, .. }, None) => cas("found the key present".to_owned()),
+            (_, Some(seen)) => format!("{client} read {}", self.shown(seen)),
+            (_, None) => format!("{} took effect", self.deed(operation)),
+        };
+        format!("{clause} at {at}{node}")
     }
 }
 
@@ -162,9 +232,7 @@ mod tests {
         assert_eq!(span(1_204_000_000), "1.204 s");
         assert_eq!(span(80_000), "80 µs");
         assert_eq!(quoted("a\"b"), r#""a\"b""#);
-        let long = "c1-1,".repeat(20);
-        assert!(quoted(&long).starts_with("\"…"), "{}", quoted(&long));
-        assert!(quoted(&long).ends_with("c1-1,\""), "{}", quoted(&long));
-        assert_eq!(shown(None), "nothing");
+        assert_eq!(quoted(&"c1-1,".repeat(20)), "\"c1-1,c1-1,…c1-1,c1-1,c1-1,c1-1,c1-1,c1-1,\"");
+        assert_eq!([0, 1, 2].map(|count| counted(count, "key")), ["0 keys", "1 key", "2 keys"]);
     }
 }

@@ -1,5 +1,7 @@
 //! A history in a model-independent form, for tables and drawings.
 
+use std::collections::HashSet;
+
 use super::shortened;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{FaultNote, Form, FormatError, Input, etcd};
@@ -60,10 +62,28 @@ impl Timeline {
     /// # Errors
     /// If the file is unreadable or damaged.
     pub fn read(input: &Input, is_transactional: bool) -> Result<Timeline, FormatError> {
+        Timeline::read_citing(input, is_transactional, &[])
+    }
+
+    /// Like [`Timeline::read`], but keeps the whole argument and result of the `cited` operations, where a
+    /// counterexample may turn on any element.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged.
+    pub fn read_citing(
+        input: &Input,
+        is_transactional: bool,
+        cited: &[u64],
+    ) -> Result<Timeline, FormatError> {
+        let cited: HashSet<u64> = cited.iter().copied().collect();
         input.retrying(|input| {
             let mut rows = Vec::new();
             let remarks = input.scan(is_transactional, |op, line| {
-                let row = Row::of(op);
+                let mut row = Row::of(op);
+                if !cited.contains(&row.id) {
+                    row.argument = shortened(&row.argument, CHARS_MAX);
+                    row.result = shortened(&row.result, CHARS_MAX);
+                }
                 let error = line
                     .other("error")
                     .filter(|_| op.ok().is_none())
@@ -108,8 +128,8 @@ impl Row {
             client: op.client,
             keys,
             function,
-            argument: shortened(&argument, CHARS_MAX),
-            result: shortened(&result.unwrap_or_default(), CHARS_MAX),
+            argument,
+            result: result.unwrap_or_default(),
             status: op.status,
             invoked_ns: op.invoked_ns.or(op.returned_ns).unwrap_or_default(),
             returned_ns: op.returned_ns,

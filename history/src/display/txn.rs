@@ -2,19 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use crate::display::{from_node, moment, quoted, shown};
+use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment};
 use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value};
 
-/// The most parts of a transaction that are shown.
+/// A longer part of a transaction is shown by its first items and those on the keys that are named.
 const SHOWN_MAX: usize = 8;
 
 /// Describes a transaction: `if a0 = "50", a1 has version 1.42: put a0 "45", get a1; else get a0`.
 #[must_use]
 pub fn asked(txn: &KeyTxn) -> String {
-    let compares = listed(txn.compares.iter().map(describe_compare));
-    let then = listed(txn.then.iter().map(describe_op));
-    let or_else = listed(txn.or_else.iter().map(describe_op));
+    asked_with(txn, &Excerpts::new(values(txn, None), "", SHOWN_CHARS_MAX))
+}
+
+/// Describes a result: `done, a1 = "55"`, or `comparison failed, a0 = "45"`.
+#[must_use]
+pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
+    answered_with(txn, ret, &Excerpts::new(values_read(ret), "", SHOWN_CHARS_MAX))
+}
+
+/// Like [`asked`], for a transaction that is shown together with others.
+#[must_use]
+pub fn asked_with(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
+    let branch = |ops: &[TxnOp<Value, Value>]| {
+        listed(ops.iter().map(|op| (op.key(), describe_op(op, excerpts))), excerpts)
+    };
+    let (compares, then, or_else) =
+        (describe_compares(txn, excerpts), branch(&txn.then), branch(&txn.or_else));
     match (compares.is_empty(), or_else.is_empty()) {
         (true, _) => then,
         (false, true) => format!("if {compares}: {then}"),
@@ -22,74 +36,111 @@ pub fn asked(txn: &KeyTxn) -> String {
     }
 }
 
-/// Describes a result: `done, a1 = "55"`, or `not done, a0 = "45"`.
+/// Like [`answered`], for a transaction that is shown together with others.
 #[must_use]
-pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
-    let reads = describe_reads(txn, ret);
+pub fn answered_with(txn: &KeyTxn, ret: &KeyTxnRet, excerpts: &Excerpts<'_>) -> String {
+    let reads = describe_reads(txn, ret, excerpts);
     match (ret.succeeded, reads.is_empty(), txn.compares.is_empty()) {
         (true, false, true) => reads,
         (true, true, _) => "done".to_owned(),
         (true, false, false) => format!("done, {reads}"),
-        (false, true, _) => "not done".to_owned(),
-        (false, false, _) => format!("not done, {reads}"),
+        (false, true, _) => "comparison failed".to_owned(),
+        (false, false, _) => format!("comparison failed, {reads}"),
     }
 }
 
+/// Returns the values that a transaction compared, wrote or read.
+pub(crate) fn values<'a>(txn: &'a KeyTxn, answer: Option<&'a Answer>) -> Vec<&'a str> {
+    let compared = txn.compares.iter().filter_map(|compare| match &compare.test {
+        Test::Is(value) | Test::IsNot(value) => value.as_deref(),
+        Test::HasVersion(_) => None,
+    });
+    let written = txn.then.iter().chain(&txn.or_else).filter_map(|op| match op {
+        TxnOp::Put(_, value) | TxnOp::Append(_, value) => Some(value.as_str()),
+        TxnOp::Get(_) | TxnOp::Delete(_) => None,
+    });
+    let mut values: Vec<&str> = compared.chain(written).collect();
+    if let Some(Answer::Txn(ret)) = answer {
+        values.extend(values_read(ret));
+    }
+    values
+}
+
+fn values_read(ret: &KeyTxnRet) -> impl Iterator<Item = &str> {
+    ret.told.iter().filter_map(|result| match result {
+        OpResult::Value(seen) => seen.as_ref().map(|(value, _)| value.as_str()),
+        OpResult::Made(_) => None,
+    })
+}
+
+/// Describes the state of a key: `a = "7"`, or `a is absent`.
+pub(crate) fn state(key: &Value, value: Option<&Value>, excerpts: &Excerpts<'_>) -> String {
+    value.map_or_else(|| format!("{key} is absent"), |value| format!("{key} = {}", excerpts.quoted(value)))
+}
+
 /// Lists the keys that a transaction read, with their values.
-fn describe_reads(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
+fn describe_reads(txn: &KeyTxn, ret: &KeyTxnRet, excerpts: &Excerpts<'_>) -> String {
     let reads = txn.branch(ret.succeeded).iter().zip(&ret.told).filter_map(|(op, result)| match result {
         OpResult::Value(seen) => {
-            Some(format!("{} = {}", op.key(), shown(seen.as_ref().map(|(value, _)| value))))
+            let value = excerpts.shown(seen.as_ref().map(|(value, _)| value.as_str()));
+            Some((op.key(), format!("{} = {value}", op.key())))
         }
         OpResult::Made(_) => None,
     });
-    listed(reads)
+    listed(reads, excerpts)
 }
 
-fn describe_compare(compare: &Compare<Value, Value>) -> String {
+fn describe_compares(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
+    listed(txn.compares.iter().map(|compare| (&compare.key, describe_compare(compare, excerpts))), excerpts)
+}
+
+fn describe_compare(compare: &Compare<Value, Value>, excerpts: &Excerpts<'_>) -> String {
     let key = &compare.key;
     match &compare.test {
-        Test::Is(None) => format!("no {key}"),
-        Test::Is(Some(value)) => format!("{key} = {}", quoted(value)),
-        Test::IsNot(None) => format!("some {key}"),
-        Test::IsNot(Some(value)) => format!("{key} ≠ {}", quoted(value)),
+        Test::Is(value) => state(key, value.as_ref(), excerpts),
+        Test::IsNot(None) => format!("{key} exists"),
+        Test::IsNot(Some(value)) => format!("{key} ≠ {}", excerpts.quoted(value)),
         Test::HasVersion(version) => format!("{key} has version {version}"),
     }
 }
 
-fn describe_op(op: &TxnOp<Value, Value>) -> String {
+fn describe_op(op: &TxnOp<Value, Value>, excerpts: &Excerpts<'_>) -> String {
     match op {
         TxnOp::Get(key) => format!("get {key}"),
-        TxnOp::Put(key, value) => format!("put {key} {}", quoted(value)),
-        TxnOp::Append(key, tail) => format!("append {key} {}", quoted(tail)),
+        TxnOp::Put(key, value) => format!("put {key} {}", excerpts.quoted(value)),
+        TxnOp::Append(key, tail) => format!("append {key} {}", excerpts.quoted(tail)),
         TxnOp::Delete(key) => format!("delete {key}"),
     }
 }
 
-fn listed(parts: impl Iterator<Item = String>) -> String {
-    let mut parts: Vec<String> = parts.collect();
-    if parts.len() > SHOWN_MAX {
-        parts.truncate(SHOWN_MAX - 1);
-        parts.push("…".to_owned());
-    }
-    parts.join(", ")
+/// Joins the descriptions of some items, each given with its key.
+fn listed<'a>(items: impl Iterator<Item = (&'a Value, String)>, excerpts: &Excerpts<'_>) -> String {
+    let items = Vec::from_iter(items);
+    let is_short = items.len() <= SHOWN_MAX;
+    let shown = items
+        .into_iter()
+        .enumerate()
+        .map(|(at, (key, text))| (is_short || at + 1 < SHOWN_MAX || excerpts.names(key)).then_some(text));
+    let mut shown = Vec::from_iter(shown);
+    shown.dedup_by(|one, other| one.is_none() && other.is_none());
+    Vec::from_iter(shown.iter().map(|text| text.as_deref().unwrap_or("…"))).join(", ")
 }
 
 /// Describes an observation: `c4 read a0 = "40", a1 = "57" at 12.550 s from n2`.
-pub(crate) fn sight(operation: &Operation) -> String {
+pub(crate) fn sight(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
     let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
-    match (&operation.call, operation.answer()) {
-        (Call::Txn(txn), Some(Answer::Txn(ret))) if txn.compares.is_empty() && writes_nothing(txn) => {
-            format!("{client} read {} at {at}{node}", describe_reads(txn, ret))
-        }
-        (Call::Txn(txn), Some(Answer::Txn(ret))) => {
-            let what = answered(txn, ret);
-            format!("the transaction {} by {client} at {at}{node} was {what} ({})", operation.id, asked(txn))
-        }
-        (Call::Txn(txn), _) => {
-            format!("the transaction {} by {client} at {at} happened ({})", operation.id, asked(txn))
-        }
-        (_, _) => format!("{client} completed an operation at {at}{node}"),
+    let Call::Txn(txn) = &operation.call else { return excerpts.sight(operation) };
+    let subject =
+        || format!("transaction {} ({}) by {client} at {at}{node}", operation.id, asked_with(txn, excerpts));
+    let Some(Answer::Txn(ret)) = operation.answer() else { return format!("{} took effect", subject()) };
+    let reads = describe_reads(txn, ret, excerpts);
+    let outcome = if ret.succeeded { "succeeded" } else { "failed its comparison" };
+    if reads.is_empty() {
+        format!("{} {outcome}", subject())
+    } else if txn.compares.is_empty() && writes_nothing(txn) {
+        format!("{client} read {reads} at {at}{node}")
+    } else {
+        format!("{} {outcome} and read {reads}", subject())
     }
 }
 
@@ -99,7 +150,12 @@ fn writes_nothing(txn: &KeyTxn) -> bool {
 
 /// Describes how a transaction's comparisons contradict its result, given the current values of its keys.
 /// Returns `None` if no contradiction is known.
-pub(crate) fn unmet(txn: &KeyTxn, ret: &KeyTxnRet, current: &BTreeMap<&Value, &Value>) -> Option<String> {
+pub(crate) fn unmet(
+    txn: &KeyTxn,
+    ret: &KeyTxnRet,
+    current: &BTreeMap<&Value, &Value>,
+    excerpts: &Excerpts<'_>,
+) -> Option<String> {
     let holds = |compare: &&Compare<Value, Value>| {
         let value = current.get(&compare.key).copied();
         match &compare.test {
@@ -111,13 +167,9 @@ pub(crate) fn unmet(txn: &KeyTxn, ret: &KeyTxnRet, current: &BTreeMap<&Value, &V
     };
     if ret.succeeded {
         let wrong = txn.compares.iter().find(|compare| !holds(compare))?;
-        let value = shown(current.get(&wrong.key).copied());
-        return Some(format!("requires {}, but the value is {value}", describe_compare(wrong)));
+        let actual = state(&wrong.key, current.get(&wrong.key).copied(), excerpts);
+        return Some(format!("requires that {}, but {actual}", describe_compare(wrong, excerpts)));
     }
-    txn.compares.iter().all(|compare| holds(&compare)).then(|| {
-        format!(
-            "took the else branch, although its comparisons hold: {}",
-            listed(txn.compares.iter().map(describe_compare))
-        )
-    })
+    let is_met = txn.compares.iter().all(|compare| holds(&compare));
+    is_met.then(|| format!("failed its comparison, although {}", describe_compares(txn, excerpts)))
 }

@@ -37,7 +37,7 @@ fn the_time_limit_yields_unknown() {
     let note = report.keys[0].note.as_deref().unwrap_or_default();
     assert!(note.starts_with("the search ran out of time after"), "{note}");
     assert!(note.contains("of 32 operations in order"), "{note}");
-    assert!(report.sentence().starts_with("unknown: 1 of 1 keys are undecided"), "{}", report.sentence());
+    assert!(report.sentence().starts_with("unknown: 1 of 1 key is undecided"), "{}", report.sentence());
 }
 
 #[test]

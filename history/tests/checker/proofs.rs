@@ -4,6 +4,7 @@ use ordeal_history::check::Proof;
 use ordeal_history::{AnomalyKind, Answer, Budget, Call, Certificate, OpId, check};
 
 use crate::generator::{Config, MIXES, drop_replies, make_stale, mutate, valid};
+use crate::script::{check_script, history};
 
 fn configs() -> impl Iterator<Item = (Config, u64)> {
     let config =
@@ -45,6 +46,40 @@ fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
     }
     println!("{anomalies} anomalies, {proofs} proofs, {stale} stale reads");
     assert!(stale > 50 && proofs * 100 > anomalies * 95);
+}
+
+#[test]
+fn a_proof_describes_the_culprit_as_it_was_recorded() {
+    let appends = "c1 0-1 append w,; c1 2-3 append x,; c1 4-5 append y,; c2 6-7 read";
+    let cases = [
+        (appends, "w,y,", r#"read a value without "x,", but the key contains "x,""#),
+        (appends, "-", r#"read nothing, but the key contains "w,""#),
+        (appends, "w,z,x,y,", r#"read a value with "z,", but the key does not contain "z,""#),
+        (appends, "w,x,y,x,", r#"read a value with "x," twice, but the key contains "x," once"#),
+        (
+            appends,
+            "w,y,x,",
+            r#"read a value with "y," and then "x,", but the key contains "x," and then "y,""#,
+        ),
+        ("c1 0-1 read", "a", r#"read "a", but the key is absent"#),
+        (
+            "c1 0-1 cas - a; c2 2-3 cas -",
+            "b",
+            r#"succeeded, which requires an absent key, but the key holds "a""#,
+        ),
+        (
+            "c1 0-1 write a; c2 2-3 cas a b found",
+            "a",
+            r#"failed, although the key holds "a", as it expected"#,
+        ),
+    ];
+    for (start, end, expected) in cases {
+        let script = format!("{start} {end}").replace(';', "\n");
+        let report = check_script(&script);
+        let proof =
+            Proof::of(&history(&script), &report.anomalies[0].operations, &report.keys[0].certificate);
+        assert_eq!(proof.and_then(|proof| proof.impasse).expect(&script).blocked[0].why, expected);
+    }
 }
 
 #[test]

@@ -83,8 +83,8 @@ fn stale_read() {
     assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x,\nc2 60-70 read x,y,",
         StaleRead,
-        "stale read of k17: c2 read a value that ends in \"x,\" at 0.040 s, without \"y,\", 10 ms after that had been \
-         acknowledged to c1",
+        "stale read of k17: c2 read a value without \"y,\" at 0.040 s, 10 ms after the append of \"y,\" had \
+         been acknowledged to c1",
     );
 }
 
@@ -104,7 +104,8 @@ fn non_monotonic_read() {
     assert_anomaly(
         "c1 0- append x,\nc2 30-40 read x,\nc3 50-60 read - n2",
         NonMonotonicRead,
-        "non-monotonic read of k17: c2 at 0.030 s read 1 words, and later c3 at 0.050 s from n2 only the first 0",
+        "non-monotonic read of k17: c2 read a value with \"x,\" at 0.030 s, and later c3 read nothing at \
+         0.050 s from n2",
     );
 }
 
@@ -118,7 +119,7 @@ fn phantom() {
     assert_anomaly(
         "c1 0-10 append x,\nc2 20-30 read x,zz,",
         Phantom,
-        "phantom on k17: c2 at 0.020 s read \"zz,\", but that was never appended",
+        "phantom on k17: c2 read a value with \"zz,\" at 0.020 s, but that element was never appended",
     );
 }
 
@@ -132,7 +133,8 @@ fn failed_write_visible() {
     assert_anomaly(
         "c1 0-10 append x, failed\nc2 20-30 read x,",
         FailedWriteVisible,
-        "failed write visible on k17: c2 at 0.020 s read \"x,\", but the append of \"x,\" by c1 at 0.000 s had failed",
+        "failed write visible on k17: c2 read a value with \"x,\" at 0.020 s, but the append of \"x,\" by \
+         c1 at 0.000 s had failed",
     );
 }
 
@@ -147,8 +149,8 @@ fn read_from_the_future() {
     assert_anomaly(
         "c2 0-10 read x,\nc1 30-40 append x,",
         FutureRead,
-        "read from the future of k17: c2 at 0.000 s read \"x,\", but the append of \"x,\" by c1 was invoked at \
-         0.030 s, 20 ms after the read returned",
+        "read from the future of k17: c2 read a value with \"x,\" at 0.000 s, but the append of \"x,\" by \
+         c1 was invoked at 0.030 s, 20 ms after the read returned",
     );
 }
 
@@ -157,24 +159,26 @@ fn lost_duplicated_and_reordered_appends() {
     assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x, n1",
         LostUpdate,
-        "lost update of k17: c2 read a value that ends in \"x,\" at 0.040 s from n1, without \"y,\", 10 ms after that \
-         had been acknowledged to c1",
+        "lost update of k17: c2 read a value without \"y,\" at 0.040 s from n1, 10 ms after the append of \
+         \"y,\" had been acknowledged to c1",
     );
     assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read x,y,x,",
         DuplicateAppend,
-        "duplicate append on k17: c2 at 0.040 s read \"x,\" 2 times, but it was appended once, by c1 at 0.000 s",
+        "duplicate append on k17: c2 read a value with \"x,\" twice at 0.040 s, but that element was \
+         appended once, by c1 at 0.000 s",
     );
     assert_anomaly(
         "c1 0-10 append x,\nc1 20-30 append y,\nc2 40-50 read y,x,",
         ReorderedAppend,
-        "reordered append on k17: c2 at 0.040 s read \"x,\" after \"y,\", but the append of \"x,\" by c1 had returned \
-         before the append of \"y,\" by c1 was called at 0.020 s",
+        "reordered append on k17: c2 read a value with \"y,\" before \"x,\" at 0.040 s, but the append of \
+         \"x,\" by c1 had returned before the append of \"y,\" by c1 was invoked at 0.020 s",
     );
     assert_anomaly(
         "c1 0-100 append x,\nc2 0-100 append y,\nc3 40-50 read x,\nc4 60-70 read y,",
         ReorderedAppend,
-        "reordered append on k17: as word 1 of the value, c3 at 0.040 s read \"x,\" and c4 at 0.060 s read \"y,\"",
+        "reordered append on k17: c3 read \"x,\" as element 1 at 0.040 s, but c4 read \"y,\" as element 1 \
+         at 0.060 s",
     );
 }
 
@@ -183,13 +187,14 @@ fn wrong_compare_and_set() {
     assert_anomaly(
         "c1 0-10 write a\nc1 20-30 write b\nc2 40-50 cas a c n3",
         WrongCas,
-        "wrong compare-and-set of k17: c2 replaced \"a\" by \"c\" at 0.040 s from n3, 10 ms after \"b\" had been \
-         acknowledged to c1",
+        "wrong compare-and-set of k17: c2 replaced \"a\" with \"c\" at 0.040 s from n3, 10 ms after \"b\" \
+         had been acknowledged to c1",
     );
     assert_anomaly(
         "c1 0-10 write a\nc2 40-50 cas a c found a",
         WrongCas,
-        "wrong compare-and-set of k17: the one by c2 at 0.040 s failed although it found \"a\", as expected",
+        "wrong compare-and-set of k17: the compare-and-set from \"a\" to \"c\" by c2 at 0.040 s failed, \
+         although it found the expected value",
     );
     assert_anomaly(
         "c1 0-10 write a\nc1 20-60 cas a b\nc2 30-50 cas a c",
@@ -205,11 +210,71 @@ fn wrong_compare_and_set() {
 }
 
 #[test]
+fn a_compare_and_set_says_what_it_found() {
+    let cases = [
+        (
+            "c1 0-10 cas - a\nc2 20-30 cas - b",
+            LostUpdate,
+            "lost update of k17: the compare-and-set from absent to \"a\" by c1 and the compare-and-set from \
+             absent to \"b\" by c2 both succeeded, at 0.000 s and 0.020 s, but the key was never deleted, so \
+             only one of them can have found it absent",
+        ),
+        (
+            "c1 0-10 write a\nc2 20-30 cas - b",
+            WrongCas,
+            "wrong compare-and-set of k17: a compare-and-set by c2 found the key absent and wrote \"b\" at \
+             0.020 s, 10 ms after \"a\" had been acknowledged to c1",
+        ),
+        (
+            "c1 0-10 cas - a found -",
+            WrongCas,
+            "wrong compare-and-set of k17: the compare-and-set from absent to \"a\" by c1 at 0.000 s failed, \
+             although it found the key absent",
+        ),
+        (
+            "c1 0-10 cas - a failed",
+            NotLinearizable,
+            "no order of the 1 operation on k17 explains that a compare-and-set by c1 found the key present at \
+             0.000 s",
+        ),
+        (
+            "c1 0-10 cas z a",
+            Phantom,
+            "phantom on k17: c1 replaced \"z\" with \"a\" at 0.000 s, but \"z\" was never written",
+        ),
+    ];
+    for (script, kind, sentence) in cases {
+        assert_anomaly(script, kind, sentence);
+    }
+}
+
+#[test]
+fn long_values_are_shown_where_they_differ() {
+    let [a, b, c] = ["a", "b", "c"].map(|middle| format!("{0}{middle},{0}", "same,".repeat(30)));
+    let scripts = [
+        format!("c1 0-10 write {a}\nc1 20-30 write {b}\nc2 40-50 read {a}"),
+        format!("c1 0-10 write {a}\nc1 20- write {b}\nc2 30-40 read {b}\nc3 50-60 read {a}"),
+        format!("c1 0-10 write {c}\nc1 20-60 cas {c} {a}\nc2 30-50 cas {c} {b}"),
+        format!("c1 0-50 write {a} @1.5\nc2 20-60 write {b} @1.5"),
+    ];
+    for script in scripts {
+        let sentence = check_script(&script).sentence();
+        assert!(
+            ["…same,same,a,…", "…same,same,b,…"].iter().all(|part| sentence.contains(part)),
+            "{sentence}"
+        );
+    }
+    let phantom = check_script(&format!("c1 0-10 write {a}\nc2 20-30 read {b}")).sentence();
+    assert!(phantom.contains("…same,same,b,…"), "{phantom}");
+}
+
+#[test]
 fn other_violations_are_reported_as_not_linearizable() {
     assert_anomaly(
         "c1 0-10 write a\nc2 20-30 cas a b failed",
         NotLinearizable,
-        "no order of the 2 operations on k17 explains that a compare-and-set by c2 found something at 0.020 s",
+        "no order of the 2 operations on k17 explains that a compare-and-set by c2 did not find the \
+         expected \"a\" at 0.020 s",
     );
     assert_anomaly(
         "c1 0-10 write a\nc2 20-30 append b\nc3 40-50 read ba",

@@ -43,8 +43,8 @@ fn a_torn_transfer_changes_the_total() {
              c2 40-50 then a b → yes 7@1.2 10@1.1",
         ),
         AnomalyKind::WrongTotal,
-        "wrong total: the bank {b3} holds 17 instead of 20, c2 read a = \"7\", b = \"10\" at 0.040 s from n2; \
-         transaction #1 by c1 is visible on a but not on b",
+        "wrong total on {b3}: c2 read a = \"7\", b = \"10\" at 0.040 s from n2, so the accounts sum to 17 \
+         instead of 20; transaction #1 by c1 is visible on a but not on b",
     );
     assert_eq!(report.anomalies[0].operations.iter().map(|op| op.0).collect::<Vec<_>>(), [2, 1]);
 }
@@ -56,8 +56,8 @@ fn a_torn_transaction_is_found_without_a_total() {
          c1 20-30 then a:=y b:=z → yes @1.2 @1.2
          c2 40-50 then a b → yes y@1.2 x@1.1",
         AnomalyKind::TornTransaction,
-        "torn transaction on {b3}: transaction #1 by c1 is visible on a but not on b, \
-         c2 read a = \"y\", b = \"x\" at 0.040 s from n2",
+        "torn transaction on {b3}: c2 read a = \"y\", b = \"x\" at 0.040 s from n2, so transaction #1 by c1 \
+         is visible on a but not on b",
     );
 }
 
@@ -69,14 +69,16 @@ fn an_ignored_guard_is_a_wrong_transaction() {
              c2 40-50 if a=10 a@1.1 then a:=9 b → yes @1.3 10@1.1",
         ),
         AnomalyKind::WrongTransaction,
-        "wrong transaction on {b3}: the transaction #2 by c2 at 0.040 s from n2 was done, b = \"10\" \
-         (if a = \"10\", a has version 1.1: put a \"9\", get b), but transaction #1 by c1 also overwrote version 1.1 of a",
+        "wrong transaction on {b3}: transaction #2 (if a = \"10\", a has version 1.1: put a \"9\", get b) \
+         by c2 at 0.040 s from n2 succeeded and read b = \"10\", but transaction #1 by c1 also overwrote \
+         version 1.1 of a",
     );
     assert_anomaly(
         &bank("c2 40-50 if a=10 then a:=9 else a → no 10@1.1"),
         AnomalyKind::WrongTransaction,
-        "wrong transaction on {b3}: the one by c2 at 0.040 s from n2 failed, which contradicts its own reads: \
-         the transaction #1 by c2 at 0.040 s from n2 was not done, a = \"10\" (if a = \"10\": put a \"9\"; else get a)",
+        "wrong transaction on {b3}: transaction #1 (if a = \"10\": put a \"9\"; else get a) by c2 at 0.040 \
+         s from n2 failed its comparison and read a = \"10\", but by its own reads the comparison should \
+         have held",
     );
 }
 
@@ -88,8 +90,8 @@ fn a_repeated_result_is_a_stale_read_or_a_duplicate_version() {
              c2 40-50 then a b → yes 10@1.1 10@1.1",
         ),
         AnomalyKind::StaleRead,
-        "stale read on {b3}: c2 read a = \"10\", b = \"10\" at 0.040 s from n2, 10 ms after transaction #1 by c1, \
-         which created version 1.2 of a, was acknowledged (it saw 1.1)",
+        "stale read on {b3}: c2 read a = \"10\", b = \"10\" at 0.040 s from n2; it saw version 1.1 of a, 10 \
+         ms after transaction #1 by c1 had been acknowledged with version 1.2",
     );
     assert_anomaly(
         &bank(
@@ -97,8 +99,8 @@ fn a_repeated_result_is_a_stale_read_or_a_duplicate_version() {
              c2 40-50 then a:=1 b:=2 → yes @1.2 @1.2",
         ),
         AnomalyKind::BrokenClaim,
-        "broken claim on {b3}: the transaction #2 by c2 at 0.040 s from n2 was done (put a \"1\", put b \"2\"), \
-         and created version 1.2 of a, as did transaction #1 by c1",
+        "inconsistent versions on {b3}: transaction #2 (put a \"1\", put b \"2\") by c2 at 0.040 s from n2 \
+         succeeded, but both it and transaction #1 by c1 created version 1.2 of a",
     );
 }
 
@@ -109,6 +111,16 @@ fn an_unwritten_value_is_a_phantom() {
          c2 40-50 then a → yes z",
         AnomalyKind::Phantom,
         "phantom on {b3}: c2 read a = \"z\" at 0.040 s from n2, but \"z\" was never written to a",
+    );
+}
+
+#[test]
+fn a_long_transaction_is_shown_with_the_key_that_is_wrong() {
+    assert_anomaly(
+        "c2 40-50 then a b c d e f g h i j k → yes - - - - - - - - - z -",
+        AnomalyKind::Phantom,
+        "phantom on {b3}: c2 read a = nothing, b = nothing, c = nothing, d = nothing, e = nothing, f = nothing, \
+         g = nothing, …, j = \"z\", … at 0.040 s from n2, but \"z\" was never written to j",
     );
 }
 
@@ -157,7 +169,7 @@ fn the_core_starts_at_a_result_that_reveals_all_keys() {
     assert_eq!((answered, open), (vec![39, 41], vec![]));
     assert_eq!(impasse.base.map(|op| op.0), Some(39));
     assert_eq!(impasse.value, "a = \"10\", b = \"11\"");
-    assert_eq!(impasse.blocked[0].why, "read a = \"11\", but that key holds \"10\"");
+    assert_eq!(impasse.blocked[0].why, "read a = \"11\", but a = \"10\"");
 }
 
 #[test]
@@ -170,5 +182,5 @@ fn the_core_ignores_version_guards() {
     assert_eq!(report.verdict, Verdict::Invalid);
     let (answered, open, impasse) = core(&script, &report);
     assert_eq!((answered, open), (vec![1, 2], vec![]));
-    assert_eq!(impasse.blocked[0].why, "requires a = \"10\", but the value is \"7\"");
+    assert_eq!(impasse.blocked[0].why, "requires that a = \"10\", but a = \"7\"");
 }

@@ -208,7 +208,7 @@ fn etcd_has_ranges_and_transactions() {
     let past = samples::ETCD.replace("\"Revision\":0", "\"Revision\":5");
     check(&past, &[r#"c0 key1 Write("7") -> Done"#]);
     let warnings = read(&past).expect("a good file").loaded.warnings;
-    assert_eq!(warnings, ["history: 1 operations are left out: they read the past"]);
+    assert_eq!(warnings, ["history: 1 operation is left out: they read the past"]);
 }
 
 #[test]

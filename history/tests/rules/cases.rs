@@ -400,6 +400,25 @@ fn objects_are_independent_and_can_be_selected() {
 }
 
 #[test]
+fn a_sentence_keeps_the_part_of_a_long_value_that_differs() {
+    let [a, b] = ["a", "b"].map(|middle| format!("'{0}{middle}{0}'", "x".repeat(80)));
+    let adds = String::from_iter((100..200).map(|element| format!("add {element};")));
+    let all = Vec::from_iter((100..200).map(|element| element.to_string())).join(",");
+    let open = String::from_iter((1..8).map(|bit| format!("add {} info;", 1000 << bit)));
+    let cases = [
+        ("echo", format!("echo {a} -> {b}"), ["xax", "xbx"]),
+        ("log", format!("append {a} -> {{'offset':1}}; append {b} -> {{'offset':1}}"), ["xax", "xbx"]),
+        ("set", format!("{adds} read -> [{}]", all.replace("150", "150,7")), ["… 7 …", "199]"]),
+        ("set", format!("{adds} read -> [{}]", all.replace("150,", "")), ["… 149 151 …", "199]"]),
+        ("pn-counter", format!("{open} read -> 101000 @a"), ["100000, 102000", "be …, "]),
+    ];
+    for (model, script, parts) in cases {
+        let sentence = check(model, &lines(&script)).sentence;
+        assert!(parts.iter().all(|part| sentence.contains(part)), "{model}: {sentence}");
+    }
+}
+
+#[test]
 fn operations_that_do_not_fit_are_errors() {
     let cases = [
         ("set-full", "read -> 3"),

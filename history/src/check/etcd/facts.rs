@@ -182,7 +182,9 @@ impl<'a> Facts<'a> {
     fn follow(&mut self, key: &'a Value, observations: &[Observation<'a>]) -> Result<(), Violation> {
         let mut last: Option<Observation<'_>> = None;
         for &seen in observations {
-            let found = || format!("a request found {key:?} {}", seen.describe());
+            let found = || {
+                format!("at revision {} a request found the key {key:?} {}", seen.revision, seen.describe())
+            };
             let unchanged = last.filter(|last| match seen.modified {
                 _ if seen.is_write => false,
                 0 => !self.may_delete(key, last.revision, seen.revision),
@@ -194,7 +196,7 @@ impl<'a> Facts<'a> {
                         || last.value.zip(seen.value).is_some_and(|(one, other)| one != other) =>
                 {
                     return Err((
-                        format!("{}, but it was {}", found(), last.describe()),
+                        format!("{}, but at revision {} it was {}", found(), last.revision, last.describe()),
                         vec![seen.by, last.by],
                     ));
                 }
@@ -237,11 +239,10 @@ impl<'a> Facts<'a> {
 
 impl Observation<'_> {
     fn describe(&self) -> String {
-        let Observation { revision, modified, .. } = self;
-        match self.value {
-            _ if *modified == 0 => format!("absent at revision {revision}"),
-            Some(value) => format!("set to {value:?} (modified at {modified}) at revision {revision}"),
-            None => format!("unchanged since {modified} at revision {revision}"),
+        match (self.modified, self.value) {
+            (0, _) => "absent".to_owned(),
+            (modified, Some(value)) => format!("set to {value:?} by revision {modified}"),
+            (modified, None) => format!("last modified by revision {modified}"),
         }
     }
 }

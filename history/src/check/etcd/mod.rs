@@ -11,8 +11,8 @@ mod tests;
 use std::hash::{Hash, Hasher};
 
 use self::facts::{Facts, Violation};
-use super::search::{Found, confirmed};
-use crate::display::shortened;
+use super::search::{Found, VALUE_CHARS, confirmed};
+use crate::display::Excerpts;
 use crate::linear::{Entry, Limits, Model, decide};
 use crate::models::etcd::{Etcd, Request, Response};
 
@@ -49,13 +49,15 @@ pub(super) fn check(trace: &[Exchange], limits: &Limits<'_>, warnings: &mut Vec<
         let mut state = Etcd::at(base);
         stuck.order.iter().for_each(|&at| drop(state.apply(&entries[at].op)));
         let last_write = facts.claimed.get(&state.revision).copied();
-        let expected = stuck
-            .culprit
-            .map(|at| shortened(&state.apply(&entries[at].op).to_string(), 200))
-            .unwrap_or_default();
-        let reason = format!(
-            "no order explains a reply, which after the longest linearizable prefix would be [{expected}]"
-        );
+        let replies = stuck.culprit.and_then(|at| {
+            let (_, actual) = entries[at].returned.as_ref()?;
+            Some([actual.to_string(), state.apply(&entries[at].op).to_string()])
+        });
+        let reason = replies.map_or("no order explains all replies".to_owned(), |replies| {
+            let excerpts = Excerpts::new(replies.iter().map(String::as_str), "", VALUE_CHARS);
+            let [actual, expected] = replies.each_ref().map(|reply| excerpts.cut(reply));
+            format!("no order explains the reply [{actual}], which after the longest linearizable prefix would be [{expected}]")
+        });
         invalid((reason, stuck.culprit.map(|at| origins[at]).into_iter().chain(last_write).collect()))
     })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
-use crate::display::{deed, from_node, moment, quoted, span};
+use crate::display::{Excerpts, SHOWN_CHARS_MAX, deed, from_node, moment, quoted, span, times};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// Classifies the read `culprit`, if it matches a known pattern.
@@ -29,22 +29,31 @@ pub(super) fn uncomposable<'a>(
     culprit: &'a Operation,
 ) -> Option<Classification<'a>> {
     let Answer::Value(Some(value)) = culprit.answer()? else { return None };
-    let seen = value.as_bytes();
-    let mut is_reached = vec![false; seen.len() + 1];
-    is_reached[0] = true;
-    let (mut texts, mut lengths) = (HashSet::new(), BTreeSet::new());
+    let (mut starts, mut texts) = (Vec::new(), Vec::new());
     for operation in operations {
         match &operation.call {
-            Call::Write(start) | Call::Cas { new: start, .. } if seen.starts_with(start.as_bytes()) => {
-                is_reached[start.len()] = true;
-            }
-            Call::Append(text) => {
-                texts.insert(text.as_bytes());
-                lengths.insert(text.len());
-            }
+            Call::Write(start) | Call::Cas { new: start, .. } => starts.push(start.as_str()),
+            Call::Append(text) => texts.push(text.as_str()),
             _ => {}
         }
     }
+    let prefix = composable_prefix(value, &starts, &texts);
+    (prefix.len() < value.len()).then(|| {
+        let shown = Excerpts::new([value.as_str(), prefix], "", SHOWN_CHARS_MAX).quoted(value);
+        let (key, read) = (&culprit.key, read(culprit, &shown));
+        let sentence = format!("phantom on {key}: {read}, which no writes and appends can produce");
+        (AnomalyKind::Phantom, sentence, Vec::new())
+    })
+}
+
+/// Returns the longest prefix of `value` that is one of `starts`, or nothing, followed by any of `texts`.
+pub(crate) fn composable_prefix<'a>(value: &'a str, starts: &[&str], texts: &[&str]) -> &'a str {
+    let seen = value.as_bytes();
+    let mut is_reached = vec![false; seen.len() + 1];
+    is_reached[0] = true;
+    starts.iter().filter(|start| value.starts_with(**start)).for_each(|start| is_reached[start.len()] = true);
+    let lengths: BTreeSet<usize> = texts.iter().map(|text| text.len()).collect();
+    let texts: HashSet<&[u8]> = texts.iter().map(|text| text.as_bytes()).collect();
     for begin in 0..seen.len() {
         if is_reached[begin] {
             for end in lengths.range(..=seen.len() - begin).map(|length| begin + length) {
@@ -52,12 +61,7 @@ pub(super) fn uncomposable<'a>(
             }
         }
     }
-    (!is_reached[seen.len()]).then(|| {
-        let (key, reader, shown) = (&culprit.key, reader(culprit), quoted(value));
-        let sentence =
-            format!("phantom on {key}: {reader} read {shown}, which no writes and appends can produce");
-        (AnomalyKind::Phantom, sentence, Vec::new())
-    })
+    &value[..is_reached.iter().rposition(|is_reached| *is_reached).unwrap_or(0)]
 }
 
 /// Returns the append of the last word that `read` saw.
@@ -123,8 +127,20 @@ fn words_read(operation: &Operation) -> Option<Vec<&str>> {
     }
 }
 
-fn reader(culprit: &Operation) -> String {
-    format!("{} at {}{}", culprit.client, moment(culprit.invoked_ns), from_node(culprit))
+/// Describes a read by what matters of its result: `c4 read a value with "x," at 12.550 s from n2`.
+fn read(operation: &Operation, what: &str) -> String {
+    format!("{} read {what} at {}{}", operation.client, moment(operation.invoked_ns), from_node(operation))
+}
+
+fn read_with(operation: &Operation, word: &str) -> String {
+    read(operation, &format!("a value with {}", quoted(word)))
+}
+
+fn read_without(operation: &Operation, word: &str) -> String {
+    match operation.answer() {
+        Some(Answer::Value(None)) => read(operation, "nothing"),
+        _ => read(operation, &format!("a value without {}", quoted(word))),
+    }
 }
 
 /// Finds a word that was never appended, or whose append failed or was invoked later.
@@ -133,27 +149,27 @@ fn invalid_word<'a>(
     words: &[&str],
     appends: &Appends<'a>,
 ) -> Option<Classification<'a>> {
-    let (key, reader) = (&culprit.key, reader(culprit));
+    let key = &culprit.key;
     let returned_ns = culprit.answered_ns()?;
     words.iter().find_map(|&word| match appends.get(word) {
         None => {
-            let shown = quoted(word);
-            let sentence = format!("phantom on {key}: {reader} read {shown}, but that was never appended");
+            let read = read_with(culprit, word);
+            let sentence = format!("phantom on {key}: {read}, but that element was never appended");
             Some((AnomalyKind::Phantom, sentence, Vec::new()))
         }
         Some(&append) if append.is_failed() => {
             let at = moment(append.invoked_ns);
             let sentence = format!(
-                "failed write visible on {key}: {reader} read {}, but {} at {at} had failed",
-                quoted(word),
+                "failed write visible on {key}: {}, but {} at {at} had failed",
+                read_with(culprit, word),
                 deed(append)
             );
             Some((AnomalyKind::FailedWriteVisible, sentence, vec![append]))
         }
         Some(&append) if append.invoked_ns > returned_ns => {
             let sentence = format!(
-                "read from the future of {key}: {reader} read {}, but {} was invoked at {}, {} after the read returned",
-                quoted(word),
+                "read from the future of {key}: {}, but {} was invoked at {}, {} after the read returned",
+                read_with(culprit, word),
                 deed(append),
                 moment(append.invoked_ns),
                 span(append.invoked_ns - returned_ns),
@@ -168,12 +184,11 @@ fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> O
     let mut seen = HashSet::new();
     let &word = words.iter().find(|&&word| !seen.insert(word))?;
     let append = appends.get(word)?;
-    let times = words.iter().filter(|&&other| other == word).count();
+    let times = times(words.iter().filter(|&&other| other == word).count());
     let sentence = format!(
-        "duplicate append on {}: {} read {} {times} times, but it was appended once, by {} at {}",
+        "duplicate append on {}: {}, but that element was appended once, by {} at {}",
         culprit.key,
-        reader(culprit),
-        quoted(word),
+        read(culprit, &format!("a value with {} {times}", quoted(word))),
         append.client,
         moment(append.invoked_ns),
     );
@@ -198,17 +213,13 @@ fn missing<'a>(
             && words_read(other).is_some_and(|words| words.contains(&word.as_str()))
     });
     let kind = if seen_later.is_some() { AnomalyKind::StaleRead } else { AnomalyKind::LostUpdate };
-    let last = words
-        .last()
-        .map_or_else(|| "nothing".to_owned(), |last| format!("a value that ends in {}", quoted(last)));
-    let client = culprit.client;
-    let (at, node) = (moment(culprit.invoked_ns), from_node(culprit));
     let sentence = format!(
-        "{} of {}: {client} read {last} at {at}{node}, without {}, {} after that had been acknowledged to {}",
+        "{} of {}: {}, {} after the append of {} had been acknowledged to {}",
         kind.words(),
         culprit.key,
-        quoted(word),
+        read_without(culprit, word),
         span(culprit.invoked_ns - acknowledged_ns),
+        quoted(word),
         append.client,
     );
     Some((kind, sentence, [append].into_iter().chain(seen_later).collect()))
@@ -221,36 +232,29 @@ fn contradicts_real_time<'a>(
     appends: &Appends<'a>,
 ) -> Option<Classification<'a>> {
     // No later word may have been acknowledged before this append was invoked.
-    let mut latest: Option<&'a Operation> = None;
+    let mut latest: Option<(&str, &'a Operation)> = None;
     for &word in words {
         let &append = appends.get(word)?;
-        if let Some(before) = latest
+        if let Some((before_word, before)) = latest
             && append.answered_ns().is_some_and(|ns| ns < before.invoked_ns)
         {
+            let excerpts = Excerpts::of(&[append, before]);
+            let order = format!("{} before {}", excerpts.quoted(before_word), excerpts.quoted(word));
             let sentence = format!(
-                "reordered append on {}: {} read {} after {}, but {} had returned before {} was called at {}",
+                "reordered append on {}: {}, but {} had returned before {} was invoked at {}",
                 culprit.key,
-                reader(culprit),
-                quoted(word),
-                call_text(before),
-                deed(append),
-                deed(before),
+                read(culprit, &format!("a value with {order}")),
+                excerpts.deed(append),
+                excerpts.deed(before),
                 moment(before.invoked_ns),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![append, before]));
         }
-        if latest.is_none_or(|before| append.invoked_ns > before.invoked_ns) {
-            latest = Some(append);
+        if latest.is_none_or(|(_, before)| append.invoked_ns > before.invoked_ns) {
+            latest = Some((word, append));
         }
     }
     None
-}
-
-fn call_text(append: &Operation) -> String {
-    match &append.call {
-        Call::Append(word) => quoted(word),
-        Call::Read | Call::Write(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => append.id.to_string(),
-    }
 }
 
 /// Finds another read that diverges from this one, or that is earlier and longer.
@@ -262,23 +266,26 @@ fn contradicts_another_read<'a>(
     operations.iter().filter(|other| other.id != culprit.id).find_map(|&other| {
         let others = words_read(other)?;
         let same = words.iter().zip(&others).take_while(|(a, b)| a == b).count();
-        let (key, mine, theirs) = (&culprit.key, reader(culprit), reader(other));
+        let key = &culprit.key;
         if same < words.len() && same < others.len() {
+            let excerpts = Excerpts::new([others[same], words[same]], "", SHOWN_CHARS_MAX);
+            let place = same + 1;
             let sentence = format!(
-                "reordered append on {key}: as word {} of the value, {theirs} read {} and {mine} read {}",
-                same + 1,
-                quoted(others[same]),
-                quoted(words[same]),
+                "reordered append on {key}: {}, but {}",
+                read(other, &format!("{} as element {place}", excerpts.quoted(others[same]))),
+                read(culprit, &format!("{} as element {place}", excerpts.quoted(words[same]))),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![other]));
         }
         let is_earlier = other.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns);
         (is_earlier && others.len() > words.len()).then(|| {
-            let sentence = format!(
-                "non-monotonic read of {key}: {theirs} read {} words, and later {mine} only the first {}",
-                others.len(),
-                words.len(),
-            );
+            let word = others[same];
+            let later = match words.contains(&word) {
+                false => read_without(culprit, word),
+                true => read(culprit, &format!("a value with fewer copies of {}", quoted(word))),
+            };
+            let sentence =
+                format!("non-monotonic read of {key}: {}, and later {later}", read_with(other, word));
             (AnomalyKind::NonMonotonicRead, sentence, vec![other])
         })
     })

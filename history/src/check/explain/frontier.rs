@@ -6,12 +6,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use stateright::semantics::SequentialSpec;
 
 use crate::check::explain::first_unexplained;
 use crate::check::witness::{Certificate, KeyEntry};
-use crate::display;
-use crate::display::{moment, quoted, shown};
+use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
 use crate::history::History;
 use crate::linear::{Entry, Limits, Model};
 use crate::models::key::KeyModel;
@@ -36,7 +34,7 @@ const STEPS_MAX: u64 = 500_000;
 pub struct Frontier {
     /// The operations that can be linearized, in order.
     pub order: Vec<OpId>,
-    /// The state after `order`: a quoted value, or `nothing`.
+    /// The state after `order`: a quoted value, or `nothing`. With `words`, those of them that the key contains.
     pub value: String,
     /// The remaining operations.
     pub blocked: Vec<Blocked>,
@@ -65,15 +63,20 @@ pub fn frontier(history: &History, certificate: &Certificate) -> Option<Frontier
     let core = certificate.core(history).filter(|core| core.len() <= CORE_MAX)?;
     let key = &history.operation(core.first()?.0)?.key;
     let operations: Vec<&Operation> = history.operations.iter().filter(|op| op.key == *key).collect();
-    let (words, base) = (certificate.words().to_vec(), certificate.base());
-    Some(Frontier { words, base, prefix: prefix(&operations, None), ..of_core(core, None)? })
+    let frontier = of_core(history, core, certificate.words(), None)?;
+    Some(Frontier { base: certificate.base(), prefix: prefix(&operations, None), ..frontier })
 }
 
 /// Returns an order of `core` after which `culprit` is blocked, or `None` if there is none or `core` is
-/// linearizable.
-pub(super) fn blocking(core: Vec<(OpId, KeyEntry)>, culprit: OpId) -> Option<Frontier> {
+/// linearizable. If there are `words`, all other appended elements have been erased from `core`.
+pub(super) fn blocking(
+    history: &History,
+    core: Vec<(OpId, KeyEntry)>,
+    words: &[Value],
+    culprit: OpId,
+) -> Option<Frontier> {
     let at = core.iter().position(|(id, _)| *id == culprit)?;
-    of_core(core, Some(at))
+    of_core(history, core, words, Some(at))
 }
 
 /// The limits of a search that only improves an explanation.
@@ -81,15 +84,27 @@ pub(super) fn limits(stop: &AtomicBool) -> Limits<'_> {
     Limits { steps: STEPS_MAX, deadline: Instant::now() + TIME_MAX, memory_bytes: 256 << 20, stop }
 }
 
-fn of_core(core: Vec<(OpId, KeyEntry)>, culprit: Option<usize>) -> Option<Frontier> {
+fn of_core(
+    history: &History,
+    core: Vec<(OpId, KeyEntry)>,
+    words: &[Value],
+    culprit: Option<usize>,
+) -> Option<Frontier> {
     let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = core.into_iter().unzip();
+    let operations: Vec<&Operation> = ids.iter().map(|&id| history.operation(id)).collect::<Option<_>>()?;
     match trace.iter().any(|entry| matches!(entry.op, Call::Txn(_))) {
-        true => longest::<TxnModel>(&ids, &trace, culprit),
-        false => longest::<KeyModel>(&ids, &trace, culprit),
+        true => longest::<TxnModel>(&operations, &trace, words, culprit),
+        false => longest::<KeyModel>(&operations, &trace, words, culprit),
     }
 }
 
-fn longest<M: Explain>(ids: &[OpId], trace: &[KeyEntry], culprit: Option<usize>) -> Option<Frontier> {
+/// `operations` has the recorded operation behind each entry of `trace`.
+fn longest<M: Explain>(
+    operations: &[&Operation],
+    trace: &[KeyEntry],
+    words: &[Value],
+    culprit: Option<usize>,
+) -> Option<Frontier> {
     let mut search = Search { trace, culprit, order: Vec::new(), visited: HashSet::new(), best: None };
     if search.extend(&M::default()) {
         return None;
@@ -97,73 +112,168 @@ fn longest<M: Explain>(ids: &[OpId], trace: &[KeyEntry], culprit: Option<usize>)
     let Best { order, state, .. } = search.best?;
     let mut remaining: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
     remaining.sort_by_key(|&at| Some(at) != culprit);
-    let blocked = |&at: &usize| Blocked { operation: ids[at], why: why(trace, ids, &remaining, at, &state) };
+    let values = match words {
+        [] => operations.iter().flat_map(|op| display::values(op)).chain(state.values()).collect(),
+        _ => Vec::from_iter(words.iter().map(Value::as_str)),
+    };
+    let mut results = trace.iter().filter_map(|entry| match &entry.returned {
+        Some((_, Answer::Value(value))) => value.as_deref(),
+        _ => None,
+    });
+    let has_duplicates = results
+        .any(|value| split(value, words).len() > HashSet::<&Value>::from_iter(split(value, words)).len());
+    let terms = Terms { words, has_duplicates, excerpts: Excerpts::new(values, "", SHOWN_CHARS_MAX) };
+    let why = |at: usize| match (earliest_predecessor(trace, &remaining, at), &trace[at].returned) {
+        (Some((ns, earlier)), _) => {
+            format!("began after {} completed at {}", operations[earlier].id, moment(ns))
+        }
+        (None, Some((_, answer))) => state.contradiction(operations[at], &trace[at].op, answer, &terms),
+        (None, None) => "may or may not take effect here; neither leads to a valid order".to_owned(),
+    };
     Some(Frontier {
-        order: order.iter().map(|&at| ids[at]).collect(),
-        value: state.describe(),
-        blocked: remaining.iter().map(blocked).collect(),
-        words: Vec::new(),
+        order: order.iter().map(|&at| operations[at].id).collect(),
+        value: state.describe(&terms),
+        blocked: remaining.iter().map(|&at| Blocked { operation: operations[at].id, why: why(at) }).collect(),
+        words: words.to_vec(),
         base: None,
         prefix: None,
     })
 }
 
+/// Splits a value that consists of `words`.
+fn split<'a>(mut value: &str, words: &'a [Value]) -> Vec<&'a Value> {
+    let mut parts = Vec::new();
+    while let Some(word) =
+        words.iter().filter(|it| !it.is_empty() && value.starts_with(it.as_str())).max_by_key(|it| it.len())
+    {
+        parts.push(word);
+        value = &value[word.len()..];
+    }
+    parts
+}
+
+/// How one proof describes values.
+struct Terms<'a> {
+    /// If not empty, a value of the proof is only the part of a real value that consists of these elements.
+    words: &'a [Value],
+    /// Whether some read has a word twice, so that the number of copies matters.
+    has_duplicates: bool,
+    excerpts: Excerpts<'a>,
+}
+
+impl Terms<'_> {
+    /// Lists the words in a value of the proof, and those that it lacks: `"x," and then "y," but not "z,"`.
+    fn contents(&self, value: &str) -> String {
+        let present = split(value, self.words);
+        let run = |same: &[&Value]| match self.has_duplicates {
+            true => format!("{} {}", self.excerpts.quoted(same[0]), display::times(same.len())),
+            false => self.excerpts.quoted(same[0]),
+        };
+        let runs = Vec::from_iter(present.chunk_by(|one, other| one == other).map(run)).join(" and then ");
+        match self.any_of(self.words.iter().filter(|word| !present.contains(word))) {
+            absent if absent.is_empty() => runs,
+            absent => format!("{runs} but not {absent}"),
+        }
+    }
+
+    fn any_of<'a>(&self, words: impl Iterator<Item = &'a Value>) -> String {
+        Vec::from_iter(words.map(|word| self.excerpts.quoted(word))).join(" or ")
+    }
+
+    /// Describes the result of a read so that it is also true of the value that `recorded` returned.
+    fn result(&self, recorded: &Operation, value: Option<&Value>) -> String {
+        match value {
+            _ if self.words.is_empty() || recorded.answer() == Some(&Answer::Value(None)) => {
+                self.excerpts.shown(value.map(Value::as_str))
+            }
+            Some(value) => format!("a value with {}", self.contents(value)),
+            None => format!("a value without {}", self.any_of(self.words.iter())),
+        }
+    }
+
+    /// Describes the state of the key as a clause.
+    fn state(&self, value: Option<&Value>) -> String {
+        match (value, self.words) {
+            (Some(value), []) => format!("the key holds {}", self.excerpts.quoted(value)),
+            (None, []) => "the key is absent".to_owned(),
+            (Some(value), _) => format!("the key contains {}", self.contents(value)),
+            (None, words) => format!("the key does not contain {}", self.any_of(words.iter())),
+        }
+    }
+}
+
 /// A model whose state can be put into words.
 trait Explain: Model<Op = Call, Ret = Answer> + Default {
-    fn describe(&self) -> String;
+    fn values(&self) -> Vec<&str>;
 
-    /// Says why this state cannot produce `answer`.
-    fn contradiction(&self, call: &Call, answer: &Answer) -> String;
+    fn describe(&self, terms: &Terms<'_>) -> String;
+
+    /// Says why this state cannot produce `answer`. `call` and `answer` are what the proof keeps of `recorded`.
+    fn contradiction(&self, recorded: &Operation, call: &Call, answer: &Answer, terms: &Terms<'_>) -> String;
 }
 
 impl Explain for KeyModel {
-    fn describe(&self) -> String {
-        shown(self.value.as_ref())
+    fn values(&self) -> Vec<&str> {
+        Vec::from_iter(self.value.as_deref())
     }
 
-    fn contradiction(&self, call: &Call, answer: &Answer) -> String {
-        let current = self.describe();
-        match answer {
-            Answer::Value(value) => format!("read {}, but the key holds {current}", shown(value.as_ref())),
-            Answer::CasDone => format!("succeeded, but the key holds {current}"),
-            Answer::CasFailed(Some(found)) => format!("found {}, but the key holds {current}", quoted(found)),
-            Answer::CasFailedAbsent => format!("found nothing, but the key holds {current}"),
-            Answer::CasFailed(None) => format!("failed, although the key holds {current}, as expected"),
-            Answer::Done => {
-                let actual = self.clone().invoke(call);
-                format!("returned {answer:?}, not {actual:?}")
+    fn describe(&self, terms: &Terms<'_>) -> String {
+        match &self.value {
+            Some(value) if !terms.words.is_empty() => terms.contents(value),
+            value => terms.excerpts.shown(value.as_deref()),
+        }
+    }
+
+    fn contradiction(&self, recorded: &Operation, call: &Call, answer: &Answer, terms: &Terms<'_>) -> String {
+        let (state, excerpts) = (terms.state(self.value.as_ref()), &terms.excerpts);
+        match (call, answer) {
+            (_, Answer::Value(value)) => {
+                format!("read {}, but {state}", terms.result(recorded, value.as_ref()))
             }
-            Answer::Txn(_) => "returned the result of a transaction".to_owned(),
+            (Call::Cas { expected, .. }, Answer::CasDone) => {
+                let needed = expected.as_ref().map_or("an absent key".to_owned(), |it| excerpts.quoted(it));
+                format!("succeeded, which requires {needed}, but {state}")
+            }
+            (Call::Cas { expected, .. }, _) if *expected == self.value => {
+                format!("failed, although {state}, as it expected")
+            }
+            (_, Answer::CasFailed(Some(found))) => format!("found {}, but {state}", excerpts.quoted(found)),
+            (_, Answer::CasFailedAbsent) => format!("found the key absent, but {state}"),
+            _ => format!("returned a result that is impossible while {state}"),
         }
     }
 }
 
 impl Explain for TxnModel {
-    fn describe(&self) -> String {
-        let all: Vec<String> =
-            self.entries().map(|(key, value)| format!("{key} = {}", quoted(value))).collect();
+    fn values(&self) -> Vec<&str> {
+        self.entries().map(|(_, value)| value.as_str()).collect()
+    }
+
+    fn describe(&self, terms: &Terms<'_>) -> String {
+        let state = |(key, value)| display::txn::state(key, Some(value), &terms.excerpts);
+        let all: Vec<String> = self.entries().map(state).collect();
         if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
     }
 
-    fn contradiction(&self, call: &Call, answer: &Answer) -> String {
+    fn contradiction(&self, _: &Operation, call: &Call, answer: &Answer, terms: &Terms<'_>) -> String {
         let (Call::Txn(txn), Answer::Txn(ret)) = (call, answer) else {
             return "is not a transaction".to_owned();
         };
-        let current = self.entries().collect();
-        if let Some(wrong) = display::txn::unmet(txn, ret, &current) {
+        let (current, excerpts) = (self.entries().collect(), &terms.excerpts);
+        if let Some(wrong) = display::txn::unmet(txn, ret, &current, excerpts) {
             return wrong;
         }
         let seen = before(txn, ret);
         let is_other = |(key, seen): &(&Value, &Seen)| {
             seen.as_ref().map(|(value, _)| value) != current.get(key).copied()
         };
-        match seen.iter().find(is_other) {
-            Some((key, seen)) => format!(
-                "read {key} = {}, but that key holds {}",
-                shown(seen.as_ref().map(|(value, _)| value)),
-                shown(current.get(key).copied())
-            ),
-            None => "returned a result that this state cannot produce".to_owned(),
+        let Some((key, seen)) = seen.iter().find(is_other) else {
+            return "returned a result that this state cannot produce".to_owned();
+        };
+        let actual = display::txn::state(key, current.get(key).copied(), excerpts);
+        match seen {
+            Some((value, _)) => format!("read {key} = {}, but {actual}", excerpts.quoted(value)),
+            None => format!("found {key} absent, but {actual}"),
         }
     }
 }
@@ -234,12 +344,4 @@ impl<M: Explain> Search<'_, M> {
 fn earliest_predecessor(trace: &[KeyEntry], remaining: &[usize], at: usize) -> Option<(u64, usize)> {
     let completions = remaining.iter().filter_map(|&other| Some((trace[other].returned.as_ref()?.0, other)));
     completions.filter(|&(ns, _)| ns < trace[at].called).min()
-}
-
-fn why<M: Explain>(trace: &[KeyEntry], ids: &[OpId], remaining: &[usize], at: usize, state: &M) -> String {
-    match (earliest_predecessor(trace, remaining, at), &trace[at].returned) {
-        (Some((ns, earlier)), _) => format!("began after {} completed at {}", ids[earlier], moment(ns)),
-        (None, Some((_, answer))) => state.contradiction(&trace[at].op, answer),
-        (None, None) => "may take effect here, but that does not complete the order".to_owned(),
-    }
 }

@@ -12,7 +12,7 @@ use std::time::Instant;
 use crate::check::decide::{Decision, Evidence, decide, is_tied};
 use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
-use crate::display::{left_behind, observed, sight};
+use crate::display::{Excerpts, counted, left_behind, observed};
 use crate::linear::Limits;
 use crate::operation::{Call, Operation};
 
@@ -157,10 +157,9 @@ fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anoma
     let last = in_order_of_return(operations)
         .pop()
         .expect("a key without answers is explained by no effects at all");
-    let count = operations.len();
+    let count = counted(operations.len(), "operation");
     let Some(culprit) = culprit else {
-        let sentence =
-            format!("no order of the {count} operations on {} explains all their results", last.key);
+        let sentence = format!("no order of the {count} on {} explains all their results", last.key);
         return anomaly(AnomalyKind::NotLinearizable, sentence, last, &[]);
     };
     let seen = observed(culprit);
@@ -179,7 +178,7 @@ fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anoma
         .max_by_key(|operation| operation.answered_ns());
     let is_new = |operation: &&Operation| others.iter().all(|other| other.id != operation.id);
     others.extend(acknowledged.filter(is_new));
-    let sentence =
-        format!("no order of the {count} operations on {} explains that {}", culprit.key, sight(culprit));
+    let sight = Excerpts::of(&[others.as_slice(), &[culprit]].concat()).sight(culprit);
+    let sentence = format!("no order of the {count} on {} explains that {sight}", culprit.key);
     anomaly(AnomalyKind::NotLinearizable, sentence, culprit, &others)
 }

@@ -19,7 +19,7 @@ use crate::history::History;
 use crate::linear::{Entry, Model};
 use crate::models::key::KeyModel;
 use crate::models::tagged::TxnModel;
-use crate::operation::{Answer, Call, OpId, Operation};
+use crate::operation::{Answer, Call, OpId, Operation, Value};
 
 /// A small set of operations that is not linearizable and contains the culprit of an anomaly.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Proof {
             let Decision::NoOrder(evidence) = decide(&at_the_end(&prefix), &limits).0 else { return None };
             of_certificate(history, &core_of(&prefix, &evidence, &limits), culprit.id)
         };
-        let mut proof = of_named(&operations, &named)
+        let mut proof = of_named(history, &operations, &named)
             .or_else(|| of_certificate(history, certificate, culprit.id))
             .or_else(|| of_prefix(false))
             .or_else(|| of_prefix(true))?;
@@ -64,36 +64,47 @@ impl Proof {
     }
 
     /// Returns `None` if `core` is short and does not block the culprit.
-    fn new(mut core: Vec<(OpId, KeyEntry)>, culprit: OpId) -> Option<Proof> {
+    fn new(
+        history: &History,
+        mut core: Vec<(OpId, KeyEntry)>,
+        words: &[Value],
+        culprit: OpId,
+    ) -> Option<Proof> {
         core.sort_by_key(|(id, _)| *id);
         core.dedup_by_key(|(id, _)| *id);
         core.iter().find(|(id, entry)| *id == culprit && entry.returned.is_some())?;
         Some(Proof {
             core: core.iter().map(|(id, _)| *id).collect(),
             open: core.iter().filter(|(_, entry)| entry.returned.is_none()).map(|(id, _)| *id).collect(),
-            impasse: if core.len() > CORE_MAX { None } else { Some(frontier::blocking(core, culprit)?) },
+            impasse: if core.len() > CORE_MAX {
+                None
+            } else {
+                Some(frontier::blocking(history, core, words, culprit)?)
+            },
         })
     }
 }
 
 fn of_certificate(history: &History, certificate: &Certificate, culprit: OpId) -> Option<Proof> {
-    let mut proof = Proof::new(certificate.core(history)?, culprit)?;
+    let mut proof = Proof::new(history, certificate.core(history)?, certificate.words(), culprit)?;
     if let Some(impasse) = &mut proof.impasse {
-        (impasse.words, impasse.base) = (certificate.words().to_vec(), certificate.base());
+        impasse.base = certificate.base();
     }
     Some(proof)
 }
 
 /// Builds a proof from the named operations and the writers of what they observed.
-fn of_named(operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
+fn of_named(history: &History, operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
     if is_tied(named) {
         return None;
     }
-    let verified = |core| Proof::new(core, named[0].id).filter(|proof| proof.impasse.is_some());
+    let verified = |core, words: &[Value]| {
+        Proof::new(history, core, words, named[0].id).filter(|proof| proof.impasse.is_some())
+    };
     if !operations.iter().any(|op| matches!(op.call, Call::Append(_))) {
         return [false, true]
             .into_iter()
-            .find_map(|keep_cas| verified(register_core(operations, named, keep_cas)));
+            .find_map(|keep_cas| verified(register_core(operations, named, keep_cas), &[]));
     }
     let words = append::relevant_words(operations, named)?;
     let appends =
@@ -101,10 +112,7 @@ fn of_named(operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
     // A later read only distinguishes a stale read from a lost update.
     let reads = named.iter().filter(|op| named.len() <= 2 || Some(op.invoked_ns) <= named[0].answered_ns());
     let kept = reads.chain(appends).filter(|op| !op.is_failed());
-    let mut proof =
-        verified(kept.filter_map(|op| Some((op.id, recorded(&only_words(op, &words)?)))).collect())?;
-    proof.impasse.as_mut()?.words = words;
-    Some(proof)
+    verified(kept.filter_map(|op| Some((op.id, recorded(&only_words(op, &words)?)))).collect(), &words)
 }
 
 /// A compare-and-set counts as a plain write, unless it is the culprit or, with `keep_cas`, the operation

@@ -1,7 +1,9 @@
 //! Classifies wrong results on registers. Each classification is a proof that the key is not linearizable.
 
 use crate::check::report::AnomalyKind;
-use crate::display::{deed, from_node, left_behind, moment, observed, quoted, shown, sight, span};
+use crate::display::{
+    Excerpts, SHOWN_CHARS_MAX, call_name, deed, from_node, left_behind, moment, observed, sight, span, values,
+};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// The kind of an anomaly, its description, and the operations that contradict its culprit.
@@ -57,12 +59,12 @@ fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
     };
     (found == expected.as_ref()).then(|| {
         let sentence = format!(
-            "wrong compare-and-set of {}: the one by {} at {}{} failed although it found {}, as expected",
+            "wrong compare-and-set of {}: {} at {}{} failed, although it found {}",
             culprit.key,
-            culprit.client,
+            deed(culprit),
             moment(culprit.invoked_ns),
             from_node(culprit),
-            shown(found),
+            if found.is_some() { "the expected value" } else { "the key absent" },
         );
         (AnomalyKind::WrongCas, sentence, Vec::new())
     })
@@ -110,10 +112,11 @@ impl<'a> Sources<'a> {
         if let Some(&write) = self.after.first() {
             let returned_ns = self.culprit.answered_ns().unwrap_or_default();
             let sentence = format!(
-                "read from the future of {key}: {sight}, but {} was invoked at {}, {} after the read returned",
+                "read from the future of {key}: {sight}, but {} was invoked at {}, {} after the {} returned",
                 deed(write),
                 moment(write.invoked_ns),
                 span(write.invoked_ns - returned_ns),
+                call_name(&self.culprit.call),
             );
             return Some((AnomalyKind::FutureRead, sentence, vec![write]));
         }
@@ -128,7 +131,19 @@ impl<'a> Sources<'a> {
             );
             return Some((AnomalyKind::FailedWriteVisible, sentence, vec![write]));
         }
-        let sentence = format!("phantom on {key}: {sight}, but that was never written");
+        // A value that is nearly one of those written is shown where it departs from them.
+        let written = operations.iter().filter_map(|operation| left_behind(operation).flatten());
+        let value = value?.as_str();
+        let common = |other: &&Value| other.bytes().zip(value.bytes()).take_while(|(a, b)| a == b).count();
+        let shown = values(self.culprit).into_iter().chain(written.max_by_key(common).map(Value::as_str));
+        let excerpts = Excerpts::new(shown, "", SHOWN_CHARS_MAX);
+        let subject = if self.culprit.answer() == Some(&Answer::CasDone) {
+            excerpts.quoted(value)
+        } else {
+            "that".to_owned()
+        };
+        let sentence =
+            format!("phantom on {key}: {}, but {subject} was never written", excerpts.sight(self.culprit));
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
 }
@@ -152,14 +167,18 @@ fn used_twice<'a>(
             && observed(other) == Some(value)
             && !writes_it(other)
     })?;
+    let excerpts = Excerpts::of(&[other, culprit]);
+    let reason = match value {
+        Some(value) => format!("{} was written only once", excerpts.quoted(value)),
+        None => "the key was never deleted, so only one of them can have found it absent".to_owned(),
+    };
     let sentence = format!(
-        "lost update of {}: {} and {} both succeeded, at {} and {}, but {} was written only once",
+        "lost update of {}: {} and {} both succeeded, at {} and {}, but {reason}",
         culprit.key,
-        deed(other),
-        deed(culprit),
+        excerpts.deed(other),
+        excerpts.deed(culprit),
         moment(other.invoked_ns),
         moment(culprit.invoked_ns),
-        shown(value),
     );
     Some((AnomalyKind::LostUpdate, sentence, vec![other]))
 }
@@ -186,15 +205,16 @@ fn stale<'a>(
         )
         | None => AnomalyKind::StaleRead,
     };
+    let excerpts = Excerpts::of(&[culprit, write]);
     let what = match left_behind(write).flatten() {
-        Some(written) => format!("{} had been acknowledged to {}", quoted(written), write.client),
+        Some(written) => format!("{} had been acknowledged to {}", excerpts.quoted(written), write.client),
         None => format!("a delete had been acknowledged to {}", write.client),
     };
     let sentence = format!(
         "{} of {}: {}, {} after {what}",
         kind.words(),
         culprit.key,
-        sight(culprit),
+        excerpts.sight(culprit),
         span(culprit.invoked_ns - acknowledged_ns),
     );
     let writer = sources.before.iter().max_by_key(|source| source.answered_ns());
@@ -228,7 +248,8 @@ fn non_monotonic<'a>(
             && (other.invoked_ns > written_ns || first.is_none())
             && other.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns)
     })?;
-    let sentence =
-        format!("non-monotonic read of {}: {}, and later {}", culprit.key, sight(newer), sight(culprit));
+    let excerpts = Excerpts::of(&[newer, culprit]);
+    let (earlier, later) = (excerpts.sight(newer), excerpts.sight(culprit));
+    let sentence = format!("non-monotonic read of {}: {earlier}, and later {later}", culprit.key);
     Some((AnomalyKind::NonMonotonicRead, sentence, [newer].into_iter().chain(first).collect()))
 }

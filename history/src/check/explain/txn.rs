@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
-use crate::display::txn::sight;
-use crate::display::{from_node, moment, span};
+use crate::display::{Excerpts, span};
 use crate::formats::jepsen::txn;
 use crate::models::tagged::{Seen, after, before};
 use crate::models::{Compare, OpResult, Test, Txn, TxnOp};
@@ -163,11 +162,12 @@ impl<'a> Facts<'a> {
         let sum = bank.sum(seen).or_else(|| bank.sum(&after(txn, ret))).filter(|sum| *sum != bank.total)?;
         let torn = self.torn_read(seen);
         let read = torn.as_ref().map_or_else(String::new, |read| format!("; {}", read.describe()));
+        let accounts = Vec::from_iter(bank.accounts.iter().map(|account| account.as_str())).join(" ");
         let sentence = format!(
-            "wrong total: the bank {} holds {sum} instead of {}, {}{read}",
+            "wrong total on {}: {}, so the accounts sum to {sum} instead of {}{read}",
             culprit.key,
+            sight(culprit, &accounts),
             bank.total,
-            sight(culprit),
         );
         Some((AnomalyKind::WrongTotal, sentence, torn.map(|read| read.writer).into_iter().collect()))
     }
@@ -175,8 +175,9 @@ impl<'a> Facts<'a> {
     /// One write of a transaction was seen and another of it was not.
     fn torn(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
         let read = self.torn_read(seen)?;
-        let sentence =
-            format!("torn transaction on {}: {}, {}", culprit.key, read.describe(), sight(culprit));
+        let keys = format!("{} {}", read.seen, read.missed);
+        let sight = Excerpts::naming(&[culprit, read.writer], &keys).sight(culprit);
+        let sentence = format!("torn transaction on {}: {sight}, so {}", culprit.key, read.describe());
         Some((AnomalyKind::TornTransaction, sentence, vec![read.writer]))
     }
 
@@ -202,10 +203,12 @@ impl<'a> Facts<'a> {
             let (value, _) = seen.as_ref()?;
             (!put.contains(&(key, value))).then_some((key, value))
         })?;
+        let excerpts = Excerpts::naming(&[culprit], key);
         let sentence = format!(
-            "phantom on {}: {}, but {value:?} was never written to {key}",
+            "phantom on {}: {}, but {} was never written to {key}",
             culprit.key,
-            sight(culprit)
+            excerpts.sight(culprit),
+            excerpts.quoted(value),
         );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
@@ -219,9 +222,10 @@ impl<'a> Facts<'a> {
         made(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.writers.get(&(key, version)).filter(|other| other.id != culprit.id)?;
             let sentence = format!(
-                "broken claim on {}: {}, and created version {version} of {key}, as did transaction {} by {}",
+                "{} on {}: {}, but both it and transaction {} by {} created version {version} of {key}",
+                AnomalyKind::BrokenClaim,
                 culprit.key,
-                sight(culprit),
+                sight(culprit, key),
                 other.id,
                 other.client,
             );
@@ -241,7 +245,7 @@ impl<'a> Facts<'a> {
             let sentence = format!(
                 "wrong transaction on {}: {}, but transaction {} by {} also overwrote version {version} of {key}",
                 culprit.key,
-                sight(culprit),
+                sight(culprit, key),
                 other.id,
                 other.client,
             );
@@ -277,20 +281,28 @@ impl<'a> Facts<'a> {
                 true => AnomalyKind::WrongTransaction,
                 false => AnomalyKind::StaleRead,
             };
+            let saw = match version {
+                ABSENT => format!("it found {key} absent"),
+                _ => format!("it saw version {version} of {key}"),
+            };
             let sentence = format!(
-                "{} on {}: {}, {} after transaction {} by {}, which created version {newer} of {key}, was acknowledged (it saw {})",
+                "{} on {}: {}; {saw}, {} after transaction {} by {} had been acknowledged with version {newer}",
                 kind.words(),
                 culprit.key,
-                sight(culprit),
+                Excerpts::naming(&[culprit, other], key).sight(culprit),
                 span(culprit.invoked_ns - ns),
                 other.id,
                 other.client,
-                if version == ABSENT { "nothing".to_owned() } else { version.to_string() },
             );
             let source = self.writers.get(&(key, version)).filter(|op| ![other.id, culprit.id].contains(&op.id));
             Some((kind, sentence, [other].into_iter().chain(source.copied()).collect()))
         })
     }
+}
+
+/// Describes the result of a transaction, without leaving out any of `keys`.
+fn sight(operation: &Operation, keys: &str) -> String {
+    Excerpts::naming(&[operation], keys).sight(operation)
 }
 
 fn txn_writes(txn: &KeyTxn) -> bool {
@@ -351,13 +363,13 @@ fn contradicts_itself<'a>(
         false => txn.compares.iter().all(|compare| met(compare) == Some(true)),
     };
     is_wrong.then(|| {
-        let (which, node) = (if ret.succeeded { "succeeded" } else { "failed" }, from_node(culprit));
+        let wrong = txn.compares.iter().filter(|compare| met(compare) == Some(!ret.succeeded));
+        let keys = Vec::from_iter(wrong.map(|compare| compare.key.as_str())).join(" ");
         let sentence = format!(
-            "wrong transaction on {}: the one by {} at {}{node} {which}, which contradicts its own reads: {}",
+            "wrong transaction on {}: {}, but by its own reads the comparison should have {}",
             culprit.key,
-            culprit.client,
-            moment(culprit.invoked_ns),
-            sight(culprit),
+            sight(culprit, &keys),
+            if ret.succeeded { "failed" } else { "held" },
         );
         (AnomalyKind::WrongTransaction, sentence, Vec::new())
     })

@@ -4,7 +4,7 @@ use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use crate::check::guarantees::{Guarantee, GuaranteeStatus};
-use crate::display::{deed, moment, observed, sight, span};
+use crate::display::{Excerpts, deed, moment, observed, sight, span};
 use crate::operation::{Answer, Call, ClientId, Operation, Value};
 
 /// The most newer writes that are counted for one stale read.
@@ -278,13 +278,14 @@ impl WriteOrder<'_> {
 
     /// Describes a violation: `c4 read "a" at 12.550 s, after the write of "b" by c4 at 12.500 s`.
     fn after(&self, read: &Operation, earlier: &Operation) -> String {
+        let excerpts = Excerpts::of(&[read, earlier]);
         let description = match earlier.call {
-            Call::Read => sight(earlier),
+            Call::Read => excerpts.sight(earlier),
             Call::Write(_) | Call::Append(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => {
-                format!("{} at {}", deed(earlier), moment(earlier.invoked_ns))
+                format!("{} at {}", excerpts.deed(earlier), moment(earlier.invoked_ns))
             }
         };
-        format!("{} on {}, after {description}", sight(read), read.key)
+        format!("{} on {}, after {description}", excerpts.sight(read), read.key)
     }
 
     /// Returns the reads that miss a write acknowledged before their invocation.
@@ -315,8 +316,12 @@ impl WriteOrder<'_> {
                 by_call[newer..].iter().take(NEWER_MAX).filter_map(|&write| self.writes[write].answered_ns);
             let writes = missed.filter(|&ns| ns < read.invoked_ns).count();
             let late_ns = read.invoked_ns - first_from[newer];
+            let missed = match writes {
+                0 | 1 => "a newer write".to_owned(),
+                _ => format!("the first of {writes} newer writes"),
+            };
             let sentence = format!(
-                "{} on {}, {} after the first of {writes} newer writes had been acknowledged",
+                "{} on {}, {} after {missed} had been acknowledged",
                 sight(read),
                 read.key,
                 span(late_ns)

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::model::{ConsistencyModel, list};
 use super::transactions::Status;
 use crate::check::report::{Counts, Verdict};
+use crate::display::counted;
 
 /// The result of [`check`](super::check). `Display` prints one example of each anomaly; `{:#}` prints all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -88,7 +89,6 @@ impl IsolationReport {
     /// Returns the reason for the verdict in one line.
     #[must_use]
     pub fn summary(&self) -> String {
-        let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         let (txns, keys) = (counted(self.counts.operations, "transaction"), counted(self.keys, "key"));
         let history = format!("the history of {txns} on {keys}");
         match self.verdict {

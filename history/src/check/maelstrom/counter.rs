@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use super::finals::{Finals, Marking};
 use super::index::Horizon;
 use super::keyed::{Coverage, Rules};
-use super::{Findings, NO_FINAL_READ, Witness, brief, counted, integer, unexpected};
+use super::{Findings, NO_FINAL_READ, Witness, counted, integer, unexpected};
 use crate::check::Consistency;
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
@@ -19,6 +19,9 @@ use crate::formats::jepsen::operations::Op;
 
 /// The limit on disjoint ranges of possible sums. Small deltas merge into a few.
 const RANGES_MAX: usize = 100_000;
+
+/// The most of those ranges that a sentence shows.
+const RANGES_SHOWN: usize = 6;
 
 pub(super) struct Bounds {
     /// Without a promise, the bounds hold for every read, and reads are not compared with each other.
@@ -160,19 +163,26 @@ impl Rules for Sums {
                 doubt: Some("the adds with unknown outcomes allow too many sums"),
             };
         };
-        let expectation = || {
-            let sum = format!("the {} acknowledged adds sum to {sum}", certain.len());
-            let allowed =
-                brief(Vec::from_iter(ranges.iter().map(|(low, high)| span(&(*low..=*high)))).join(", "));
+        let expectation = |value: i128| {
+            let sum = format!("the sum of {} is {sum}", counted(certain.len(), "acknowledged add"));
+            // Only the sums next to the value show that it is not among them.
+            let above = ranges.partition_point(|(low, _)| *low <= value);
+            let near = above.saturating_sub(RANGES_SHOWN / 2)..ranges.len().min(above + RANGES_SHOWN / 2);
+            let mut allowed = Vec::from_iter((near.start > 0).then(|| "…".to_owned()));
+            allowed.extend(ranges[near.clone()].iter().map(|(low, high)| span(&(*low..=*high))));
+            allowed.extend((near.end < ranges.len()).then(|| "…".to_owned()));
             match open.len() {
                 0 => sum,
-                unknown => format!("{sum}, and {unknown} with unknown outcomes allow only {allowed}"),
+                unknown => {
+                    let adds = counted(unknown, "add");
+                    format!("{sum}, and with {adds} of unknown outcome it can only be {}", allowed.join(", "))
+                }
             }
         };
         for (read, value) in &binding {
             if !ranges.iter().any(|(low, high)| (low..=high).contains(&value)) {
                 findings.violation("wrong final value", &[read], || {
-                    format!("the {} {read} returned {value}, but {}", finals.noun(), expectation())
+                    format!("the {} {read} returned {value}, but {}", finals.noun(), expectation(*value))
                 });
             } else if value != first_value {
                 findings.strict("divergent final reads", &[read, first], || {
@@ -184,7 +194,7 @@ impl Rules for Sums {
     }
 
     fn summary(&self, _: usize, reads: usize) -> String {
-        format!("all {reads} final reads match the adds")
+        format!("the adds explain {}", counted(reads, "final read"))
     }
 }
 
@@ -240,7 +250,7 @@ impl Counter {
                     findings.violation("missed own write", &[read, add, earlier], || {
                         let floor = session.floor;
                         format!(
-                            "the read {read} returned {value}, but its process knew of {floor} after {add}"
+                            "the read {read} returned {value}, but its own process had seen the counter reach {floor} with the add {add}"
                         )
                     });
                 }

@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut};
 
 use rustc_hash::FxHashMap;
 
-use super::{Witness, brief};
+use super::{Witness, brief, briefs};
 use crate::formats::Form;
 
 /// The number of a value in a [`Table`].
@@ -54,6 +54,11 @@ impl<T: Default> Table<T> {
     /// Returns a value as a sentence shows it.
     pub(super) fn name(&self, id: Id) -> String {
         brief(&self.values[id.index()])
+    }
+
+    /// Returns two values as a sentence shows them side by side.
+    pub(super) fn names(&self, ids: [Id; 2]) -> [String; 2] {
+        briefs(ids.map(|id| &self.values[id.index()]))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Id, &T)> {

@@ -16,7 +16,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
-use super::{Checker, Findings, Witness, brief, function, no_final_read, unexpected};
+use super::{
+    Checker, Findings, Witness, brief, briefs, counted, function, is_or_are, no_final_read, unexpected,
+};
 use crate::check::Analysis;
 use crate::check::observed::NOTHING_OBSERVED;
 use crate::check::report::Verdict;
@@ -135,7 +137,8 @@ impl Checker for Logs {
             (false, _) => Analysis::new(Verdict::Unknown, NOTHING_OBSERVED),
             (true, false) => no_final_read(),
             (true, true) => {
-                Analysis::new(Verdict::Valid, &format!("{acknowledged} messages on {keys} keys are in order"))
+                let subject = format!("{} on {}", counted(acknowledged, "message"), counted(keys, "key"));
+                Analysis::new(Verdict::Valid, &format!("{subject} {} in order", is_or_are(acknowledged)))
             }
         };
         Analysis { keys, ..analysis }
@@ -248,7 +251,7 @@ impl Log {
         if *other != offset {
             findings.violation("duplicate message", &[at, first], || {
                 let message = brief(message);
-                format!("message {message} of key {key} is at offset {other} for {first}, and at {offset} for {at}")
+                format!("message {message} of key {key} is at offset {other} according to {first}, but at {offset} according to {at}")
             });
         }
         let new =
@@ -256,8 +259,8 @@ impl Log {
         let entry = self.entries.entry(offset).or_insert_with(new);
         if entry.message != *message {
             findings.violation("inconsistent offset", &[at, &entry.first], || {
-                let (one, other, first) = (brief(&entry.message), brief(message), &entry.first);
-                format!("offset {offset} of key {key} holds {one} for {first}, and {other} for {at}")
+                let ([one, other], first) = (briefs([&entry.message, message]), &entry.first);
+                format!("offset {offset} of key {key} holds {one} according to {first}, but {other} according to {at}")
             });
         }
         entry
@@ -296,7 +299,7 @@ impl Log {
             let sentence = || {
                 let key = &self.key;
                 format!(
-                    "the poll {poll} returned offset {until} of key {key}, but not {skipped}, which {first} shows"
+                    "the poll {poll} returned offset {until} of key {key}, but skipped offset {skipped}, where {first} has a message"
                 )
             };
             match is_initial {

@@ -35,7 +35,7 @@ pub use set::SetStatistics;
 use self::keyed::Keyed;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Pipeline};
-use crate::display::{Status, moment, shortened};
+use crate::display::{Excerpts, Status, counted, is_or_are, moment};
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, Remarks};
@@ -317,7 +317,15 @@ fn unexpected(op: &Op, expected: &str) -> String {
 }
 
 fn brief(value: impl fmt::Display) -> String {
-    shortened(&value.to_string(), VALUE_CHARS)
+    let [text] = briefs([value]);
+    text
+}
+
+/// Shortens the values that one sentence compares, around their difference.
+fn briefs<const N: usize>(values: [impl fmt::Display; N]) -> [String; N] {
+    let texts = values.map(|value| value.to_string());
+    let excerpts = Excerpts::new(texts.iter().map(String::as_str), "", VALUE_CHARS);
+    texts.each_ref().map(|text| excerpts.cut(text))
 }
 
 fn integer(form: &Form) -> Result<i64, String> {
@@ -332,11 +340,6 @@ fn elements(form: &Form) -> Result<&[Form], String> {
         Form::Tagged(_, form) => elements(form),
         _ => Err(format!("a read returned {}, expected a list", brief(form))),
     }
-}
-
-/// Returns a count with its noun, such as `2 sets`.
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn no_final_read() -> Analysis {

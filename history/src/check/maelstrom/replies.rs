@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{Checker, Findings, Witness, brief, function, unexpected};
+use super::{Checker, Findings, Witness, brief, briefs, counted, function, is_or_are, unexpected};
 use crate::check::Analysis;
 use crate::check::report::Verdict;
 use crate::formats::Form;
@@ -17,14 +17,18 @@ impl Checker for Echo {
         if function(op) != "echo" {
             return Err(unexpected(op, "echo"));
         }
-        let sent = || format!("{at} sent {}", brief(&op.argument));
         match (op.ok(), line.other("error")) {
             (Some(result), _) if !is_echo(result, &op.argument) => {
-                findings.violation("wrong echo", &[&at], || format!("{} and got {}", sent(), brief(result)));
+                findings.violation("wrong echo", &[&at], || {
+                    let [sent, got] = briefs([&op.argument, result]);
+                    format!("{at} sent {sent} and got {got}")
+                });
             }
             // A node that was killed or paused cannot reply.
             (None, Some(error)) if line.other("excused?").is_none() => {
-                findings.violation("missing echo", &[&at], || format!("{} and got {}", sent(), brief(error)));
+                findings.violation("missing echo", &[&at], || {
+                    format!("{at} sent {} and got the error {}", brief(&op.argument), brief(error))
+                });
             }
             _ => {}
         }
@@ -62,6 +66,7 @@ impl Checker for UniqueIds {
     }
 
     fn finish(&mut self, _: &mut Findings) -> Analysis {
-        Analysis::new(Verdict::Valid, &format!("all {} ids are unique", self.0.len()))
+        let count = self.0.len();
+        Analysis::new(Verdict::Valid, &format!("{} {} unique", counted(count, "id"), is_or_are(count)))
     }
 }

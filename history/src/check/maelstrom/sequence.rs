@@ -199,7 +199,7 @@ impl Sequence {
             findings.violation(terms.skipped, &[read, claim], || {
                 let (noun, name) = (terms.position, self.name(slot.value));
                 format!(
-                    "the {} {read} returned {noun} {next} but not {position}, where {claim} has {name}",
+                    "the {} {read} returned {noun} {next} but skipped {noun} {position}, where {claim} has {name}",
                     terms.read
                 )
             });
@@ -258,7 +258,10 @@ impl Sequence {
         if known != value {
             let (at, other) = (self.at(entry), self.at(claim));
             findings.violation(terms.conflicting, &[at, other], || {
-                let (value, known) = (self.name(value), self.name(known));
+                let [value, known] = match value.zip(known) {
+                    Some(ids) => self.values.names(ids.into()),
+                    None => [self.name(value), self.name(known)],
+                };
                 format!("{at} has {value} at {noun} {position}, but {other} has {known} there")
             });
         }

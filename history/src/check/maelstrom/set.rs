@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use super::finals::Finals;
 use super::index::{Id, Table};
 use super::keyed::{Coverage, Rules};
-use super::{Findings, Witness, counted, elements, function, unexpected};
+use super::{Findings, Witness, counted, elements, function, is_or_are, unexpected};
 use crate::check::{Analysis, Consistency};
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
@@ -317,7 +317,11 @@ impl Rules for Sets {
 
     fn summary(&self, sets: usize, observed: usize) -> String {
         if self.is_maelstrom {
-            return format!("{observed} elements are stable, and none is lost");
+            return format!(
+                "{} {} stable, and none is lost",
+                counted(observed, "element"),
+                is_or_are(observed)
+            );
         }
         let (elements, sets) = (counted(observed, "element"), counted(sets, "set"));
         format!("the history of {elements} in {sets} is {}", self.promise)
@@ -471,8 +475,9 @@ impl Set {
                 (Action::Read { .. }, true) => "found removed",
             };
             let (verb, name) = (if miss.is_present { "has" } else { "lacks" }, self.elements.name(miss.id));
-            let dated =
-                later_add.map_or_else(String::new, |add| format!(" the add {add} that the read sees"));
+            let dated = later_add.map_or_else(String::new, |add| {
+                format!(" the add {add} began, and the read has that add's element")
+            });
             format!("the read {read} {verb} {name}, which {proof} had {deed} before{dated}")
         });
     }
@@ -491,7 +496,7 @@ impl Set {
             let other = larger_ids.iter().filter(is_kept).find(|id| !members.contains(**id));
             let other = other.expect("the larger read has an element of its own");
             findings.violation("incomparable reads", &[larger, smaller], || {
-                let (one, other) = (self.elements.name(*one), self.elements.name(*other));
+                let [one, other] = self.elements.names([*one, *other]);
                 format!(
                     "the read {larger} has {other} without {one}, but {smaller} has {one} without {other}"
                 )
@@ -519,7 +524,7 @@ impl Set {
             let Some(pair) = pairs.find(|[earlier, _]| !members.contains(*earlier)) else { continue };
             let [first, second] = pair.map(|id| self.at(self.elements[id].add.expect("both were added")));
             findings.violation("reordered adds", &[read, first, second], || {
-                let [earlier, later] = pair.map(|id| self.elements.name(id));
+                let [earlier, later] = self.elements.names(pair);
                 format!(
                     "the read {read} has {later} from {second}, but lacks the earlier {earlier} from {first}"
                 )

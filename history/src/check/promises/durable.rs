@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::findings::{Findings, Kind, shown, sight};
+use super::findings::{Findings, Kind, sight};
 use super::key::{Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
-use crate::display::{deed, from_node, moment};
+use crate::check::explain::append::composable_prefix;
+use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment, quoted};
 use crate::operation::{ClientId, Operation};
 
 /// Which reads show the state of the system after it has healed.
@@ -126,37 +127,42 @@ impl<'a> Checker<'a> {
 
     fn check_observation(&mut self, seen: &'a Observation<'a>) {
         let (key, culprit) = (self.key, seen.operation);
-        let what = || format!("on {}, {}", key.name, sight(key, seen));
+        let what = |excerpts: &Excerpts<'_>| format!("on {}, {}", key.name, sight(key, seen, excerpts));
         match &key.texts[seen.text].origin {
             Origin::Unobserved | Origin::Ambiguous => {}
             Origin::Invented => {
-                self.findings
-                    .violation(Kind::Phantom, [culprit], || format!("{}, which nobody wrote", what()));
+                self.findings.violation(Kind::Phantom, [culprit], || {
+                    format!("{}, which nobody wrote", what(&where_invented(key, seen)))
+                });
             }
             Origin::Refused(refused) => {
                 self.findings.violation(Kind::FailedWriteVisible, [culprit, *refused], || {
-                    format!("{}, although {} was refused", what(), deed(refused))
+                    let excerpts = Excerpts::of(&[culprit, refused]);
+                    format!("{}, although {} had failed", what(&excerpts), excerpts.deed(refused))
                 });
             }
             Origin::Doubled(piece) => {
                 let text = &key.texts[*piece];
                 let appends = text.appenders.iter().filter_map(|&id| key.updates[id].operation);
                 self.findings.violation(Kind::DuplicateAppend, [culprit].into_iter().chain(appends), || {
-                    format!("{}, which holds {} more often than it was appended", what(), shown(text.text))
+                    let piece = text.text.unwrap_or_default();
+                    let what = what(&Excerpts::naming(&[culprit], piece));
+                    format!("{what}, which holds {} more often than it was appended", quoted(piece))
                 });
             }
             Origin::Parses(parses) if possible_parses(key, seen).next().is_none() => {
                 let source = self.operation(parses[0].newest);
                 self.findings.violation(Kind::FutureRead, [culprit, source], || {
-                    format!("{}, before {} began at {}", what(), deed(source), moment(source.invoked_ns))
+                    let (excerpts, time) = (Excerpts::of(&[culprit, source]), moment(source.invoked_ns));
+                    format!("{}, before {} began at {time}", what(&excerpts), excerpts.deed(source))
                 });
             }
             Origin::Parses(_) => match (self.missed(seen), seen.role) {
                 (None, _) => {}
                 (Some(_), Role::Read) => self.findings.permit("stale read"),
                 (Some(_), Role::Comparison) => self.findings.permit("stale comparison"),
-                (Some(update), Role::Replaced) => self.report_lost(update, seen, || {
-                    format!("but afterwards {}, as if it had never happened", sight(key, seen))
+                (Some(update), Role::Replaced) => self.report_lost(update, seen, |excerpts| {
+                    format!("but afterwards {}, as if it had never happened", sight(key, seen, excerpts))
                 }),
             },
         }
@@ -179,7 +185,8 @@ impl<'a> Checker<'a> {
             let first = key.updates.partition_point(|update| update.invoked_ns < shifted(earlier.invoked_ns));
             if (first..key.updates.len()).find(is_earlier).is_none_or(|update| self.lost.insert(update)) {
                 self.findings.violation(Kind::LostWrite, [later, earlier], || {
-                    let (one, other) = (deed(earlier), deed(later));
+                    let excerpts = Excerpts::of(&[earlier, later]);
+                    let (one, other) = (excerpts.deed(earlier), excerpts.deed(later));
                     format!("on {}, {one} and {other} both succeeded, so one of them was lost", key.name)
                 });
             }
@@ -194,14 +201,15 @@ impl<'a> Checker<'a> {
         let differing = || (0..replicas.len()).filter(|&index| replicas[index].read.text != last.text);
         for update in &missing[replicas.len() - 1] {
             if differing().all(|index| lacks(index, update)) {
-                self.report_lost(*update, last, || {
+                self.report_lost(*update, last, |excerpts| {
                     let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
-                    match key.updates[*update].is_append {
-                        true => format!("but is missing from the final read{node} at {time}"),
-                        false => {
-                            let value = shown(key.texts[last.text].text);
-                            format!("but the final read{node} at {time} found the older state: {value}")
+                    let read = format!("the final read{node} at {time}");
+                    match key.texts[last.text].text {
+                        _ if key.updates[*update].is_append => format!("but is missing from {read}"),
+                        Some(value) => {
+                            format!("but {read} returned the older value {}", excerpts.quoted(value))
                         }
+                        None => format!("but {read} found the key absent"),
                     }
                 });
             }
@@ -226,19 +234,26 @@ impl<'a> Checker<'a> {
             Kind::DivergentReplicas,
             [one.operation, other.operation].into_iter().chain(update),
             || {
-                let lack =
-                    update.map_or_else(String::new, |update| format!(", which lacks {}", deed(update)));
+                let excerpts =
+                    Excerpts::of(&[one.operation, other.operation, update.unwrap_or(one.operation)]);
+                let lack = update
+                    .map_or_else(String::new, |update| format!(", which misses {}", excerpts.deed(update)));
                 format!(
                     "the final reads of {} disagree: {}, but {}{lack}",
                     key.name,
-                    sight(key, other),
-                    sight(key, one)
+                    sight(key, other, &excerpts),
+                    sight(key, one, &excerpts)
                 )
             },
         );
     }
 
-    fn report_lost(&mut self, id: UpdateId, seen: &Observation<'_>, consequence: impl FnOnce() -> String) {
+    fn report_lost(
+        &mut self,
+        id: UpdateId,
+        seen: &Observation<'_>,
+        consequence: impl FnOnce(&Excerpts<'_>) -> String,
+    ) {
         if !self.lost.insert(id) {
             return;
         }
@@ -254,7 +269,8 @@ impl<'a> Checker<'a> {
                 Some(time_ns) => format!("was acknowledged at {}", moment(time_ns)),
                 None => format!("was read at {}", moment(key.updates[id].effective_ns - 1)),
             };
-            format!("on {}, {} {when}, {}", key.name, deed(lost), consequence())
+            let excerpts = Excerpts::of(&[seen.operation, lost]);
+            format!("on {}, {} {when}, {}", key.name, excerpts.deed(lost), consequence(&excerpts))
         });
     }
 
@@ -373,6 +389,16 @@ impl<'a> Checker<'a> {
     fn operation(&self, id: UpdateId) -> &'a Operation {
         self.key.updates[id].operation.expect("the initial state precedes every operation")
     }
+}
+
+/// Shortens a value that nobody wrote around the place from which no updates explain it.
+fn where_invented<'a>(key: &Key<'a>, seen: &Observation<'_>) -> Excerpts<'a> {
+    let texts = |is_append: bool| {
+        let updates = key.updates.iter().filter(|update| update.is_append == is_append);
+        Vec::from_iter(updates.filter_map(|update| key.texts[update.text].text))
+    };
+    let value = key.texts[seen.text].text.unwrap_or_default();
+    Excerpts::new([value, composable_prefix(value, &texts(false), &texts(true))], "", SHOWN_CHARS_MAX)
 }
 
 /// Returns the parses whose updates were all invoked before the observation returned.

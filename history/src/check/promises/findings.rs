@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::key::{Key, Observation, Role};
 use crate::check::report::Verdict;
 use crate::check::{Analysis, Violation};
-use crate::display::{from_node, moment, printable, quoted};
+use crate::display::{Excerpts, counted, from_node, moment, printable};
 use crate::operation::Operation;
 
 /// The kinds of violations, the gravest first.
@@ -110,23 +110,14 @@ impl Findings {
     }
 }
 
-/// Returns `1 key` or `2 keys`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Quotes a value, or returns `nothing` for an absent key.
-pub(super) fn shown(value: Option<&str>) -> String {
-    value.map_or_else(|| "nothing".to_owned(), quoted)
-}
-
 /// Describes an observation: `c4 read "a" from n2 at 12.550 s`.
-pub(super) fn sight(key: &Key<'_>, seen: &Observation<'_>) -> String {
-    let (operation, value) = (seen.operation, shown(key.texts[seen.text].text));
-    let verb = match seen.role {
-        Role::Read => "read",
-        Role::Comparison => "found",
-        Role::Replaced => "replaced",
+pub(super) fn sight(key: &Key<'_>, seen: &Observation<'_>, excerpts: &Excerpts<'_>) -> String {
+    let (operation, value) = (seen.operation, key.texts[seen.text].text);
+    let action = match (seen.role, value) {
+        (Role::Read, _) => format!("read {}", excerpts.shown(value)),
+        (Role::Comparison, _) => format!("found {}", excerpts.found(value)),
+        (Role::Replaced, Some(value)) => format!("replaced {}", excerpts.quoted(value)),
+        (Role::Replaced, None) => "found the key absent and created it".to_owned(),
     };
-    format!("{} {verb} {value}{} at {}", operation.client, from_node(operation), moment(operation.invoked_ns))
+    format!("{} {action}{} at {}", operation.client, from_node(operation), moment(operation.invoked_ns))
 }

@@ -17,13 +17,13 @@ use rayon::prelude::*;
 
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, Consistency};
-use crate::display::printable;
+use crate::display::{counted, is_or_are, printable};
 use crate::history::History;
 use crate::linear::Model;
 use crate::models::tagged::TxnModel;
 use crate::operation::{Call, ClientId, Operation};
 pub(super) use durable::FinalReads;
-use findings::{Findings, counted};
+use findings::Findings;
 
 /// Checks that a key-value history is [`Consistency::Durable`], without a search.
 ///
@@ -77,7 +77,8 @@ pub(super) fn check(
     }
     let counts = counts(history);
     let adjective = if promise == Consistency::Sequential { "sequentially consistent" } else { "durable" };
-    let claim = format!("{} operations on {} are {adjective}", counts.operations, counted(keys.len(), "key"));
+    let subject = format!("{} on {}", counted(counts.operations, "operation"), counted(keys.len(), "key"));
+    let claim = format!("{subject} {} {adjective}", is_or_are(counts.operations));
     let warning = unread.first().map(|first| {
         let (count, first) = (counted(unread.len(), "key"), printable(first));
         format!("no final read of {count}, such as {first}, so lost writes may go unnoticed there")

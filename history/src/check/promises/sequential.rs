@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 
 use super::exhaustive::{self, Outcome};
-use super::findings::{Findings, Kind, shown};
+use super::findings::{Findings, Kind};
 use super::key::{Key, NEVER, Origin, Role, TextId, shifted};
 use super::schedule::{Failure, Mode, Need, Node, Problem, Step, Version, VersionId, schedule};
 use crate::check::Budget;
-use crate::display::{deed, observed};
+use crate::display::{Excerpts, deed, observed};
 use crate::history::History;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation};
 
@@ -63,7 +63,9 @@ pub(super) fn check(
         Err((Failure::Fork(one, other), _)) => {
             let witness = |node: Node| witness(operations, node);
             let nodes = [witness(one), witness(other), one, other];
-            let (key, one, other) = (&operations[one].key, deed(&operations[one]), deed(&operations[other]));
+            let (one, other) = (&operations[one], &operations[other]);
+            let excerpts = Excerpts::of(&[one, other]);
+            let (key, one, other) = (&one.key, excerpts.deed(one), excerpts.deed(other));
             return report(
                 &nodes,
                 &format!("on {key}, {one} and {other} were both applied to the same value"),
@@ -339,10 +341,12 @@ fn describe(operations: &[Operation], nodes: &[Node]) -> String {
     nodes.retain(|&node| seen.insert(node));
     let omitted = nodes.split_off(nodes.len().min(DESCRIBED_MAX)).len();
     nodes.sort_by_key(|&node| (operations[node].client, node));
+    let excerpts = Excerpts::of(&Vec::from_iter(nodes.iter().map(|&node| &operations[node])));
     let mut clauses: Vec<String> = nodes
         .chunk_by(|&one, &other| operations[one].client == operations[other].client)
         .map(|nodes| {
-            let actions: Vec<String> = nodes.iter().map(|&node| action(&operations[node])).collect();
+            let actions: Vec<String> =
+                nodes.iter().map(|&node| action(&operations[node], &excerpts)).collect();
             format!("{} {}", operations[nodes[0]].client, actions.join(", then "))
         })
         .collect();
@@ -350,20 +354,25 @@ fn describe(operations: &[Operation], nodes: &[Node]) -> String {
     clauses.join("; ")
 }
 
-fn action(operation: &Operation) -> String {
-    let (key, seen) = (&operation.key, observed(operation).map(|seen| shown(seen.map(|seen| seen.as_str()))));
-    match (&operation.call, operation.answer(), seen) {
-        (Call::Write(value), ..) => format!("wrote {} to {key}", shown(Some(value))),
-        (Call::Append(piece), ..) => format!("appended {} to {key}", shown(Some(piece))),
+fn action(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
+    let (key, quoted) = (&operation.key, |value: &str| excerpts.quoted(value));
+    match (&operation.call, operation.answer(), observed(operation)) {
+        (Call::Write(value), ..) => format!("wrote {} to {key}", quoted(value)),
+        (Call::Append(piece), ..) => format!("appended {} to {key}", quoted(piece)),
         (Call::Delete, ..) => format!("deleted {key}"),
-        (Call::Cas { expected, new }, None | Some(Answer::CasDone), _) => {
-            format!("changed {key} from {} to {}", shown(expected.as_deref()), shown(Some(new)))
+        (Call::Cas { expected, new }, None | Some(Answer::CasDone), _) => match expected {
+            Some(expected) => format!("changed {key} from {} to {}", quoted(expected), quoted(new)),
+            None => format!("found {key} absent and set it to {}", quoted(new)),
+        },
+        (Call::Cas { expected, .. }, _, None) => match expected {
+            Some(expected) => format!("did not find {} in {key}", quoted(expected)),
+            None => format!("found {key} present"),
+        },
+        (Call::Cas { .. }, _, Some(Some(seen))) => format!("found {} in {key}", quoted(seen)),
+        (Call::Cas { .. }, _, Some(None)) => format!("found {key} absent"),
+        (Call::Read, _, seen) => {
+            format!("read {} from {key}", excerpts.shown(seen.flatten().map(|it| it.as_str())))
         }
-        (Call::Cas { expected, .. }, _, None) => {
-            format!("did not find {} in {key}", shown(expected.as_deref()))
-        }
-        (Call::Cas { .. }, _, Some(seen)) => format!("found {seen} in {key}"),
-        (Call::Read, _, seen) => format!("read {} from {key}", seen.unwrap_or_default()),
-        (Call::Txn(_), ..) => format!("ran the transaction {} on {key}", operation.id),
+        (Call::Txn(_), ..) => format!("ran transaction {} on {key}", operation.id),
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Entry;
+use crate::display::{counted, is_or_are};
 use crate::formats::error::{ParseError, Place};
 use crate::formats::record::Record;
 use crate::formats::source::{Caveats, Source};
@@ -54,7 +55,9 @@ impl Source for Projection {
     fn warnings(&self) -> Vec<String> {
         self.skipped
             .iter()
-            .map(|(reason, count)| format!("{count} operations are left out: {reason}"))
+            .map(|(reason, count)| {
+                format!("{} {} left out: {reason}", counted(*count, "operation"), is_or_are(*count))
+            })
             .collect()
     }
 

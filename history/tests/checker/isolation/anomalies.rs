@@ -107,6 +107,21 @@ fn a_cycle_is_explained_edge_by_edge_without_control_characters() {
 }
 
 #[test]
+fn a_long_list_is_shown_with_the_elements_that_matter() {
+    let appends = "x+1, x+2, x+3, x+4, x+5, x+6, x+7, x+8, x+9";
+    let cases = [
+        ("x=1023456789", "as [… 0 … 4 5 6 7 8 9], but no transaction wrote 0"),
+        ("x=1213456789", "as [1 … 1 … 4 5 6 7 8 9], which repeats 1"),
+        ("x=123456789, x=213456789", "[2 … 4 5 6 7 8 9]"),
+        ("x=123456789, x=213456789", "[1 … 4 5 6 7 8 9]"),
+    ];
+    for (reads, part) in cases {
+        let report = check_model(&List.load(&script(&format!("{appends}, {reads}"), 0)), "serializable");
+        assert!(report.anomalies[0].sentence.contains(part), "{report}");
+    }
+}
+
+#[test]
 fn an_incomplete_check_is_unknown() {
     let long_fork = List.load(&script("x+1, y+1, x=1 y=, x= y=1", 0));
     for model in ["prefix", "update-serializable", "forward-consistent-view", "causal"] {

@@ -131,6 +131,22 @@ fn the_gravest_violation_comes_first_with_its_culprit() {
 }
 
 #[test]
+fn a_sentence_shows_what_is_wrong_with_a_value() {
+    let appends = String::from_iter((10..50).map(|at| format!("c1 {at}-{at} append w{at},;")));
+    let all = String::from_iter((10..50).map(|at| format!("w{at},")));
+    let read = |middle: &str| format!("{appends} c2 60-61 read {}", all.replace("w30,", middle));
+    let cases = [
+        (read("w30,zz,"), "…w29,w30,zz,…"),
+        (read("w30,w20,"), "…w20,…w20,…"),
+        ("c1 0-1 write a; c2 2-3 read -".to_owned(), "but the final read at 0.002 s found the key absent"),
+    ];
+    for (script, part) in cases {
+        let sentence = check_durability(&history(&script.replace(';', "\n")), None).sentence;
+        assert!(sentence.contains(part), "{sentence}");
+    }
+}
+
+#[test]
 fn one_order_must_explain_all_keys() {
     let cases = [
         // Store buffering, message passing, and independent reads of independent writes.
