@@ -149,7 +149,7 @@ fn operations_are_shown_as_a_table() {
     let files = Files::new();
     let failing = files.ordeal("show bad.jsonl --failing").exits(0).stdout;
     for part in
-        ["stale read", "▶", "write c", "= b", "#5 cannot come next: it read \"b\", but the key holds \"c\""]
+        ["Stale read", "▶", "write c", "= b", "#5 cannot come next: it read \"b\", but the key holds \"c\""]
     {
         assert!(failing.contains(part), "`{part}` is not in:\n{failing}");
     }
@@ -166,6 +166,34 @@ fn operations_are_shown_as_a_table() {
     files.ordeal("show missing.jsonl --failing").exits(3).explains("missing.jsonl");
     assert!(files.ordeal("show good.jsonl --around soon").exits(2).stderr.contains("--around"));
     files.ordeal("show good.jsonl --failing --key k1").exits(2);
+}
+
+#[test]
+fn a_long_value_is_shown_around_the_element_that_is_wrong() {
+    let files = Files::new();
+    let op = |f: &str, argument: &str, result: &str| {
+        let line =
+            |kind, value| format!("{{:process 0, :type :{kind}, :f :{f}, :key \"k\", :value {value}}}\n");
+        line("invoke", argument) + &line("ok", result)
+    };
+    let update = |f: &str, value: String| op(f, &value, &value);
+    let appends = String::from_iter((10..90).map(|number| update("append", format!("\"w{number},\""))));
+    let kept = String::from_iter((10..90).filter(|number| *number != 50).map(|number| format!("w{number},")));
+    files.put("list.edn", &(appends + &op("read", "nil", &format!("{kept:?}"))));
+    let adds = String::from_iter((0..1500).map(|number| update("add", number.to_string())));
+    let all = String::from_iter((0..1500).map(|number| format!("{number} ")));
+    files.put("set.edn", &(adds + &op("read", "nil", &format!("[{}]", all.replace("1400", "1400 7777")))));
+
+    let list = files.ordeal("show list.edn --failing").exits(0).stdout;
+    assert!(list.starts_with("Lost update of k: "), "{list}");
+    for part in ["…w49,w51,…", "it read a value without \"w50,\", but the key contains \"w50,\""] {
+        assert!(list.contains(part), "`{part}` is not in:\n{list}");
+    }
+    files.ordeal("report list.edn").exits(0);
+    let page = std::fs::read_to_string(files.path().join("report.html")).expect("beside the file");
+    assert!(page.contains("…w49,w51,…"));
+    let set = files.ordeal("show set.edn --model set-full --failing").exits(0).stdout;
+    assert!(set.contains("… 7777 …"), "{set}");
 }
 
 /// A pipe can be read only once.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use ordeal_history::check::Checked;
-use ordeal_history::display::{self, Status, moment, printable, shortened};
+use ordeal_history::check::{Analysis, Checked};
+use ordeal_history::display::{self, Excerpts, Status, Timeline, counted, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
-use ordeal_history::{ClientId, OpId, Operation, Verdict};
+use ordeal_history::{ClientId, Operation, Verdict};
 use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, is_history, warn};
@@ -166,8 +166,9 @@ impl View<'_> {
         {
             let (imported, caveats) = pipeline.load().map_err(|error| self.subject.failure(error))?;
             warn(&imported.loaded.warnings);
-            return self
-                .list(imported.loaded.history.operations.iter().map(|op| self.of_key_value(op, &caveats)));
+            let chars = self.value_chars();
+            let row = |op| of_key_value(op, call_text(op, chars), result_text(op, chars), &caveats);
+            return self.list(imported.loaded.history.operations.iter().map(row));
         }
         let timeline = self.subject.timeline()?;
         warn(&timeline.warnings);
@@ -176,7 +177,8 @@ impl View<'_> {
             .map_err(|error| self.subject.failure(error))?;
         let is_selected =
             |row: &display::Row| pipeline.keys.is_empty() || row.keys.iter().any(|key| pipeline.selects(key));
-        self.list(timeline.rows.into_iter().filter(is_selected).map(|row| self.of_other(row)))
+        let cut = |text: &str| shortened(text, 2 * self.value_chars());
+        self.list(timeline.rows.iter().filter(|row| is_selected(row)).map(|row| of_other(row, cut)))
     }
 
     fn list(&self, rows: impl Iterator<Item = display::Row>) -> Done {
@@ -255,11 +257,9 @@ impl View<'_> {
                 let history = &imported.loaded.history;
                 let all = failing(&anomalies(&report, history, &self.subject.spans), &report, history);
                 for one in all.iter().take(FAILING_MAX) {
-                    let rows = one
-                        .all()
-                        .into_iter()
-                        .filter_map(|id| Some(self.of_key_value(history.operation(OpId(id))?, &caveats)));
-                    text.extend([format!("{}: {}", one.kind, one.sentence), String::new()].map(prose));
+                    let rows = one.table(history, self.value_chars()).into_iter();
+                    let rows = rows.map(|(op, call, result)| of_key_value(op, call, result, &caveats));
+                    text.extend([one.sentence.clone(), String::new()].map(prose));
                     text += &self.table(rows, &one.operations, &one.open)?;
                     text.extend(
                         one.reasons(history)
@@ -285,15 +285,12 @@ impl View<'_> {
                 warn(&analysis.warnings);
                 text += &prose(full_stop(&analysis.sentence));
                 if let Some(&culprit) = analysis.counterexample.first() {
-                    let ids: BTreeSet<_> = analysis.counterexample.iter().take(self.limit()).collect();
-                    let rows = self.subject.timeline()?.rows.into_iter().filter(|row| ids.contains(&row.id));
                     text += &prose(String::new());
-                    text += &self.table(rows.map(|row| self.of_other(row)), &[culprit], &analysis.open)?;
+                    text += &self.table(self.cited(&analysis)?.into_iter(), &[culprit], &analysis.open)?;
                     let hidden = analysis.counterexample.len().saturating_sub(self.limit());
-                    text.extend(
-                        (hidden > 0)
-                            .then(|| prose(format!("… and {hidden} earlier operations: raise --limit"))),
-                    );
+                    text.extend((hidden > 0).then(|| {
+                        prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
+                    }));
                 }
                 text.extend(
                     analysis
@@ -311,6 +308,30 @@ impl View<'_> {
         print(&text, if verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
     }
 
+    /// Returns the rows of a counterexample, with long values shortened around the elements that it turns on.
+    fn cited(&self, analysis: &Analysis) -> Result<Vec<display::Row>, Failure> {
+        let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
+        let pipeline = &self.subject.pipeline;
+        let timeline = Timeline::read_citing(&pipeline.input, pipeline.model.is_transactional(), ids);
+        let mut rows = timeline.map_err(Failure::of(Cause::BadInput))?.rows;
+        let ids = BTreeSet::from_iter(ids);
+        rows.retain(|row| ids.contains(&row.id));
+        let values = rows.iter().flat_map(|row| [row.argument.as_str(), row.result.as_str()]);
+        let chars_max = 2 * self.value_chars();
+        let excerpts = Excerpts::new(values, &analysis.sentence, chars_max);
+        let anomaly = analysis.isolation.as_ref().and_then(|report| report.anomalies.first());
+        let finished = |row: &display::Row| {
+            let mut finished = of_other(row, |text| excerpts.cut(text));
+            // Only the isolation checker knows which parts of a transaction its anomaly involves.
+            let txn = anomaly.and_then(|anomaly| anomaly.transactions.iter().find(|txn| txn.id == row.id));
+            if let Some(txn) = txn.filter(|_| row.status == Status::Ok && row.result.len() > chars_max) {
+                finished.result = format!("= [{}]", txn.operations.join(" "));
+            }
+            finished
+        };
+        Ok(rows.iter().map(finished).collect())
+    }
+
     fn limit(&self) -> usize {
         self.args.limit.unwrap_or(if self.args.json { usize::MAX } else { ROWS_MAX })
     }
@@ -318,39 +339,6 @@ impl View<'_> {
     /// The most characters that are shown of one value.
     fn value_chars(&self) -> usize {
         if self.args.json { 4_096 } else { 32 }
-    }
-
-    /// Returns a row whose `argument` and `result` are the finished cells of the table.
-    fn of_key_value(&self, op: &Operation, caveats: &Caveats) -> display::Row {
-        display::Row {
-            id: op.id.0,
-            client: op.client.0,
-            keys: vec![op.key.to_string()],
-            function: String::new(),
-            argument: call_text(op, self.value_chars()),
-            result: result_text(op, self.value_chars()),
-            status: match op.answer() {
-                Some(_) => Status::Ok,
-                None if op.is_failed() => Status::Failed,
-                None => Status::Unknown,
-            },
-            invoked_ns: caveats.written_ns(op.invoked_ns),
-            returned_ns: op.returned.as_ref().map(|(time_ns, _)| caveats.written_ns(*time_ns)),
-            node: op.node.as_deref().map(str::to_owned),
-        }
-    }
-
-    /// The same for an operation of any other model.
-    fn of_other(&self, row: display::Row) -> display::Row {
-        let sign = match row.status {
-            Status::Ok if row.result.is_empty() => "✓",
-            Status::Ok => "=",
-            Status::Failed => "✗",
-            Status::Unknown => "?",
-        };
-        let cell =
-            |first: &str, rest: &str| shortened(format!("{first} {rest}").trim_end(), 2 * self.value_chars());
-        display::Row { argument: cell(&row.function, &row.argument), result: cell(sign, &row.result), ..row }
     }
 
     fn table(
@@ -395,6 +383,42 @@ impl View<'_> {
     }
 }
 
+/// Returns a row whose `argument` and `result` are the finished cells of the table.
+fn of_key_value(op: &Operation, call: String, result: String, caveats: &Caveats) -> display::Row {
+    display::Row {
+        id: op.id.0,
+        client: op.client.0,
+        keys: vec![op.key.to_string()],
+        function: String::new(),
+        argument: call,
+        result,
+        status: match op.answer() {
+            Some(_) => Status::Ok,
+            None if op.is_failed() => Status::Failed,
+            None => Status::Unknown,
+        },
+        invoked_ns: caveats.written_ns(op.invoked_ns),
+        returned_ns: op.returned.as_ref().map(|(time_ns, _)| caveats.written_ns(*time_ns)),
+        node: op.node.as_deref().map(str::to_owned),
+    }
+}
+
+/// The same for an operation of any other model, whose values `cut` shortens.
+fn of_other(row: &display::Row, cut: impl Fn(&str) -> String) -> display::Row {
+    let sign = match row.status {
+        Status::Ok if row.result.is_empty() => "✓",
+        Status::Ok => "=",
+        Status::Failed => "✗",
+        Status::Unknown => "?",
+    };
+    let cell = |first: &str, rest: &str| format!("{} {}", cut(first), cut(rest)).trim_end().to_owned();
+    display::Row {
+        argument: cell(&row.function, &row.argument),
+        result: cell(sign, &row.result),
+        ..row.clone()
+    }
+}
+
 /// Pads each column to its widest cell.
 fn aligned(rows: &[Row]) -> String {
     let head =
@@ -416,7 +440,7 @@ impl Row {
             Some(ns) => format!("{:.3} ms", ns.saturating_sub(self.invoked_ns) as f64 / 1e6),
             None => "never".to_owned(),
         };
-        let faults: String = self.faults.join(", ").chars().take(40).collect();
+        let faults = shortened(&self.faults.join(", "), 40);
         [
             mark.to_owned(),
             self.at.clone(),

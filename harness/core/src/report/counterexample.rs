@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use ordeal_history::History;
 use ordeal_history::check::{Analysis, isolation};
+use ordeal_history::display::Excerpts;
 use serde::Serialize;
 
 use super::bands::Band;
@@ -78,7 +79,8 @@ impl Counterexample {
             cell(&self.title),
             self.draw(&rows, bands),
         );
-        rows.iter().for_each(|&op| self.row(page, op));
+        let excerpts = self.excerpts(&rows, TABLE_CHARS);
+        rows.iter().for_each(|&op| self.row(page, op, &excerpts));
         page.push_str("</tbody></table>\n");
         markup::omitted(page, ids.len(), rows.len());
         markup::items(page, &self.reasons, self.reasons.len());
@@ -102,7 +104,12 @@ impl Counterexample {
         if self.operations.first() == Some(&id) { ("shows", "▶ ") } else { ("", "") }
     }
 
-    fn row(&self, page: &mut String, op: &dyn Entry) {
+    fn excerpts<'a>(&self, rows: &[&'a dyn Entry], chars_max: usize) -> Excerpts<'a> {
+        let explanation = format!("{} {}", self.sentence, self.reasons.join(" "));
+        Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
+    }
+
+    fn row(&self, page: &mut String, op: &dyn Entry, excerpts: &Excerpts<'_>) {
         let facts = op.facts();
         let time = |ns: u64| format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000);
         let (class, marker) = self.marks(facts.id);
@@ -113,13 +120,14 @@ impl Counterexample {
             facts.client,
             time(facts.invoked_ns),
             facts.returned_ns.map_or("never".to_owned(), time),
-            markup::sentence(&op.text(TABLE_CHARS)),
+            markup::sentence(&op.text(excerpts)),
             if self.open.contains(&facts.id) { " (whether or not it took effect)" } else { "" },
             cell(facts.node.unwrap_or_default()),
         );
     }
 
     fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> String {
+        let excerpts = self.excerpts(rows, LABEL_CHARS / 3);
         let axis = Axis::around(rows);
         let bands = BandRows::new(axis, bands);
         let bottom = bands.height() + rows.len() as f64 * ROW_HEIGHT;
@@ -141,7 +149,7 @@ impl Counterexample {
                 class(facts.status),
                 (right - left).max(2.0),
                 facts.id,
-                Escaped(&head(&op.text(LABEL_CHARS / 3), LABEL_CHARS)),
+                Escaped(&head(&op.text(&excerpts), LABEL_CHARS)),
             );
         }
         svg + "</svg>"

@@ -2,21 +2,34 @@
 
 use std::borrow::Cow;
 
-use ordeal_history::display::{Row, Status, txn};
-use ordeal_history::{Answer, Call, Operation, Outcome, Value};
+use ordeal_history::display::{self, Excerpts, Row, Status, txn};
+use ordeal_history::{Answer, Call, History, OpId, Operation, Outcome, Value};
 
-use super::escape::{head, tail};
+use super::escape::head;
+use crate::verdict::Failing;
 
 /// Describes a call. Long values are shortened to their last `chars_max` characters.
 #[must_use]
 pub fn call_text(op: &Operation, chars_max: usize) -> String {
-    op.call_text(chars_max)
+    op.call_with(&op.excerpts(chars_max))
 }
 
 /// Describes an outcome. It starts with a sign, so that colour is never the only cue.
 #[must_use]
 pub fn result_text(op: &Operation, chars_max: usize) -> String {
     op.result(chars_max)
+}
+
+impl Failing {
+    /// Returns its operations in ascending order, each with the texts of its call and its outcome. Values of more
+    /// than `chars_max` characters are shortened around the elements that the explanation turns on.
+    #[must_use]
+    pub fn table<'a>(&self, history: &'a History, chars_max: usize) -> Vec<(&'a Operation, String, String)> {
+        let operations = Vec::from_iter(self.all().into_iter().filter_map(|id| history.operation(OpId(id))));
+        let explanation = format!("{} {}", self.sentence, self.reasons(history).join(" "));
+        let excerpts = Excerpts::new(operations.iter().flat_map(|op| op.values()), &explanation, chars_max);
+        operations.iter().map(|&op| (op, op.call_with(&excerpts), op.result_with(&excerpts))).collect()
+    }
 }
 
 /// The fields of an operation that cost nothing to compute.
@@ -43,17 +56,32 @@ pub(super) trait Entry {
 
     fn key(&self) -> Cow<'_, str>;
 
-    fn argument(&self, chars_max: usize) -> String;
+    /// Returns the texts that may need shortening.
+    fn values(&self) -> Vec<&str>;
 
-    fn result(&self, chars_max: usize) -> String;
+    fn argument_with(&self, excerpts: &Excerpts<'_>) -> String;
 
-    fn call_text(&self, chars_max: usize) -> String {
-        let (function, argument) = (head(self.facts().function, FUNCTION_CHARS), self.argument(chars_max));
+    fn result_with(&self, excerpts: &Excerpts<'_>) -> String;
+
+    /// Shortens its values for an operation that is shown by itself.
+    fn excerpts(&self, chars_max: usize) -> Excerpts<'_>;
+
+    fn argument(&self, chars_max: usize) -> String {
+        self.argument_with(&self.excerpts(chars_max))
+    }
+
+    fn result(&self, chars_max: usize) -> String {
+        self.result_with(&self.excerpts(chars_max))
+    }
+
+    fn call_with(&self, excerpts: &Excerpts<'_>) -> String {
+        let (function, argument) =
+            (head(self.facts().function, FUNCTION_CHARS), self.argument_with(excerpts));
         if argument.is_empty() { function } else { format!("{function} {argument}") }
     }
 
-    fn text(&self, chars_max: usize) -> String {
-        format!("{} {}", self.call_text(chars_max), self.result(chars_max))
+    fn text(&self, excerpts: &Excerpts<'_>) -> String {
+        format!("{} {}", self.call_with(excerpts), self.result_with(excerpts))
     }
 }
 
@@ -96,31 +124,47 @@ impl Entry for Operation {
         Cow::Borrowed(&self.key)
     }
 
-    fn argument(&self, chars_max: usize) -> String {
+    fn values(&self) -> Vec<&str> {
+        display::values(self)
+    }
+
+    fn excerpts(&self, chars_max: usize) -> Excerpts<'_> {
+        Excerpts::new([], "", chars_max)
+    }
+
+    fn argument_with(&self, excerpts: &Excerpts<'_>) -> String {
         match &self.call {
             Call::Read | Call::Delete => String::new(),
-            Call::Write(value) | Call::Append(value) => tail(value, chars_max),
+            Call::Write(value) | Call::Append(value) => shown(value, excerpts),
             Call::Cas { expected, new } => {
-                format!("{} → {}", optional(expected.as_ref(), chars_max), tail(new, chars_max))
+                format!("{} → {}", optional(expected.as_ref(), excerpts), shown(new, excerpts))
             }
-            Call::Txn(call) => txn::asked(call),
+            Call::Txn(call) => txn::asked_with(call, excerpts),
         }
     }
 
-    fn result(&self, chars_max: usize) -> String {
+    fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
         let answer = match &self.returned {
             None => return "? (never returned)".to_owned(),
-            Some((_, Outcome::Unknown(reason))) => return format!("? ({})", head(reason, chars_max)),
-            Some((_, Outcome::Failed(reason))) => return format!("✗ ({})", head(reason, chars_max)),
+            Some((_, Outcome::Unknown(reason))) => {
+                return format!("? ({})", head(reason, excerpts.chars_max()));
+            }
+            Some((_, Outcome::Failed(reason))) => {
+                return format!("✗ ({})", head(reason, excerpts.chars_max()));
+            }
             Some((_, Outcome::Ok(answer, _))) => answer,
         };
         match (answer, &self.call) {
-            (Answer::Value(value), _) => format!("= {}", optional(value.as_ref(), chars_max)),
-            (Answer::CasFailed(Some(found)), _) => format!("≠ {}", tail(found, chars_max)),
+            (Answer::Value(value), _) => format!("= {}", optional(value.as_ref(), excerpts)),
+            (Answer::CasFailed(Some(found)), _) => format!("≠ {}", shown(found, excerpts)),
             (Answer::CasFailed(None), _) => "≠ (another value)".to_owned(),
             (Answer::CasFailedAbsent, _) => "≠ nothing".to_owned(),
             (Answer::Txn(result), Call::Txn(call)) => {
-                format!("{} {}", if result.succeeded { "✓" } else { "≠" }, txn::answered(call, result))
+                format!(
+                    "{} {}",
+                    if result.succeeded { "✓" } else { "≠" },
+                    txn::answered_with(call, result, excerpts)
+                )
             }
             (Answer::Done | Answer::CasDone | Answer::Txn(_), _) => "✓".to_owned(),
         }
@@ -145,21 +189,34 @@ impl Entry for Row {
         Cow::Owned(self.keys.join(", "))
     }
 
-    fn argument(&self, chars_max: usize) -> String {
-        head(&self.argument, chars_max)
+    fn values(&self) -> Vec<&str> {
+        vec![&self.argument, &self.result]
     }
 
-    fn result(&self, chars_max: usize) -> String {
+    fn excerpts(&self, chars_max: usize) -> Excerpts<'_> {
+        Excerpts::new(self.values(), "", chars_max)
+    }
+
+    fn argument_with(&self, excerpts: &Excerpts<'_>) -> String {
+        excerpts.cut(&self.argument)
+    }
+
+    fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
         let sign = match self.status {
             Status::Ok if self.result.is_empty() || self.result == self.argument => return "✓".to_owned(),
             Status::Ok => '=',
             Status::Failed => '✗',
             Status::Unknown => '?',
         };
-        format!("{sign} {}", head(&self.result, chars_max))
+        format!("{sign} {}", excerpts.cut(&self.result))
     }
 }
 
-fn optional(value: Option<&Value>, chars_max: usize) -> String {
-    value.map_or("nothing".to_owned(), |value| tail(value, chars_max))
+fn optional(value: Option<&Value>, excerpts: &Excerpts<'_>) -> String {
+    value.map_or("nothing".to_owned(), |value| shown(value, excerpts))
+}
+
+/// Shortens a value. It is quoted only if it would otherwise look like no value at all.
+fn shown(value: &str, excerpts: &Excerpts<'_>) -> String {
+    if matches!(value, "" | "nothing") { format!("{value:?}") } else { excerpts.cut(value) }
 }

@@ -72,19 +72,31 @@ impl Failing {
         if let Some((_, culprit)) = impasse.prefix {
             lines.push(format!("the history of {} is linearizable until {culprit} completes", self.key));
         }
-        if !impasse.words.is_empty() {
-            let words: Vec<String> = impasse.words.iter().map(|word| format!("{word:?}")).collect();
+        let words: Vec<String> = impasse.words.iter().map(|word| format!("{:?}", word.as_str())).collect();
+        if !words.is_empty() {
             lines.push(format!("ignore every appended element except {}", words.join(" and ")));
         }
+        let call = |id: OpId| history.operation(id).map(|operation| &operation.call);
+        let is_txn =
+            impasse.blocked.iter().any(|blocked| matches!(call(blocked.operation), Some(Call::Txn(_))));
         if let Some(base) = impasse.base {
-            let is_txn = history.operation(base).is_some_and(|base| matches!(base.call, Call::Txn(_)));
             let ignored = if is_txn { ", and ignore comparisons of versions" } else { "" };
-            lines.push(format!("start from the state that {base} reveals{ignored}"));
+            lines.push(format!("start from the state that {base} read or left behind{ignored}"));
         }
+        // Any real value is in quotes.
+        let state = match (impasse.value.as_str(), is_txn, words.is_empty()) {
+            ("nothing", true, _) => "all keys are absent".to_owned(),
+            ("nothing", false, true) => "the key is absent".to_owned(),
+            ("nothing", false, false) => format!("the key does not contain {}", words.join(" or ")),
+            (value, true, _) => format!("the state is {value}"),
+            (value, false, true) => format!("the key holds {value}"),
+            (value, false, false) => format!("the key contains {value}"),
+        };
         let order: Vec<String> = impasse.order.iter().map(ToString::to_string).collect();
-        lines.push(match order.is_empty() {
-            true => format!("at first the key holds {}", impasse.value),
-            false => format!("after {} the key holds {}", order.join(" and then "), impasse.value),
+        lines.push(match order.len() {
+            0 => format!("at first {state}"),
+            1 | 2 => format!("after {} {state}", order.join(" and then ")),
+            _ => format!("after {}, in this order, {state}", order.join(", ")),
         });
         let blocked = impasse.blocked.iter();
         lines.extend(blocked.map(|blocked| match self.open.contains(&blocked.operation.0) {
@@ -112,7 +124,7 @@ fn versions(operation: &Operation) -> Option<String> {
     let (id, claim) = (operation.id, operation.claim()?);
     Some(match (claim.made, claim.replaced) {
         (Some(made), Some(replaced)) => format!("{id} replaced version {replaced} with version {made}"),
-        (Some(made), None) => format!("{id} created the key with version {made}"),
+        (Some(made), None) => format!("{id} found the key absent and created version {made}"),
         (None, _) => format!("{id} saw version {}", claim.seen?),
     })
 }

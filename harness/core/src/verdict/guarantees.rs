@@ -1,6 +1,7 @@
 //! Describes the consistency guarantees that are weaker than linearizability.
 
-use ordeal_history::{Kept, Promises};
+use ordeal_history::display::{counted, times};
+use ordeal_history::{Guarantee, Kept, Promises};
 
 /// Returns three lines: the verdict of each guarantee, the staleness of reads, and the counts of anomalies.
 #[must_use]
@@ -10,7 +11,10 @@ pub fn describe_guarantees(promises: &Promises) -> Vec<String> {
         match report.verdict {
             Kept::Kept => format!("{words} holds"),
             Kept::Unknown => format!("{words} unknown"),
-            Kept::Broken => format!("{words} violated ({})", report.broken),
+            Kept::Broken if report.promise == Guarantee::SequentialConsistency => {
+                format!("{words} violated on {}", counted(report.broken, "key"))
+            }
+            Kept::Broken => format!("{words} violated {}", times(report.broken)),
         }
     });
     let is_known = promises.verdicts.iter().any(|report| report.verdict != Kept::Unknown);
@@ -22,17 +26,20 @@ pub fn describe_guarantees(promises: &Promises) -> Vec<String> {
     let staleness = &promises.staleness;
     lines.push(match staleness.stale {
         0 if staleness.reads == 0 => "the staleness of reads is unknown".to_owned(),
-        0 => format!("none of the {} reads with a known source was stale", staleness.reads),
+        0 => format!("no stale read among {} whose write is known", counted(staleness.reads, "read")),
         stale => format!(
-            "{stale} of {} reads were stale, by at most {:.1} ms and {} writes",
-            staleness.reads,
+            "{stale} of {} {} stale, by at most {:.1} ms and {}",
+            counted(staleness.reads, "read"),
+            if stale == 1 { "was" } else { "were" },
             staleness.worst_ns as f64 / 1e6,
-            staleness.worst_writes
+            counted(staleness.worst_writes, "write")
         ),
     });
-    let (lost, duplicated, phantom) = (promises.lost, promises.duplicated, promises.phantom);
     lines.push(format!(
-        "among the reported anomalies: {lost} lost, {duplicated} duplicated, {phantom} phantom"
+        "among the reported anomalies: {}, {}, {}",
+        counted(promises.lost, "lost update"),
+        counted(promises.duplicated, "duplicate append"),
+        counted(promises.phantom, "phantom"),
     ));
     lines
 }
