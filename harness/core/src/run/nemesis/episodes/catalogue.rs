@@ -65,7 +65,7 @@ static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 const LINKS: &[FaultKind] = &[Packets, Partition];
 const CRASHES: &[FaultKind] = &[Kill, Power];
 
-/// The episodes of a default plan. With these weights, one round on the built-in store takes about as long as a run.
+/// The episodes of a default plan. A weight is both the turns in a round and the share of the time.
 pub(super) const CATALOGUE: &[Episode] = &[
     episode("depose-leader", 1, 3, &[LINKS], elections::depose_leader),
     episode("crash-leader", 1, 1, &[&[Kill]], elections::crash_leader),

@@ -107,6 +107,8 @@ pub struct Context<'a> {
     pub(super) injected: BTreeSet<FaultKind>,
     /// The number of kinds that later episodes would inject for the first time.
     pub(super) waiting: u32,
+    /// The time that the current episode took when its schedule was recorded, or zero.
+    pub(super) recorded: Duration,
     /// When the faults last changed, and the delay of the links.
     pub(super) changed: Instant,
     pub(super) link_delay: Duration,
@@ -155,6 +157,7 @@ impl<'a> Context<'a> {
             stalled: BTreeMap::new(),
             injected: BTreeSet::new(),
             waiting: 0,
+            recorded: Duration::ZERO,
             changed: Instant::now(),
             link_delay: Duration::ZERO,
             deposed: None,
@@ -235,6 +238,8 @@ impl<'a> Context<'a> {
     fn budget(&self) -> Duration {
         let unit = self.failover();
         let usual = (unit * BUDGET.0 + BUDGET.1).min((self.run.time() / 4).max(BUDGET_MIN).max(3 * unit));
+        // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
+        let usual = usual.max(self.recorded);
         // A failover time that the user gave must fit.
         let least = self.run.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
         self.share().map_or(usual, |share| usual.min(share.max(least)))

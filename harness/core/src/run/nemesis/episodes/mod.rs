@@ -17,6 +17,7 @@ mod observe;
 mod order;
 mod reads;
 mod replication;
+mod shares;
 mod storage;
 mod strikes;
 mod targets;
@@ -35,6 +36,7 @@ pub(super) use catalogue::STEADY;
 pub use catalogue::{Nemesis, register};
 pub use context::{Context, Halt, Step};
 pub use order::{can_come_first, draw, validate};
+use shares::Shares;
 
 /// Returns the fault kinds that the episodes of a plan inject, given enough time.
 pub(in crate::run) fn kinds(faults: &[PlannedFault]) -> impl Iterator<Item = FaultKind> {
@@ -56,6 +58,7 @@ pub(super) fn run(
     let positions = episodes(&session.plan.faults).enumerate();
     let mut waiting =
         BTreeMap::from_iter(positions.filter_map(|(at, it)| Some((catalogue::main_kind(it.2)?, at))));
+    let mut shares = Shares::of(episodes(&session.plan.faults).map(|(_, text, ..)| Sequence::of(text).0));
     'plan: for (at, (planned, name, episode, seed)) in episodes(&session.plan.faults).enumerate() {
         upgrade::advance(&mut cx, start)?;
         let is_untimed = planned.is_untimed_episode();
@@ -67,6 +70,12 @@ pub(super) fn run(
         if !is_first_turn && !cx.failover.is_sought() && cx.share().is_some_and(|share| Some(share) < mean) {
             continue;
         }
+        let (short_name, began) = (Sequence::of(name).0, Instant::now());
+        let is_spare = is_untimed && !is_first_turn && !cx.failover.is_sought();
+        if is_spare && shares.is_ahead(short_name, at, end.saturating_duration_since(began)) {
+            continue;
+        }
+        cx.recorded = Duration::from_millis(planned.for_ms);
         for repetition in 0.. {
             let is_late = is_untimed && Instant::now() >= end;
             if is_late || session.stop.wait_until(start + Duration::from_millis(planned.at_ms)) {
@@ -82,6 +91,7 @@ pub(super) fn run(
                 break;
             }
         }
+        shares.spend(short_name, began.elapsed());
     }
     upgrade::finish(&mut cx, start)?;
     let mut coverage = run.coverage();
