@@ -137,13 +137,12 @@ impl Context<'_> {
     /// Logs the stalls that a node ran into.
     fn log_stalls(&mut self) -> Step {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
-            if self.cluster.holds_sync(node) {
-                self.log(
-                    FaultKind::Disk,
-                    format!("stall the syncs of {node}"),
-                    since_ns,
-                    "the node waited for a sync",
-                )?;
+            let (name, proof) = (format!("stall the syncs of {node}"), "the node waited for a sync");
+            match (self.cluster.holds_sync(node), self.allows(FaultKind::Disk)) {
+                (true, true) => self.log(FaultKind::Disk, name, since_ns, proof)?,
+                // It only times a power loss, and the user asked for no disk fault.
+                (true, false) => self.note(format!("{name}: {proof}")),
+                (false, _) => {}
             }
         }
         Ok(())
