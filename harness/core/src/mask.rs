@@ -4,6 +4,8 @@
 const MASK: char = '#';
 /// The longest template, in characters. The start of a line says what it is about.
 const TEMPLATE_CHARS_MAX: usize = 120;
+/// The rest of a line is not looked at.
+const LINE_BYTES_MAX: usize = 2_048;
 /// The shortest name that mixed case and digits mark as random.
 const RANDOM_CHARS_MIN: usize = 6;
 const DATE_WORDS: [&str; 19] = [
@@ -35,7 +37,12 @@ pub(crate) fn path(path: &str) -> String {
 /// Reduces a log line to its template. Each word with a digit is masked, and masks that only punctuation
 /// separates become one, so that lists of any length agree.
 pub(crate) fn template(line: &str) -> String {
-    let line = without_colours(line);
+    template_within(line, TEMPLATE_CHARS_MAX)
+}
+
+/// Like [`template`], with another limit on the length.
+pub(crate) fn template_within(line: &str, chars_max: usize) -> String {
+    let line = without_colours(&line[..line.floor_char_boundary(LINE_BYTES_MAX)]);
     let (mut template, mut chars) = (String::new(), 0);
     // The end of the last mask, while no word has followed it.
     let mut open = None;
@@ -56,11 +63,11 @@ pub(crate) fn template(line: &str) -> String {
             }
             separator => template.extend(separator),
         }
-        if chars >= TEMPLATE_CHARS_MAX {
+        if chars >= chars_max {
             break;
         }
     }
-    String::from_iter(template.trim().chars().take(TEMPLATE_CHARS_MAX)).trim_end().to_owned()
+    String::from_iter(template.trim().chars().take(chars_max)).trim_end().to_owned()
 }
 
 /// Splits text into runs of letters and digits, each with the character after it. A run may be empty.
@@ -73,12 +80,17 @@ fn words(text: &str) -> impl Iterator<Item = (&str, Option<char>)> {
     })
 }
 
-fn without_colours(line: &str) -> String {
+/// Removes the escape sequences that set a terminal's colours.
+pub(crate) fn without_colours(line: &str) -> String {
     let mut pieces = line.split("\x1b[");
-    let first = pieces.next().unwrap_or_default();
-    let rest =
-        pieces.map(|piece| piece.split_once(|it: char| it.is_ascii_alphabetic()).map_or("", |it| it.1));
-    std::iter::once(first).chain(rest).collect()
+    let mut plain = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        match piece.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';').strip_prefix('m') {
+            Some(rest) => plain.push_str(rest),
+            None => plain.extend(["\x1b[", piece]),
+        }
+    }
+    plain
 }
 
 #[cfg(test)]

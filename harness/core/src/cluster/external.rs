@@ -101,6 +101,10 @@ impl Lifecycle for ExternalSystem {
         self.node_commands(&cluster.place(node), !cluster.config.dir.join(MARKER).exists())
     }
 
+    fn log_files(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
+        self.log_paths(&cluster.place(node))
+    }
+
     fn rejoin(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         let (seat, place) = (cluster.seat(node)?, cluster.place(node));
         // Only a child process may write to a simulated disk.

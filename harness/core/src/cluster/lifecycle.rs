@@ -31,6 +31,11 @@ pub(super) trait Lifecycle {
         Ok(())
     }
 
+    /// Returns the files, besides its standard output and error, to which a node logs.
+    fn log_files(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
+        Ok(Vec::new())
+    }
+
     /// Returns the commands of a node's processes, the main one first.
     fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
         Ok(vec![cluster.system.command(&cluster.place(node))])

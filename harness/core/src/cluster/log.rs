@@ -1,41 +1,64 @@
-//! A node's output: one rotating file across restarts, and the last lines in memory.
+//! A node's output: one rotating file across restarts, the times of its lines, and the last lines in memory.
+//!
+//! The log stays as the node wrote it. Beside it, `log.times` has a header with the format's version and the number
+//! of bytes that came before this log, and then lines of `OFFSET NANOSECONDS`. Each gives the time at which the output
+//! from that offset on arrived.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::system::printable;
 
-/// The size at which the log is rotated to `log.old`.
+/// Follows the name of a log in that of its times.
+pub(crate) const TIMES_SUFFIX: &str = ".times";
+/// The start of a file of times, with the version of the format.
+pub(crate) const TIMES_HEADER: &str = "ordeal-log-times 1";
+
+/// The size of the log, or of its times, at which both are rotated to `log.old`.
 const LOG_BYTES_MAX: u64 = 8 << 20;
+/// Lines that arrive within this time share a stamp, so that a flood of output costs few further writes.
+const RESOLUTION_NS: u64 = 500_000;
 /// The lines kept for a crash report: enough for a panic message and its backtrace.
 const LAST_LINES: usize = 40;
 
 /// A node's log.
-#[derive(Debug)]
 pub(super) struct NodeLog {
     path: PathBuf,
-    file: File,
-    bytes: u64,
+    clock: Arc<dyn Fn() -> u64 + Send + Sync>,
+    files: Files,
+    /// The bytes in earlier files.
+    rotated: u64,
     /// The offset of the node's last start.
     start: u64,
     last: VecDeque<String>,
 }
 
+/// The files that are being written.
+struct Files {
+    log: File,
+    log_bytes: u64,
+    times: File,
+    times_bytes: u64,
+    /// The last stamp, if the next line may share it.
+    stamp_ns: Option<u64>,
+}
+
 impl NodeLog {
     /// Opens the log for appending.
-    pub(super) fn open(path: &Path) -> io::Result<NodeLog> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
-        let bytes = file.metadata()?.len();
-        Ok(NodeLog { path: path.to_owned(), file, bytes, start: bytes, last: VecDeque::new() })
+    pub(super) fn open(path: &Path, clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> io::Result<NodeLog> {
+        let files = Files::open(path, 0)?;
+        let start = files.log_bytes;
+        Ok(NodeLog { path: path.to_owned(), clock, files, rotated: 0, start, last: VecDeque::new() })
     }
 
     /// Marks a start of the node and clears the tail.
     pub(super) fn begin(&mut self, line: &str) -> io::Result<()> {
         self.last.clear();
         self.note(line)?;
-        self.start = self.bytes;
+        self.start = self.files.log_bytes;
         Ok(())
     }
 
@@ -66,15 +89,51 @@ impl NodeLog {
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.bytes >= LOG_BYTES_MAX {
-            let mut old = self.path.clone().into_os_string();
-            old.push(".old");
-            std::fs::rename(&self.path, old)?;
-            *self = NodeLog { last: std::mem::take(&mut self.last), ..NodeLog::open(&self.path)? };
+        if self.files.log_bytes.max(self.files.times_bytes) >= LOG_BYTES_MAX {
+            self.rotate()?;
         }
-        self.bytes += bytes.len() as u64;
-        self.file.write_all(bytes)
+        let (now_ns, files) = ((self.clock)(), &mut self.files);
+        if files.stamp_ns.is_none_or(|stamp_ns| now_ns >= stamp_ns + RESOLUTION_NS) {
+            let stamp = format!("{} {now_ns}\n", files.log_bytes);
+            (files.stamp_ns, files.times_bytes) = (Some(now_ns), files.times_bytes + stamp.len() as u64);
+            // The output matters more than its time.
+            let _ = files.times.write_all(stamp.as_bytes());
+        }
+        if !bytes.ends_with(b"\n") {
+            // A reader ends the line at the next stamp.
+            files.stamp_ns = None;
+        }
+        files.log_bytes += bytes.len() as u64;
+        files.log.write_all(bytes)
     }
+
+    fn rotate(&mut self) -> io::Result<()> {
+        let old = with_suffix(&self.path, ".old");
+        std::fs::rename(&self.path, &old)?;
+        std::fs::rename(with_suffix(&self.path, TIMES_SUFFIX), with_suffix(&old, TIMES_SUFFIX))?;
+        self.rotated += self.files.log_bytes;
+        (self.files, self.start) = (Files::open(&self.path, self.rotated)?, 0);
+        Ok(())
+    }
+}
+
+impl Files {
+    fn open(path: &Path, rotated: u64) -> io::Result<Files> {
+        let open = |path: &Path| OpenOptions::new().create(true).append(true).open(path);
+        let (log, mut times) = (open(path)?, open(&with_suffix(path, TIMES_SUFFIX))?);
+        let log_bytes = log.metadata()?.len();
+        if log_bytes == 0 || times.metadata()?.len() == 0 {
+            times.set_len(0)?;
+            times.write_all(format!("{TIMES_HEADER} {rotated}\n").as_bytes())?;
+        }
+        Ok(Files { times_bytes: times.metadata()?.len(), log, log_bytes, times, stamp_ns: None })
+    }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
 }
 
 #[cfg(test)]
@@ -85,7 +144,7 @@ mod tests {
     fn a_log_stays_bounded_and_keeps_its_tail() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        let mut log = NodeLog::open(&path).unwrap();
+        let mut log = NodeLog::open(&path, Arc::new(|| 0)).unwrap();
         log.begin("started").unwrap();
         let line = [b'x'; 64 * 1024];
         for _ in 0..300 {
@@ -101,11 +160,23 @@ mod tests {
     }
 
     #[test]
+    fn lines_share_a_stamp_only_if_they_are_close_and_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let times = std::sync::Mutex::new([1_000_000, 1_000_100, 2_000_000, 2_000_100].into_iter());
+        let clock = Arc::new(move || times.lock().unwrap().next().unwrap());
+        let mut log = NodeLog::open(&dir.path().join("log"), clock).unwrap();
+        ["a\n", "b\n", "c", "d\n"].iter().for_each(|line| log.add(line.as_bytes()).unwrap());
+        let read = |name| std::fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!(read("log"), "a\nb\ncd\n");
+        assert_eq!(read("log.times"), "ordeal-log-times 1 0\n0 1000000\n4 2000000\n5 2000100\n");
+    }
+
+    #[test]
     fn a_reopened_log_continues_after_a_marker() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         for life in ["first", "second"] {
-            let mut log = NodeLog::open(&path).unwrap();
+            let mut log = NodeLog::open(&path, Arc::new(|| 0)).unwrap();
             log.begin(life).unwrap();
             log.add(b"hello\n").unwrap();
         }

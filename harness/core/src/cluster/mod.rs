@@ -2,13 +2,15 @@
 //!
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
-//! `spawner`, `tree`, `log` and the `/proc` readers in `proof`. `freeze` stops all nodes for inspection.
+//! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
+//! `freeze` stops all nodes for inspection.
 
 mod external;
 mod faults;
 mod freeze;
 mod lifecycle;
 mod log;
+mod log_files;
 mod process;
 mod proof;
 mod routed;
@@ -33,6 +35,7 @@ use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
 pub use freeze::Frozen;
+pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
 pub(crate) use process::CORRUPTION_REPORT;
 pub use running::{Clock, Cluster};
 

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
 use std::process::{Child, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -20,6 +19,7 @@ use nix::unistd::Pid;
 
 use super::NodeState;
 use super::log::NodeLog;
+use super::log_files::LogFiles;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
 use crate::lab::router::{Router, Supervisor};
@@ -31,6 +31,8 @@ use crate::system::{System, printable, quote_tail};
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// How often the wait for a ready line checks whether a fault is due.
 const TRAP_INTERVAL: Duration = Duration::from_millis(2);
+/// How often log files are read, which is the precision of their stamps.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
 /// Longer lines of output are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 /// How long a process may take to exit after a SIGKILL or after closing its stdout.
@@ -115,12 +117,11 @@ pub(super) enum Excuse {
 impl Process {
     pub(super) fn new(
         node: NodeId,
-        log: &Path,
+        log: NodeLog,
         system: Arc<dyn System>,
         hub: Arc<Hub>,
         tree: Option<ProcessTree>,
-    ) -> anyhow::Result<Arc<Process>> {
-        let log = Mutex::new(NodeLog::open(log).with_context(|| format!("open {}", log.display()))?);
+    ) -> Arc<Process> {
         let life = Mutex::new(Life {
             state: NodeState::Down,
             generation: 0,
@@ -130,7 +131,7 @@ impl Process {
             next_excuse: None,
             current: Incarnation::default(),
         });
-        Ok(Arc::new(Process { node, system, hub, tree, log, life, changed: Condvar::new() }))
+        Arc::new(Process { node, system, hub, tree, log: Mutex::new(log), life, changed: Condvar::new() })
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
@@ -142,15 +143,17 @@ impl Process {
     }
 
     /// Starts the node by consuming `spawns`, and returns the main pid and the lines of stdout. `on_end` runs
-    /// when the node has exited, before its state changes.
+    /// when the node has exited, before its state changes. New lines in `files` count as its output.
     pub(super) fn start(
         self: &Arc<Self>,
         mut spawns: impl Iterator<Item = anyhow::Result<Child>>,
         may_refuse: bool,
+        mut files: Option<LogFiles>,
         on_end: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
         let mut life = self.stopped_life()?;
         self.hub.started(self.node);
+        files.iter_mut().for_each(LogFiles::skip_to_end);
         let ((lines, stdout), (open, drained), (exited, exits)) =
             (mpsc::channel(), mpsc::channel(), mpsc::channel());
         let mut children: Vec<Child> = Vec::new();
@@ -182,9 +185,13 @@ impl Process {
         let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
         let pid = roots[0];
         life.begin(roots, may_refuse);
-        let this = Arc::clone(self);
+        let (this, (running, stopped)) = (Arc::clone(self), mpsc::channel());
+        if let Some(files) = files {
+            self.follow(files, stopped, open)?;
+        }
         self.thread("reap", move || {
             let first = this.await_exit(&exits);
+            drop(running);
             // Nothing is ever sent: the channel closes when all pipes have.
             let _ = drained.recv_timeout(DRAIN_TIME_MAX);
             on_end();
@@ -347,12 +354,11 @@ impl Process {
         quote_tail(&self.log().tail().join("\n"))
     }
 
-    /// Like `log_tail`, but on one line, and starting at the last `error:` if there is one.
+    /// Like `log_tail`, but shorter, and starting at the last `error:` if there is one.
     fn last_error(&self) -> String {
         let lines = self.log().tail();
         let error = lines.iter().rposition(|line| line.starts_with("error:"));
-        let lines = &lines[error.unwrap_or(lines.len().saturating_sub(3))..];
-        if lines.is_empty() { String::new() } else { format!("; last output: {}", lines.join(" / ")) }
+        quote_tail(&lines[error.unwrap_or(lines.len().saturating_sub(3))..].join("\n"))
     }
 
     /// Holding the lock keeps the processes from being reaped, and thus their pids from being reused.
@@ -416,19 +422,40 @@ impl Process {
             let mut line = Vec::new();
             while pipe.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|count| count > 0)
             {
-                // Keep reading even if the log cannot be written, or the node would block.
-                let _ = this.log().add(&line);
-                let text = String::from_utf8_lossy(&line);
-                this.hub.log(this.node, text.trim_end());
-                this.check_crash_patterns(text.trim_end());
+                this.take_line(&line);
                 if let Some(lines) = &lines {
                     // The receiver is dropped once the node is ready.
-                    let _ = lines.send(text.trim_end().to_owned());
+                    let _ = lines.send(String::from_utf8_lossy(&line).trim_end().to_owned());
                 }
                 line.clear();
             }
             drop(open);
         })
+    }
+
+    /// Copies new lines of log files to the log, until `stopped` closes. Then it drops `open`.
+    fn follow(
+        self: &Arc<Self>,
+        mut files: LogFiles,
+        stopped: mpsc::Receiver<()>,
+        open: mpsc::Sender<()>,
+    ) -> anyhow::Result<()> {
+        let this = Arc::clone(self);
+        self.thread("follow", move || {
+            while stopped.recv_timeout(FOLLOW_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                files.poll(false, |line| this.take_line(line));
+            }
+            files.poll(true, |line| this.take_line(line));
+            drop(open);
+        })
+    }
+
+    fn take_line(&self, line: &[u8]) {
+        // Keep reading even if the log cannot be written, or the node would block.
+        let _ = self.log().add(line);
+        let text = String::from_utf8_lossy(line);
+        self.hub.log(self.node, text.trim_end());
+        self.check_crash_patterns(text.trim_end());
     }
 
     fn check_crash_patterns(&self, line: &str) {

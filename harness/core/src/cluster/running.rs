@@ -13,6 +13,8 @@ use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use super::faults::limits::ActiveLimit;
+use super::log::NodeLog;
+use super::log_files::LogFiles;
 use super::process::{Crash, Process};
 use super::spawner::Spawner;
 use super::tree::ProcessTree;
@@ -128,13 +130,10 @@ impl Cluster {
                     &lab.namespace(node).context("a system file needs the kernel network backend")?,
                 )
             });
-            let process = Process::new(
-                node,
-                &dir.join("log"),
-                Arc::clone(&system),
-                Arc::clone(&hub),
-                tree.transpose()?,
-            )?;
+            let path = dir.join("log");
+            let log = NodeLog::open(&path, Arc::clone(&clock))
+                .with_context(|| format!("open {}", path.display()))?;
+            let process = Process::new(node, log, Arc::clone(&system), Arc::clone(&hub), tree.transpose()?);
             seats.insert(node, Seat::new(process));
         }
         let spawner = Spawner::new()?;
@@ -209,7 +208,9 @@ impl Cluster {
             )
         });
         seat.births.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
-        let started = seat.process.start(spawns, may_refuse, move || lab.ended(node))?;
+        let paths = self.lifecycle().log_files(self, node)?;
+        let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, seat.disk.as_ref().map(Disk::view)));
+        let started = seat.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
         *seat.clocks.lock().unwrap_or_else(PoisonError::into_inner) = pages;
         Ok(started)
     }

@@ -153,6 +153,7 @@ impl Hub {
 
     pub(crate) fn exited(&self, node: NodeId) {
         let mut state = self.state();
+        state.journal.add_exit((self.clock)(), node);
         let known = state.nodes.entry(node).or_default();
         *known = Node { phase: known.phase, leads: known.leads.map(|_| false), ..Node::default() };
     }

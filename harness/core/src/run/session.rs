@@ -21,7 +21,7 @@ use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
-use crate::system::System;
+use crate::system::{System, quote_tail};
 use crate::verdict::weak::{Expected, weaknesses};
 use crate::verdict::{Known, conclude, histories};
 use crate::workload::registry::Entry;
@@ -146,6 +146,8 @@ impl<'a> Session<'a> {
         self.report_error(synced);
         known.causes.splice(..0, self.findings().clone());
         known.system = self.system.name();
+        // The diagnosis names the episodes. An error shows when the complete coverage is written.
+        coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
         let mut concluded = conclude(&self.dir, known, budget, &|progress| {
             self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         })?;
@@ -237,8 +239,7 @@ impl<'a> Session<'a> {
             // Rust prints a panic's message on the line after its location, and then a backtrace.
             let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
             let line = panic.or_else(|| last_words.iter().rfind(|line| line.starts_with("error: ")));
-            let tail =
-                line.or(last_words.last()).map(|line| format!(" (stderr: {line})")).unwrap_or_default();
+            let tail = line.or(last_words.last()).map(|line| quote_tail(line)).unwrap_or_default();
             self.report(Cause::Cluster, format!("{node} exited unexpectedly: {how}{tail}"));
             let event = Event::Crashed { at_ns, node, how, last_words };
             self.report_error(self.events.write(&event).map_err(Into::into));

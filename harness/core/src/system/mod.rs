@@ -33,6 +33,8 @@ use crate::op::Client;
 #[doc(hidden)]
 pub use self::ClusterAdmin as Steward;
 
+/// Starts a line of a program's output within a message.
+const QUOTE: &str = "  | ";
 const NO_SHARDS: &str = "the system cannot migrate shards";
 
 /// A system under test.
@@ -478,5 +480,15 @@ pub fn printable(line: &str) -> String {
 #[doc(hidden)]
 pub fn quote_tail(output: &str) -> String {
     let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
-    lines[lines.len().saturating_sub(10)..].iter().map(|line| format!("\n  | {}", printable(line))).collect()
+    lines[lines.len().saturating_sub(10)..]
+        .iter()
+        .map(|line| format!("\n{QUOTE}{}", printable(line)))
+        .collect()
+}
+
+/// Separates a message from the lines that [`quote_tail`] added to it.
+#[doc(hidden)]
+pub fn split_quote(message: &str) -> (String, Vec<&str>) {
+    let own = Vec::from_iter(message.lines().filter(|line| !line.starts_with(QUOTE)));
+    (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
 }

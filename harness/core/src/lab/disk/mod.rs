@@ -24,6 +24,7 @@ pub mod self_test;
 mod serve;
 mod state;
 mod tree;
+mod view;
 pub(crate) mod write_back;
 
 use std::fmt;
@@ -33,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use mount::{Disk, refused};
 pub(crate) use serve::is_being_killed;
+pub(crate) use view::DiskView;
 
 // Names of the first release.
 #[doc(hidden)]

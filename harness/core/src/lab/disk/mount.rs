@@ -13,7 +13,7 @@ use super::call::Watcher;
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
-use super::{DiskFault, DiskModel, Loss, Lost};
+use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
 use crate::lab::sandbox::enter::entering;
 use crate::lab::sandbox::exec;
 use crate::lab::{Choice, LabKind, is_inside};
@@ -92,6 +92,11 @@ impl Disk {
         let session = session.with_context(|| format!("mount a disk over {}", self.dir.display()))?;
         *self.session() = Some(session);
         Ok(())
+    }
+
+    pub(crate) fn view(&self) -> DiskView {
+        let dir = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
+        DiskView { dir, state: Arc::clone(&self.state) }
     }
 
     /// The kernel writes back its dirty pages first.

@@ -33,6 +33,7 @@ impl ExternalSystem {
                 programs.iter().for_each(|it| note(table, scope.command(&it.command, &it.env).err()));
             }
             file.files.values().for_each(|template| note("[files]", scope.render(template).err()));
+            note("`log_files`", self.log_paths(&sample_place(node)).err());
             let scope = self.scope().at(node, &hosts);
             note("[ready]", file.ready.dry_run(&scope).err());
             for (table, probe) in

@@ -59,6 +59,8 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) lock_files: Vec<String>,
     #[serde(default)]
+    pub(super) log_files: Vec<String>,
+    #[serde(default)]
     pub(super) crash_patterns: Vec<Pattern>,
     #[serde(default)]
     pub(super) corruption_patterns: Vec<Pattern>,

@@ -300,6 +300,20 @@ impl ExternalSystem {
         &self.file.lock_files
     }
 
+    /// Returns the absolute paths of a node's `log_files`.
+    pub(crate) fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
+        let path = |template: &String| {
+            let path = self.node_scope(place)?.render(template)?;
+            let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
+            ensure!(
+                !dir.contains('*') && Path::new(&path).file_name().is_some() && !path.ends_with('/'),
+                "{template:?} does not name files\nhint: only the last part of a path may contain `*`"
+            );
+            Ok(std::path::absolute(place.dir.join(path))?)
+        };
+        self.file.log_files.iter().map(path).collect()
+    }
+
     pub(crate) fn has_setup(&self) -> bool {
         !self.file.setup.is_empty()
     }

@@ -1,0 +1,46 @@
+//! Reads the files of a simulated disk from its memory, without a call through FUSE.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::state::State;
+use super::tree::{Node, ROOT};
+
+/// The files of a disk as its node sees them, synced or not.
+pub(crate) struct DiskView {
+    pub(super) dir: PathBuf,
+    pub(super) state: Arc<Mutex<State>>,
+}
+
+impl DiskView {
+    /// Returns whether an absolute path is on this disk.
+    pub(crate) fn holds(&self, path: &Path) -> bool {
+        path.starts_with(&self.dir)
+    }
+
+    /// Returns the name, inode and size of each file in a directory.
+    pub(crate) fn list(&self, dir: &Path) -> Vec<(OsString, u64, u64)> {
+        let tree = &self.state.lock().unwrap_or_else(PoisonError::into_inner).tree;
+        let inside = dir.strip_prefix(&self.dir).ok();
+        let inode = inside
+            .and_then(|path| path.iter().try_fold(ROOT, |at, name| Some(tree.lookup(at, name).ok()?.0)));
+        let names = inode.and_then(|inode| tree.names(inode).ok()).into_iter().flatten();
+        let files = names.filter_map(|(name, &inode)| match tree.node(inode).ok()? {
+            Node::File { content, .. } => Some((name.clone(), inode, content.size() as u64)),
+            Node::Directory { .. } => None,
+        });
+        files.collect()
+    }
+
+    /// Returns up to `length` bytes of a file.
+    pub(crate) fn read(&self, inode: u64, offset: u64, length: usize) -> Vec<u8> {
+        let tree = &self.state.lock().unwrap_or_else(PoisonError::into_inner).tree;
+        match (tree.node(inode), usize::try_from(offset)) {
+            (Ok(Node::File { content, .. }), Ok(offset)) if offset < content.size() => {
+                content.read(offset, length)
+            }
+            _ => Vec::new(),
+        }
+    }
+}
