@@ -212,8 +212,8 @@ impl Subject {
     }
 
     /// Reads all operations of a history of any model, as text.
-    pub(super) fn timeline(&self) -> Result<Timeline, Failure> {
-        Timeline::read(&self.pipeline.input, self.pipeline.model.is_transactional())
+    pub(super) fn timeline(&self, cited: &[u64]) -> Result<Timeline, Failure> {
+        Timeline::read_citing(&self.pipeline.input, self.pipeline.model.is_transactional(), cited)
             .map_err(Failure::of(Cause::BadInput))
     }
 

@@ -101,7 +101,9 @@ fn execute_file(args: &ReportArgs) -> Done {
             warnings: &imported.loaded.warnings,
             notes: &imported.faults,
         }),
-        Checked::Other(analysis) => analysis_page(&subject.name, &analysis, &subject.timeline()?),
+        Checked::Other(analysis) => {
+            analysis_page(&subject.name, &analysis, &subject.timeline(&analysis.counterexample)?)
+        }
     };
     if is_stdout(&output) {
         return print(&page, 0);

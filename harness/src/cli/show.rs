@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ordeal_history::check::{Analysis, Checked};
-use ordeal_history::display::{self, Excerpts, Status, Timeline, counted, moment, printable, shortened};
+use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
 use ordeal_history::{ClientId, Operation, Verdict};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use crate::exit::Cause;
 use crate::plan::Plan;
 use crate::report::{call_text, result_text, text};
 use crate::run::progress::say;
-use crate::verdict::{anomalies, failing, full_stop, metrics, recorded, window};
+use crate::verdict::{failing, full_stop, metrics, ranked, recorded, window};
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;
@@ -93,7 +93,9 @@ pub(super) fn execute(args: &ShowArgs) -> Done {
     let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
     match state {
         RunState::Judged(summary) if args.json => print_json(&run.covered(&summary), 0),
-        RunState::Judged(summary) => {
+        RunState::Judged(mut summary) => {
+            // The run may have been moved.
+            summary.dir = run.path().display().to_string();
             let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
             print(&text, 0)
         }
@@ -170,7 +172,7 @@ impl View<'_> {
             let row = |op| of_key_value(op, call_text(op, chars), result_text(op, chars), &caveats);
             return self.list(imported.loaded.history.operations.iter().map(row));
         }
-        let timeline = self.subject.timeline()?;
+        let timeline = self.subject.timeline(&[])?;
         warn(&timeline.warnings);
         pipeline
             .require_keys(timeline.rows.iter().flat_map(|row| row.keys.clone()))
@@ -255,7 +257,9 @@ impl View<'_> {
             Checked::Keys(imported, caveats, report) => {
                 warn(&imported.loaded.warnings);
                 let history = &imported.loaded.history;
-                let all = failing(&anomalies(&report, history, &self.subject.spans), &report, history);
+                let (anomalies, _) =
+                    ranked(&report, history, &self.subject.spans, self.subject.pipeline.final_from_ns);
+                let all = failing(&anomalies, &report, history);
                 for one in all.iter().take(FAILING_MAX) {
                     let rows = one.table(history, self.value_chars()).into_iter();
                     let rows = rows.map(|(op, call, result)| of_key_value(op, call, result, &caveats));
@@ -311,9 +315,7 @@ impl View<'_> {
     /// Returns the rows of a counterexample, with long values shortened around the elements that it turns on.
     fn cited(&self, analysis: &Analysis) -> Result<Vec<display::Row>, Failure> {
         let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
-        let pipeline = &self.subject.pipeline;
-        let timeline = Timeline::read_citing(&pipeline.input, pipeline.model.is_transactional(), ids);
-        let mut rows = timeline.map_err(Failure::of(Cause::BadInput))?.rows;
+        let mut rows = self.subject.timeline(ids)?.rows;
         let ids = BTreeSet::from_iter(ids);
         rows.retain(|row| ids.contains(&row.id));
         let values = rows.iter().flat_map(|row| [row.argument.as_str(), row.result.as_str()]);

@@ -175,6 +175,8 @@ struct Covered<'a> {
     maelstrom: Option<Results>,
     #[serde(skip_serializing_if = "Option::is_none")]
     workload: Option<super::workload::WorkloadRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: Option<super::Diagnosis>,
 }
 
 impl RunDir {
@@ -183,7 +185,9 @@ impl RunDir {
         let (coverage, maelstrom, workload) =
             (self.read_coverage(), self.read_results(), self.read_workload().ok().flatten());
         let weak = coverage.as_ref().map(|coverage| coverage.weak.clone()).unwrap_or_default();
-        self.with_workload_name(Covered { summary, weak, coverage, maelstrom, workload }, &summary.settings)
+        let covered =
+            Covered { summary, weak, coverage, maelstrom, workload, diagnosis: self.read_diagnosis() };
+        self.with_workload_name(covered, &summary.settings)
     }
 }
 

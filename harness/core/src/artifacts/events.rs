@@ -271,6 +271,11 @@ impl FaultSpan {
         silent > 0 && nodes.len() - silent < nodes.len() / 2 + 1
     }
 
+    /// Whether the fault ends the processes of its nodes.
+    pub(crate) fn stops_nodes(&self) -> bool {
+        matches!(self.kind, FaultKind::Kill | FaultKind::Power | FaultKind::Damage)
+    }
+
     /// Describes the evidence.
     #[must_use]
     pub fn proof(&self) -> String {

@@ -5,8 +5,12 @@
 
 mod availability;
 mod coverage;
+mod diagnosis;
 mod events;
+mod incidents;
+mod logs;
 mod measure;
+mod reproduction;
 mod require;
 mod results;
 mod rundir;
@@ -23,8 +27,13 @@ pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
 pub use coverage::{Coverage, EpisodeSpan, EventCount, Weakness};
+pub(crate) use diagnosis::DIAGNOSIS_VERSION;
+pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
+pub use incidents::{Incident, IncidentKind};
+pub use logs::LogLine;
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
+pub use reproduction::Reproduction;
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub(crate) use results::{Net, OkFraction, Results, SetResults};
 pub use rundir::{RunDir, RunState, tail};

@@ -217,7 +217,16 @@ impl RunDir {
     /// # Errors
     /// If the file cannot be written.
     pub fn write_shrunk(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
-        let options = self.read_options()?;
+        self.write_shrunk_with(script, &self.read_options()?, remark)
+    }
+
+    #[doc(hidden)]
+    pub fn write_shrunk_with(
+        &self,
+        script: &Script,
+        options: &Options,
+        remark: &str,
+    ) -> Result<(), StoreError> {
         write_atomically(&self.shrunk(), format!("# {remark}\n{}", options.schedule(script)).as_bytes())
     }
 
@@ -282,8 +291,12 @@ impl RunDir {
         write_json(&self.path.join(COVERAGE), coverage)
     }
 
+    pub(crate) fn observations(&self) -> PathBuf {
+        self.path.join(OBSERVATIONS)
+    }
+
     pub(crate) fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
-        let path = self.path.join(OBSERVATIONS);
+        let path = self.observations();
         fs::write(&path, lines).map_err(|error| StoreError::io(&path, error))
     }
 
@@ -337,13 +350,13 @@ pub fn tail(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoreError> {
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoreError> {
     let bytes = fs::read(path).map_err(|source| StoreError::io(path, source))?;
     serde_json::from_slice(&bytes)
         .map_err(|error| StoreError::Damaged { path: path.to_owned(), reason: error.to_string() })
 }
 
-fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), StoreError> {
+pub(super) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), StoreError> {
     let mut bytes = serde_json::to_vec_pretty(value).expect("our types always have a JSON form");
     bytes.push(b'\n');
     write_atomically(path, &bytes)

@@ -24,6 +24,21 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
+/// Escapes one line of text for Markdown.
+#[doc(hidden)]
+pub fn markdown(text: &str) -> String {
+    let text = ordeal_history::display::printable(&text.replace(['\n', '\t'], " "));
+    text.chars().flat_map(|c| "\\`*_[]<>&#|~$!@".contains(c).then_some('\\').into_iter().chain([c])).collect()
+}
+
+/// Formats lines as a code block of Markdown. Unlike a fence, an indented block cannot be closed by its content.
+#[doc(hidden)]
+pub fn markdown_block(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let line =
+        |line: &str| format!("    {}", ordeal_history::display::printable(&line.replace('\t', "    ")));
+    Vec::from_iter(lines.into_iter().map(|it| line(it.as_ref()))).join("\n")
+}
+
 /// Keeps the last `chars_max` characters, where appended values differ.
 pub(crate) fn tail(text: &str, chars_max: usize) -> String {
     let surplus = text.chars().count().saturating_sub(chars_max);

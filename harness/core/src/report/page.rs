@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use ordeal_history::check::Analysis;
 use ordeal_history::check::isolation::IsolationReport;
-use ordeal_history::display::Timeline;
+use ordeal_history::display::{Timeline, times};
 use ordeal_history::formats::FaultNote;
 use ordeal_history::{Budget, Counts, History, Kept, Report, Verdict, promises};
 
@@ -13,7 +13,7 @@ use super::counterexample::Counterexample;
 use super::entry::Entry;
 use super::markup::{self, cell};
 use super::timeline::{self, Scene};
-use super::{availability, cycle, messages, packets, plots, run, stopped};
+use super::{availability, cycle, diagnosis, lanes, logs, messages, packets, plots, run, stopped};
 use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
 use crate::plan::{Settings, seconds};
 use crate::verdict::histories::{self, RunHistory};
@@ -44,6 +44,15 @@ pub fn html(of: &Concluded) -> String {
 
 /// Like [`html`]. The report of a Maelstrom test shows the messages around `around_ns`, if that is given.
 pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
+    run_page(of, around_ns, &|line| line)
+}
+
+/// Like [`html`], with each log line rewritten by `filter`.
+pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> String {
+    run_page(of, None, filter)
+}
+
+fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> String) -> String {
     let Concluded { summary, history, report, events, .. } = of;
     let (dir, spans) = (summary.run_dir(), spans(events));
     let coverage = dir.read_coverage();
@@ -59,6 +68,12 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     }
     let mut page = heading.begin(&summary.run, &summary.sentence);
     run::settings(&mut page, summary);
+    let (mut diagnosed, mut pane) = (verdict::diagnosis(summary), String::new());
+    for rare in diagnosed.iter_mut().flat_map(|it| &mut it.rare_lines) {
+        rare.line.text = filter(std::mem::take(&mut rare.line.text));
+    }
+    diagnosed.iter().for_each(|it| diagnosis::section(&mut page, it));
+    logs::section(&mut pane, &dir, diagnosed.as_ref(), filter);
     let episodes = coverage.iter().flat_map(Band::of_episodes);
     if is_routed {
         messages::logs(&mut page, &dir, nodes);
@@ -67,7 +82,8 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let has_keys = |it: &RunHistory| {
         blamed == 0 && (!report.keys.is_empty() || (it.record.key_value && isolation.is_some()))
     };
-    let rows = drawn.filter(|it| !has_keys(it)).map(|it| it.rows().unwrap_or_default());
+    let cited = summary.anomalies.first().map_or(&[][..], |first| &first.operations);
+    let rows = drawn.filter(|it| !has_keys(it)).map(|it| it.rows_citing(cited).unwrap_or_default());
     let has_rows = rows.is_some();
     let operations = match &rows {
         Some(rows) => Scene {
@@ -80,6 +96,8 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     let scene = Scene {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
+        nodes: lanes::of_run(&dir, events, &spans, diagnosed.map_or(0, |it| it.until_ns)),
+        logs: pane,
         workers: Some(if is_routed { clients.max(nodes) } else { clients }),
         ..operations
     };
@@ -108,7 +126,7 @@ pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
 pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
     let &CheckedHistory { name, history, report, .. } = of;
     let verdict = word(report.verdict, report.counts.known());
-    let anomalies = verdict::anomalies(report, history, &[]);
+    let (anomalies, _) = verdict::ranked(report, history, &[], None);
     let sentence = match (verdict, anomalies.first()) {
         (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
         (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
@@ -249,7 +267,7 @@ fn guarantees(
         let (verdict, example) = match guarantee.verdict {
             Kept::Kept => ("✓ holds".to_owned(), None),
             Kept::Unknown => ("? unknown".to_owned(), None),
-            Kept::Broken => (format!("✗ violated ({})", guarantee.broken), guarantee.first.clone()),
+            Kept::Broken => (format!("✗ violated {}", times(guarantee.broken)), guarantee.first.clone()),
         };
         [guarantee.promise.words().to_owned(), verdict, example.unwrap_or_default()]
     });

@@ -3,11 +3,13 @@
 use std::fmt::Write;
 
 use crate::artifacts::{
-    Availability, Coverage, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations, Summary,
+    Availability, Coverage, Diagnosis, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations,
+    Summary,
 };
 use crate::exit::Cause;
 use crate::plan::seconds;
-use crate::verdict::full_stop;
+use crate::system::split_quote;
+use crate::verdict::{diagnosis, full_stop};
 
 #[doc(hidden)]
 pub use self::incidents as troubles;
@@ -51,31 +53,61 @@ pub fn brief(summary: &Summary) -> String {
         row("faults", &kinds_text),
     ];
     let results = summary.run_dir().read_results().map(|results| results.rows());
-    let figures = results.or_else(|| Some(summary.run_dir().read_coverage()?.rows()));
+    let diagnosed = diagnosis(summary);
+    // After a failure, its cause matters more than the coverage.
+    let coverage = || Some(summary.run_dir().read_coverage().filter(|_| diagnosed.is_none())?.rows());
+    let figures = results.or_else(coverage);
     lines.extend(figures.iter().flatten().map(|(label, value)| row(label, value)));
     lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
-    let verdict = wrap(&verdict_line(summary), 4);
+    let verdict = wrap(&split_quote(&verdict_line(summary)).0, 4);
     let others = summary.findings.iter().filter(|finding| {
         !summary.sentence.contains(&finding.what) && summary.sentence != full_stop(&finding.what)
     });
-    let mut notes: Vec<String> =
-        others.map(|finding| row(&format!("exit code {}", finding.code), &finding.what)).collect();
+    let mut notes: Vec<String> = others
+        .map(|finding| row(&format!("exit code {}", finding.code), &split_quote(&finding.what).0))
+        .collect();
     notes.extend(
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
-    notes.extend(summary.warnings.iter().map(|warning| row("warning", warning)));
+    let output = summary.findings.iter().flat_map(|finding| split_quote(&finding.what).1);
+    notes.extend(output.last().map(|line| row("last output", line)));
+    notes.extend(warnings(summary, diagnosed.as_ref()).map(|warning| row("warning", warning)));
     let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
-    // A violation and the reasons for a weak verdict matter more than the list of situations.
-    lines.retain(|line| (weak.is_empty() && !has_violation(summary)) || !line.starts_with("  not reached"));
+    // The reasons for a weak verdict matter more than the list of situations.
+    lines.retain(|line| weak.is_empty() || !line.starts_with("  not reached"));
     notes.splice(..0, weak);
     let space = LINES_MAX.saturating_sub(lines.len() + verdict.len()).max(1);
     if notes.len() > space {
         let hidden = notes.split_off(space - 1).len();
         notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
     }
-    [lines, notes, verdict].concat().join("\n") + "\n"
+    let clues = diagnosed.iter().flat_map(clues).take(space - notes.len());
+    let clues = Vec::from_iter(clues.map(|(label, value)| row(&label, &value)));
+    [lines, notes, clues, verdict].concat().join("\n") + "\n"
+}
+
+/// The rows of a diagnosis for the default summary, the most useful first.
+fn clues(diagnosis: &Diagnosis) -> Vec<(String, String)> {
+    let mut rows = vec![("cause".to_owned(), "see `ordeal show`, `ordeal logs` and the report".to_owned())];
+    let is_wanted =
+        |(label, _): &(String, String)| ["last seen", "first missed", "anomalies"].contains(&&**label);
+    rows.extend(diagnosis.effect.map(|effect| ("data".to_owned(), effect.to_string())));
+    rows.extend(super::diagnosis::data_rows(diagnosis).into_iter().filter(is_wanted));
+    rows
+}
+
+/// Returns the warnings, without those that the diagnosis states.
+fn warnings<'a>(
+    summary: &'a Summary,
+    diagnosis: Option<&Diagnosis>,
+) -> impl Iterator<Item = &'a String> + use<'a> {
+    let stated = diagnosis.and_then(|it| Some(format!("{}: ", it.kinds.first()?)));
+    summary
+        .warnings
+        .iter()
+        .filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
 }
 
 fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
@@ -133,8 +165,13 @@ pub fn result(summary: &Summary) -> String {
     for finding in summary.findings.iter().skip(1).filter(|finding| !is_late(finding)) {
         let _ = writeln!(text, "  {:<12} {} (exit code {})", "also", finding.what, finding.code);
     }
-    for warning in &summary.warnings {
+    let diagnosed = diagnosis(summary);
+    for warning in warnings(summary, diagnosed.as_ref()) {
         let _ = writeln!(text, "  {:<12} {warning}", "warning");
+    }
+    for (label, value) in diagnosed.iter().flat_map(|it| super::diagnosis::rows(it, Some(&summary.run_dir())))
+    {
+        let _ = writeln!(text, "  {label:<12} {value}");
     }
     let is_in_headline = |what: &str| summary.sentence.contains(what) || summary.sentence == full_stop(what);
     let first = summary.findings.first().filter(|first| !is_in_headline(&first.what));

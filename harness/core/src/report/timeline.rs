@@ -12,6 +12,7 @@ use super::bands::{BANDS_MAX, Band, Leadership};
 use super::counterexample::Counterexample;
 use super::entry::Entry;
 use super::escape::{head, tail};
+use super::lanes::NodeLane;
 
 /// The files are wrapped in one function, so that they share a scope and define no globals.
 const SCRIPT: &str = concat!(
@@ -41,6 +42,9 @@ pub(super) struct Scene<'a> {
     pub points: HashMap<u64, u64>,
     pub bands: Vec<Band>,
     pub leaders: Vec<Leadership>,
+    pub nodes: Vec<NodeLane>,
+    /// The log pane, which follows the timeline on the page.
+    pub logs: String,
     /// The number of workers, if known. Client `c` runs on worker `c % workers`.
     pub workers: Option<u32>,
 }
@@ -62,7 +66,7 @@ pub(super) fn linearization_points(report: &Report, history: &History) -> HashMa
 impl<'a> Scene<'a> {
     pub fn section(&self, page: &mut String) {
         if self.entries.is_empty() {
-            return;
+            return page.push_str(&self.logs);
         }
         let json = serde_json::to_string(&self.data()).expect("strings and numbers serialize");
         // Without `<`, no value can end the script element.
@@ -71,6 +75,7 @@ impl<'a> Scene<'a> {
             page,
             "{FRAME}<script type=\"application/json\" id=\"picture-data\">{json}</script>\n<script>\n{SCRIPT}</script>"
         );
+        page.push_str(&self.logs);
     }
 
     fn data(&self) -> Data<'_> {
@@ -125,6 +130,7 @@ impl<'a> Scene<'a> {
                 .map(|(at, each)| (at, band(each)))
                 .collect(),
             leaders: self.nearest(&self.leaders, |each| each.from_ns).map(|(_, each)| leader(each)).collect(),
+            nodes: &self.nodes,
             failing: &self.counterexamples,
         }
     }
@@ -178,6 +184,8 @@ struct Data<'a> {
     /// Each with its index in the scene, by which tables link to it.
     bands: Vec<(usize, Value)>,
     leaders: Vec<Value>,
+    /// Their times count from the start of the run.
+    nodes: &'a [NodeLane],
     failing: &'a [Counterexample],
 }
 

@@ -1,6 +1,7 @@
 //! Ranks the checker's anomalies, and relates each to the faults that were active.
 
-use ordeal_history::{Anomaly, AnomalyKind, Call, History, OpId, Operation, Report, Verdict};
+use ordeal_history::display::call_name;
+use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
 
 use crate::artifacts::{AnomalyRecord, FaultSpan, RunVerdict, Summary};
 use crate::node_id::NodeId;
@@ -62,7 +63,10 @@ pub(super) fn named_record(
         operations: ids,
         late_ns: 0,
     };
-    let during = |id| in_force_during(&format!("operation (#{id})"), &anomaly, history, spans);
+    let during = |id| {
+        let during = in_force_during(&format!("operation (#{id})"), &anomaly, history, spans);
+        with_crashes(&anomaly.operations, |operation| operation.id.to_string(), &during, history, spans)
+    };
     let faults = operations.first().map(during).unwrap_or_default();
     let sentence = format!("{} {faults}", full_stop(&format!("{kind}: {sentence}"))).trim_end().to_owned();
     let key = anomaly.operations.first().and_then(|id| history.operation(*id)).map(|it| it.key.to_string());
@@ -109,20 +113,76 @@ pub fn full_stop(text: &str) -> String {
     format!("{first}{}{end}", chars.as_str())
 }
 
-/// Names the faults that were active during the culprit, or else the nearest one.
-fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
-    in_force_during(culprit(anomaly, history).map_or("time", noun), anomaly, history, spans)
+/// Names the faults between a write and the first read that lacks it, the most destructive first.
+pub(super) fn faults_of_loss((from_ns, until_ns): (u64, u64), spans: &[FaultSpan]) -> String {
+    let mut between = Vec::from_iter(spans.iter().filter(|span| span.in_force(from_ns, until_ns)));
+    between.sort_by_key(|span| (destructiveness(span), span.applied_ns() < from_ns));
+    let name = |span: &&FaultSpan| match span.applied_ns() {
+        ns if ns < from_ns => format!("{} (active since {})", title(span), at(ns)),
+        ns => format!("{} at {}", title(span), at(ns)),
+    };
+    let named = Vec::from_iter(between.iter().take(FAULTS_NAMED).map(name)).join(" and ");
+    match between.len() {
+        0 => before("write", from_ns, spans),
+        1..=FAULTS_NAMED => format!("Before it was first missed came {named}."),
+        count => format!("Before it was first missed came {named} (and {} more).", count - FAULTS_NAMED),
+    }
 }
 
-/// Like [`in_force`], with `what` as the noun for the culprit.
-fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
+/// Orders faults by how likely they are to cost data.
+fn destructiveness(span: &FaultSpan) -> usize {
+    let kinds = [FaultKind::Damage, FaultKind::Power, FaultKind::Kill, FaultKind::Disk, FaultKind::Partition];
+    kinds.iter().position(|kind| *kind == span.kind).unwrap_or(kinds.len())
+}
+
+/// Names the faults that were active during the culprit, and any crash since the operation that it contradicts.
+fn in_force(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> String {
+    let during = in_force_during(culprit(anomaly, history).map_or("time", noun), anomaly, history, spans);
+    let pair = &anomaly.operations[..anomaly.operations.len().min(2)];
+    with_crashes(pair, |operation| format!("the {}", noun(operation)), &during, history, spans)
+}
+
+/// Puts the crash that happened between the first and the last of some operations before `during`.
+fn with_crashes(
+    ids: &[OpId],
+    name: impl Fn(&Operation) -> String,
+    during: &FaultSentence,
+    history: &History,
+    spans: &[FaultSpan],
+) -> String {
+    let operations = || ids.iter().filter_map(|&id| history.operation(id));
+    let ends = operations().min_by_key(|it| it.invoked_ns).zip(operations().max_by_key(|it| it.invoked_ns));
+    let crashes = ends.map(|(first, last)| {
+        let is_between = |span: &&FaultSpan| (first.invoked_ns..last.invoked_ns).contains(&span.applied_ns());
+        Vec::from_iter(spans.iter().filter(is_between).filter(|span| span.stops_nodes()))
+    });
+    let crashes = crashes.unwrap_or_default();
+    let (Some((first, last)), Some(worst)) = (ends, crashes.iter().min_by_key(|span| destructiveness(span)))
+    else {
+        return during.text.clone();
+    };
+    let others = if crashes.len() > 1 { format!(" (and {} more)", crashes.len() - 1) } else { String::new() };
+    let (first, last, time) = (name(first), name(last), at(worst.applied_ns()));
+    let crash = format!("Between {first} and {last} came {}, at {time}{others}.", title(worst));
+    if during.has_active { format!("{crash} {}", during.text) } else { crash }
+}
+
+/// A sentence about the faults during an operation.
+struct FaultSentence {
+    text: String,
+    has_active: bool,
+}
+
+/// Names the faults that were active during the culprit, or else the nearest one. `what` is the noun for the culprit.
+fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> FaultSentence {
     let from_ns = culprit(anomaly, history).map_or(anomaly.at_ns, |operation| operation.invoked_ns);
     let mut active: Vec<&FaultSpan> =
         spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns)).collect();
     // A partition explains most.
     active.sort_by_key(|span| span.kind != FaultKind::Partition);
     if active.is_empty() {
-        return afterwards(what, anomaly, history, spans).unwrap_or_else(|| before(what, from_ns, spans));
+        let text = afterwards(what, anomaly, history, spans).unwrap_or_else(|| before(what, from_ns, spans));
+        return FaultSentence { text, has_active: false };
     }
     let mut sentence = format!("During that {what} ");
     for (index, span) in active.iter().enumerate().take(FAULTS_NAMED) {
@@ -134,10 +194,11 @@ fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[Fa
         };
         sentence += &format!("{joint}{}{verb} {}", title(span), at(span.applied_ns()));
     }
-    match active.len().saturating_sub(FAULTS_NAMED) {
+    let text = match active.len().saturating_sub(FAULTS_NAMED) {
         0 => sentence + ".",
         others => format!("{sentence} (and {others} more)."),
-    }
+    };
+    FaultSentence { text, has_active: true }
 }
 
 /// Names a fault between an acknowledged write and the operation that revealed its loss.
@@ -171,19 +232,15 @@ fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
 
 fn title(span: &FaultSpan) -> String {
     let kind = span.kind.to_string();
+    if let Some(rest) = span.name.strip_prefix("packets ") {
+        return format!("the packet fault ({rest})");
+    }
     // `kill n3` names its kind, but `isolate n2 (…)` does not.
     if span.name.contains(&kind) { format!("the {}", span.name) } else { format!("the {kind} {}", span.name) }
 }
 
 fn noun(operation: &Operation) -> &'static str {
-    match operation.call {
-        Call::Read => "read",
-        Call::Write(_) => "write",
-        Call::Append(_) => "append",
-        Call::Cas { .. } => "compare-and-set",
-        Call::Delete => "delete",
-        Call::Txn(_) => "transaction",
-    }
+    call_name(&operation.call)
 }
 
 fn at(ns: u64) -> String {
@@ -194,7 +251,7 @@ fn at(ns: u64) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use ordeal_history::{Answer, Claim, ClientId, Counts, Outcome};
+    use ordeal_history::{Answer, Call, Claim, ClientId, Counts, Outcome};
 
     use super::*;
     use crate::cluster::Evidence;
@@ -280,8 +337,14 @@ mod tests {
             late_ns: 0,
         };
         let power = span(FaultKind::Power, "power failure of n1", 3_000, 3_100);
-        let told = in_force(&anomaly, &History { operations: vec![write, read] }, &[power]);
-        assert!(told.ends_with("came the power failure of n1, at 3.000 s."), "{told}");
+        let spans = [span(FaultKind::Partition, "cut n1 | n2", 500, 6_000), power];
+        let text = in_force(&anomaly, &History { operations: vec![write, read] }, &spans);
+        assert!(
+            text.starts_with("Between the write and the read came the power failure of n1, at 3.000 s."),
+            "{text}"
+        );
+        let text = faults_of_loss((1_000_000_000, 5_000_000_000), &spans);
+        assert!(text.contains("came the power failure of n1 at 3.000 s and the partition"), "{text}");
     }
 
     #[test]

@@ -168,6 +168,8 @@ pub fn conclude(
     let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
     let mut summary = summarize(dir, &plan, known, &check, &events, &figures, &required);
     summary.availability = unavailability.map(Availability::of);
+    // Without the file, the diagnosis is computed when it is needed.
+    let _ = super::diagnosis::of_run(dir, &summary, Some(&check)).map(|it| dir.write_diagnosis(&it));
     let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
     let packets = relevant_packets(dir, &summary, &events);
     Ok(Concluded { summary, plan, history, events, figures, report, kept, packets })

@@ -111,7 +111,12 @@ impl RunHistory {
 
     /// Reads the operations as text.
     pub fn rows(&self) -> anyhow::Result<Vec<Row>> {
-        self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional))
+        self.rows_citing(&[])
+    }
+
+    /// Like [`RunHistory::rows`], with the whole values of the `cited` operations.
+    pub(crate) fn rows_citing(&self, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
+        self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional), cited)
     }
 
     /// Runs the workload's own checker, or returns `None` if this process does not have that workload.

@@ -8,6 +8,8 @@ use ordeal_history::{Certificate, History, Operation, Promises, Report, Tally};
 use super::availability::RequestLog;
 use super::check::anomalies;
 use super::failing::{Failing, failing, with_proofs};
+use super::impact::Impact;
+use super::workload::ranked;
 use crate::artifacts::{AnomalyRecord, FaultSpan};
 
 /// The results of the parts checked so far.
@@ -22,6 +24,9 @@ pub struct PartialCheck {
     /// The input of the availability metrics, collected only if `shards` is set.
     asks: RequestLog,
     shards: Option<u32>,
+    final_from_ns: Option<u64>,
+    /// The effect of the gravest anomaly of each part.
+    impacts: Vec<Impact>,
 }
 
 /// The result for the whole history.
@@ -45,6 +50,12 @@ impl PartialCheck {
         PartialCheck { shards, ..PartialCheck::default() }
     }
 
+    /// Sets the time at which the final reads began, if the history has any.
+    #[must_use]
+    pub fn with_final_reads(self, final_from_ns: Option<u64>) -> PartialCheck {
+        PartialCheck { final_from_ns, ..self }
+    }
+
     /// Adds a part. Each part must be added only once.
     pub fn add(&mut self, history: &History, mut report: Report, spans: &[FaultSpan]) {
         self.tally.add(history, &report);
@@ -54,7 +65,9 @@ impl PartialCheck {
         let named = report.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
         self.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
         // The anomalies that get a proof in the merged result are among those that get one in their part.
-        let proven = failing(&anomalies(&report, history, spans), &report, history);
+        let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
+        let proven = failing(&ranked, &report, history);
+        self.impacts.extend(impact);
         self.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
         for key in &mut report.keys {
             if let Certificate::Order(_) = key.certificate {
@@ -69,6 +82,7 @@ impl PartialCheck {
         self.reports.extend(other.reports);
         self.named.extend(other.named);
         self.failing.extend(other.failing);
+        self.impacts.extend(other.impacts);
         self.tally.join(other.tally);
         self.asks.join(other.asks);
     }
@@ -82,16 +96,27 @@ impl PartialCheck {
 
     /// Merges the parts.
     #[must_use]
-    pub fn finish(mut self, spans: &[FaultSpan]) -> MergedCheck {
+    pub fn finish(self, spans: &[FaultSpan]) -> MergedCheck {
+        self.finish_with_impact(spans).0
+    }
+
+    /// Merges the parts, and also returns the effect of the gravest anomaly.
+    #[doc(hidden)]
+    pub fn finish_with_impact(mut self, spans: &[FaultSpan]) -> (MergedCheck, Option<Impact>) {
         let report = Report::of_parts(self.reports);
         self.named.sort_by_key(|operation| operation.id);
         self.named.dedup_by_key(|operation| operation.id);
         let named = History { operations: self.named };
-        let anomalies = anomalies(&report, &named, spans);
+        let mut anomalies = anomalies(&report, &named, spans);
+        let is_first =
+            |it: &Impact| anomalies.first().is_some_and(|first| first.operations == it.lead.operations);
+        let leading = self.impacts.into_iter().filter(|impact| impact.is_lasting() || is_first(impact));
+        let impact = leading.min_by_key(|impact| (!impact.is_lasting(), impact.effect, impact.window_ns.1));
+        impact.iter().for_each(|impact| impact.promote(&mut anomalies));
         let failing = with_proofs(&anomalies, |record| {
             self.failing.iter().find(|failing| failing.operations == record.operations).cloned()
         });
         let promises = self.tally.finish(&named, &report);
-        MergedCheck { report, anomalies, failing, promises, asks: self.asks }
+        (MergedCheck { report, anomalies, failing, promises, asks: self.asks }, impact)
     }
 }

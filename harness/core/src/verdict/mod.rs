@@ -6,15 +6,19 @@ mod availability;
 mod check;
 mod conclude;
 pub(crate) mod coverage;
+mod diagnosis;
 mod failing;
 mod guarantees;
 #[doc(hidden)]
 pub mod histories;
+mod impact;
 mod maelstrom;
 mod merge;
 mod metrics;
+mod rare;
 mod require;
 mod stop;
+mod trace;
 mod untested;
 pub(crate) mod weak;
 pub(crate) mod workload;
@@ -24,8 +28,13 @@ pub use check::{anomalies, full_stop, word};
 pub use conclude::{
     Concluded, HistoryCheck, RunFacts, RunStats, check_file, check_history, conclude, packets_around, reload,
 };
+pub use diagnosis::diagnosis;
+#[doc(hidden)]
+pub use diagnosis::{KindCounts, counts_of_report, diagnose};
 pub use failing::{Failing, failing};
 pub use guarantees::describe_guarantees;
+#[doc(hidden)]
+pub use impact::Impact;
 pub use merge::{MergedCheck, PartialCheck};
 pub use metrics::{Bucket, Metrics, metrics, window};
 pub use require::{Required, required};
@@ -33,6 +42,8 @@ pub use stop::SavedFile;
 pub use untested::Observations;
 #[doc(hidden)]
 pub use workload::recorded;
+#[doc(hidden)]
+pub use workload::{examine_analysis, ranked};
 
 // Names of the first release.
 #[doc(hidden)]

@@ -1,9 +1,10 @@
 //! Checks the histories of a run with the checkers of their workloads, and merges the results.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
-use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, check_durability};
+use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics};
 use ordeal_history::display::{Row, Status, printable};
 use ordeal_history::formats::{Format, load};
 use ordeal_history::models::ModelKind;
@@ -13,20 +14,22 @@ use ordeal_history::{
 
 use super::check::{anomalies, full_stop, named_record};
 use super::conclude::{HistoryCheck, check_history};
+use super::diagnosis::{KindCounts, counts_of_analysis, counts_of_report};
 use super::histories::{self, RunHistory};
+use super::impact::Impact;
 use super::maelstrom;
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
 use crate::exit::{Cause, explain};
-
-/// The kinds of anomalies that say what became of the data, which a run reports beside any other.
-const LASTING: [&str; 2] = ["lost write", "divergent replicas"];
 
 /// The result of checking the histories of a run.
 pub(super) struct RunCheck {
     /// The history of the run's own workload, with the verdict of all.
     pub(super) checked: HistoryCheck,
     pub(super) anomalies: Vec<AnomalyRecord>,
+    /// The effect of the first anomaly, and the number of all by kind.
+    pub(super) impact: Option<Impact>,
+    pub(super) counts: KindCounts,
     /// Describes the first anomaly, or else states the verdict.
     pub(super) headline: String,
     pub(super) keys: usize,
@@ -51,6 +54,33 @@ pub fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
     }
     let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
     Ok((loaded.history, loaded.warnings))
+}
+
+/// Returns the anomalies of a check of linearizability, the gravest first, and the effect of that one.
+pub fn ranked(
+    report: &Report,
+    history: &History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> (Vec<AnomalyRecord>, Option<Impact>) {
+    let mut anomalies = anomalies(report, history, spans);
+    // The last read of a file may just be stale.
+    let impact = Impact::of(&anomalies, history, spans, final_from_ns.unwrap_or(u64::MAX));
+    impact.iter().for_each(|impact| impact.promote(&mut anomalies));
+    (anomalies, impact)
+}
+
+/// Returns the effect of the first anomaly that another check found in the history `path` of a run, and the number
+/// of all by kind.
+pub fn examine_analysis(dir: &RunDir, path: &Path, analysis: &Analysis) -> Option<(Impact, KindCounts)> {
+    let recorded =
+        histories::of_run(dir, &Budget::default()).ok()?.into_iter().find(|it| it.recording.path == path)?;
+    let (history, final_from_ns) = match recorded.record.key_value {
+        true => (load(path, Some(Format::Ordeal)).ok()?.loaded.history, Some(histories::final_from_ns(dir))),
+        false => (outline(&recorded.rows().ok()?), None),
+    };
+    let (_, impact, counts) = examine(analysis, &history, &[], final_from_ns);
+    Some((impact?, counts))
 }
 
 /// Checks the transactions of a run again, for the cycles that a report draws.
@@ -101,10 +131,13 @@ pub(super) fn check_run(
 
 impl RunCheck {
     fn new(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>, headline: String, keys: usize) -> RunCheck {
-        let (causes, error, needs_whole_run, set, results, record, result) = Default::default();
+        let (impact, counts, causes, error, needs_whole_run, set, results, record, result) =
+            Default::default();
         RunCheck {
             checked,
             anomalies,
+            impact,
+            counts,
             headline,
             keys,
             causes,
@@ -131,6 +164,7 @@ impl RunCheck {
             (Verdict::Invalid, _) => {
                 (self.checked.report.verdict, self.anomalies, self.headline) =
                     (Verdict::Invalid, other.anomalies, headline);
+                (self.impact, self.counts) = (other.impact, other.counts);
                 (self.result.history, self.result.linearizability) = (at, false);
             }
         }
@@ -151,32 +185,30 @@ fn check_one(
         history.record.key_value.then(|| load(&history.recording.path, Some(Format::Ordeal))).transpose()?;
     let mut check = match (loaded.map(|it| it.loaded), &pipeline) {
         (Some(loaded), Some(pipeline)) if is_linearizable(pipeline) => {
-            let mut check =
-                of_keys(check_history(loaded.history, loaded.warnings, &pipeline.budget, progress), spans);
-            if check.checked.report.verdict == Verdict::Invalid {
-                let lasting = check_durability(&check.checked.history, pipeline.final_from_ns).violations;
-                let lasting = lasting.iter().filter(|violation| LASTING.contains(&violation.kind));
-                check.checked.warnings.extend(lasting.map(|it| format!("{}: {}", it.kind, it.sentence)));
-            }
+            let checked = check_history(loaded.history, loaded.warnings, &pipeline.budget, progress);
+            let mut check = of_keys(checked, spans, pipeline.final_from_ns);
+            let lasting = check.impact.iter().flat_map(|impact| &impact.lasting);
+            check.checked.warnings.extend(lasting.map(|it| format!("{}: {}", it.kind, it.sentence)));
             check
         }
         (Some(loaded), _) => {
             let mut analysis = analyze(history, Some(&loaded.history), progress)?;
             analysis.warnings.retain(|warning| !loaded.warnings.contains(warning));
             analysis.warnings.extend(loaded.warnings);
-            of_analysis(analysis, loaded.history, spans)
+            of_analysis(analysis, loaded.history, spans, pipeline.as_ref().and_then(|it| it.final_from_ns))
         }
         (None, Some(pipeline)) => match pipeline.run(progress)? {
             Checked::Keys(imported, _, report) => of_keys(
                 HistoryCheck { history: imported.loaded.history, report, warnings: imported.loaded.warnings },
                 spans,
+                pipeline.final_from_ns,
             ),
-            Checked::Other(analysis) => of_analysis(*analysis, outline(&history.rows()?), spans),
+            Checked::Other(analysis) => of_analysis(*analysis, outline(&history.rows()?), spans, None),
         },
         (None, None) if history.recording.is_empty() => {
-            of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans)
+            of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
         }
-        (None, None) => of_analysis(history.own_analysis(own)?, outline(&history.rows()?), spans),
+        (None, None) => of_analysis(history.own_analysis(own)?, outline(&history.rows()?), spans, None),
     };
     check.needs_whole_run = !history.record.key_value;
     check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);
@@ -207,30 +239,24 @@ fn analyze(
     })
 }
 
-fn of_keys(checked: HistoryCheck, spans: &[FaultSpan]) -> RunCheck {
-    let anomalies = anomalies(&checked.report, &checked.history, spans);
+fn of_keys(checked: HistoryCheck, spans: &[FaultSpan], final_from_ns: Option<u64>) -> RunCheck {
+    let (anomalies, impact) = ranked(&checked.report, &checked.history, spans, final_from_ns);
     let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
-    let keys = checked.report.keys.len();
+    let (keys, counts) = (checked.report.keys.len(), counts_of_report(&checked.report));
     let mut check = RunCheck::new(checked, anomalies, headline, keys);
     check.result.linearizability = true;
-    check
+    RunCheck { impact, counts, ..check }
 }
 
-fn of_analysis(analysis: Analysis, history: History, spans: &[FaultSpan]) -> RunCheck {
-    let Analysis { verdict, counts, elapsed_ms, keys, sentence, warnings, violations, isolation, .. } =
-        analysis;
-    let cycles = isolation.iter().flat_map(|report| &report.anomalies).map(|anomaly| {
-        (&*anomaly.kind, &*anomaly.sentence, Vec::from_iter(anomaly.transactions.iter().map(|txn| txn.id)))
-    });
-    let mut named = Vec::from_iter(
-        violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone())).chain(cycles),
-    );
-    if verdict == Verdict::Invalid && named.is_empty() {
-        named.push(("violation", sentence.trim_start_matches("invalid: "), analysis.counterexample));
-    }
-    let named = named.into_iter().take(Summary::ANOMALIES_MAX);
-    let anomalies =
-        Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, &history, spans)));
+/// With `final_from_ns`, the history has the values of its operations and not only their outline.
+fn of_analysis(
+    analysis: Analysis,
+    history: History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> RunCheck {
+    let (anomalies, impact, kind_counts) = examine(&analysis, &history, spans, final_from_ns);
+    let Analysis { verdict, counts, elapsed_ms, keys, sentence, warnings, isolation, .. } = analysis;
     let headline = match (anomalies.first(), &isolation) {
         (Some(first), Some(report)) => format!("{} {}", full_stop(&report.summary()), first.sentence),
         (Some(first), None) => first.sentence.clone(),
@@ -240,7 +266,38 @@ fn of_analysis(analysis: Analysis, history: History, spans: &[FaultSpan]) -> Run
     let mut check = RunCheck::new(HistoryCheck { history, report, warnings }, anomalies, headline, keys);
     check.result.permitted =
         analysis.permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
-    RunCheck { set: analysis.set, ..check }
+    RunCheck { set: analysis.set, impact, counts: kind_counts, ..check }
+}
+
+/// Returns the anomalies of an analysis, the effect of the first, and their number by kind.
+fn examine(
+    analysis: &Analysis,
+    history: &History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> (Vec<AnomalyRecord>, Option<Impact>, KindCounts) {
+    let cycles = analysis.isolation.iter().flat_map(|report| &report.anomalies).map(|anomaly| {
+        (&*anomaly.kind, &*anomaly.sentence, Vec::from_iter(anomaly.transactions.iter().map(|txn| txn.id)))
+    });
+    let violations = analysis.violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone()));
+    let mut named = Vec::from_iter(violations.chain(cycles));
+    if analysis.verdict == Verdict::Invalid && named.is_empty() {
+        named.push((
+            "violation",
+            analysis.sentence.trim_start_matches("invalid: "),
+            analysis.counterexample.clone(),
+        ));
+    }
+    let named = named.into_iter().take(Summary::ANOMALIES_MAX);
+    let mut anomalies =
+        Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, history, spans)));
+    let impact = match final_from_ns {
+        Some(from_ns) => Impact::of(&anomalies, history, spans, from_ns),
+        None => anomalies.first().map(|first| Impact::of_record(first, None, history)),
+    };
+    // A cycle stays the headline of a check of isolation, and the diagnosis states any loss.
+    impact.iter().filter(|_| analysis.isolation.is_none()).for_each(|impact| impact.promote(&mut anomalies));
+    (anomalies, impact, counts_of_analysis(analysis))
 }
 
 /// Returns a warning if some nodes answered final reads and others none.

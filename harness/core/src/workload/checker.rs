@@ -97,11 +97,11 @@ impl Recording {
     }
 
     /// Reads the operations as text. A run that could not start has an empty file, which has no format.
-    pub(crate) fn rows(&self, is_transactional: bool) -> anyhow::Result<Vec<Row>> {
+    pub(crate) fn rows(&self, is_transactional: bool, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
         if self.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(Timeline::read(&self.input(), is_transactional)?.rows)
+        Ok(Timeline::read_citing(&self.input(), is_transactional, cited)?.rows)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -110,7 +110,7 @@ impl Recording {
 
     /// Describes a kind of operation that never succeeded, unless it is `exempt`.
     pub(crate) fn never_succeeded(&self, exempt: &[&str]) -> anyhow::Result<Option<String>> {
-        let rows = self.rows(false)?;
+        let rows = self.rows(false, &[])?;
         let mut kinds: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
         rows.iter().for_each(|row| kinds.entry(&row.function).or_default().push(row));
         kinds.retain(|kind, rows| !exempt.contains(kind) && rows.iter().all(|row| row.status != Status::Ok));

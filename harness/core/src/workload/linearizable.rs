@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use ordeal_history::Verdict;
 use ordeal_history::check::Analysis;
-use ordeal_history::display::{moment, shortened};
+use ordeal_history::display::{Excerpts, counted, moment};
 use ordeal_history::linear::{Decision, Entry, Limits, Model, decide, minimize};
 
 use super::{Checker, Operation, Recording};
@@ -72,11 +72,11 @@ impl<M: Model> Checker for Linearizable<M> {
         let mut analysis = match undecided {
             0 => Analysis::new(
                 Verdict::Valid,
-                &format!("the operations on {} keys are linearizable", keys.len()),
+                &format!("the operations on {} are linearizable", counted(keys.len(), "key")),
             ),
             _ => Analysis::new(
                 Verdict::Unknown,
-                &format!("the search gave up on {undecided} of {} keys", keys.len()),
+                &format!("the search gave up on {undecided} of {}", counted(keys.len(), "key")),
             ),
         };
         analysis.keys = keys.len();
@@ -86,6 +86,13 @@ impl<M: Model> Checker for Linearizable<M> {
 
 /// Takes the operations of a counterexample, the culprit first.
 fn violation(operations: &[&Operation]) -> Analysis {
+    let completed = operations
+        .iter()
+        .filter_map(|it| if let Completion::Ok(value) = &it.completion { Some(value) } else { None });
+    let values =
+        Vec::from_iter(operations.iter().map(|it| &it.op.value).chain(completed).map(Value::to_string));
+    let excerpts = Excerpts::new(values.iter().map(String::as_str), "", VALUE_CHARS);
+    let describe = |operation| describe(operation, &excerpts);
     let culprit = operations.first().map_or_else(|| "the history".to_owned(), |it| describe(it));
     let mut analysis =
         Analysis::new(Verdict::Invalid, &format!("no order of the operations explains {culprit}"));
@@ -94,10 +101,13 @@ fn violation(operations: &[&Operation]) -> Analysis {
     analysis
 }
 
-fn describe(Operation { id, process, op, completion, invoked_ns, node, .. }: &Operation) -> String {
+fn describe(
+    Operation { id, process, op, completion, invoked_ns, node, .. }: &Operation,
+    excerpts: &Excerpts<'_>,
+) -> String {
     let shown = |prefix: &str, value: &Value| match value {
         Value::Null => String::new(),
-        value => format!("{prefix}{}", shortened(&value.to_string(), VALUE_CHARS)),
+        value => format!("{prefix}{}", excerpts.cut(&value.to_string())),
     };
     let result = if let Completion::Ok(value) = completion {
         shown(", which returned ", value)

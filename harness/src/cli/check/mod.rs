@@ -5,13 +5,13 @@ mod spill;
 mod tests;
 mod total;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
-use ordeal_history::{Counts, Promises};
+use ordeal_history::{Counts, Promises, Verdict};
 use serde::Serialize;
 
 use self::total::Total;
@@ -20,18 +20,18 @@ use super::output::{print, print_json};
 use super::run::check_measurable;
 use super::{Done, Failure};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Event, Requirement, RunDir, RunState, RunVerdict, Store, StoreError,
+    AnomalyRecord, Availability, Diagnosis, Event, Requirement, RunDir, RunState, RunVerdict, Store,
+    StoreError,
 };
 use crate::exit::{Cause, code_of};
 use crate::plan::{FaultKind, Options, Settings};
+use crate::report::diagnosis;
 use crate::report::text::availability;
 use crate::run::progress::{explain, say};
 use crate::verdict::{
-    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, recorded, required, word,
+    Failing, MergedCheck, PartialCheck, RequestLog, counts_of_report, describe_guarantees, diagnose,
+    examine_analysis, full_stop, recorded, required, word,
 };
-
-/// The most anomalies that are printed without `--verbose`.
-const PRINTED_MAX: usize = 10;
 
 /// Flags of `ordeal check`.
 #[derive(Debug, Args)]
@@ -87,7 +87,7 @@ pub struct CheckArgs {
     /// Add an availability requirement to those of the run, as for `ordeal run --require`; may be repeated
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', conflicts_with = "key")]
     require: Vec<Requirement>,
-    /// Print more examples of anomalies
+    /// Print every anomaly, and not one of each kind
     #[arg(short, long)]
     verbose: bool,
     /// Print one line of JSON for each file
@@ -107,6 +107,9 @@ struct Checked {
     keys: usize,
     anomalies: Vec<AnomalyRecord>,
     anomalies_count: usize,
+    /// The effect on the data and, for a run, the faults and log lines of that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: Option<Diagnosis>,
     /// The counterexamples of a key-value history.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failing: Vec<Failing>,
@@ -136,6 +139,8 @@ struct Checked {
     /// Whether the violations are of a model that does not require linearizability.
     #[serde(skip)]
     has_violations: bool,
+    #[serde(skip)]
+    run: Option<RunDir>,
 }
 
 /// A file that could not be checked, as JSON.
@@ -245,7 +250,8 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     } else {
         match subject.check()? {
             check::Checked::Keys(imported, _, report) => {
-                let mut gathered = PartialCheck::of_run(shards);
+                let mut gathered =
+                    PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
                 gathered.add(&imported.loaded.history, report, &subject.spans);
                 Checked::of_keys(&subject, gathered, imported.loaded.warnings)
             }
@@ -254,7 +260,11 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
                 if let Some((run, shards)) = run.zip(shards) {
                     requests.add(&recorded(run).map_err(Failure::of(Cause::BadInput))?.0, shards);
                 }
-                (Checked::of(&subject, *analysis), requests)
+                let failed = subject.run.as_ref().filter(|_| analysis.verdict == Verdict::Invalid);
+                let examined =
+                    failed.and_then(|run| examine_analysis(run, &subject.pipeline.input.path, &analysis));
+                let diagnosis = examined.map(|(impact, counts)| diagnose(&impact, counts, failed));
+                (Checked { diagnosis, ..Checked::of(&subject, *analysis) }, requests)
             }
         }
     };
@@ -272,6 +282,7 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
         (checked.verdict, checked.sentence) =
             (summary.verdict, format!("{}: {}", summary.verdict, summary.sentence));
         checked.isolation = None;
+        checked.diagnosis = run.and_then(RunDir::read_diagnosis);
     }
     checked.exit = code_of(&checked.causes());
     Ok(checked)
@@ -296,6 +307,8 @@ impl Checked {
             anomalies: Vec::new(),
             anomalies_count: found
                 .unwrap_or(analysis.violations.len().max((verdict == RunVerdict::NotLinearizable).into())),
+            diagnosis: None,
+            run: subject.run.clone(),
             failing: Vec::new(),
             promises: None,
             core: analysis.explanation,
@@ -312,8 +325,10 @@ impl Checked {
     }
 
     fn of_keys(subject: &Subject, gathered: PartialCheck, warnings: Vec<String>) -> (Checked, RequestLog) {
-        let MergedCheck { report, anomalies, failing, promises, asks: requests } =
-            gathered.finish(&subject.spans);
+        let (MergedCheck { report, anomalies, failing, promises, asks: requests }, impact) =
+            gathered.finish_with_impact(&subject.spans);
+        let diagnosis =
+            impact.map(|impact| diagnose(&impact, counts_of_report(&report), subject.run.as_ref()));
         let mut analysis = Analysis::new(report.verdict, "");
         // The same headline as at the end of the run.
         analysis.sentence = anomalies
@@ -322,11 +337,12 @@ impl Checked {
         analysis.counterexample = anomalies.first().map(|first| first.operations.clone()).unwrap_or_default();
         (analysis.counts, analysis.keys, analysis.elapsed_ms) =
             (report.counts, report.keys.len(), report.elapsed_ms);
-        let (promises, anomalies_count) = (Some(promises), report.anomalies.len());
+        let (promises, anomalies_count) = (Some(promises), report.anomalies.len().max(anomalies.len()));
         (
             Checked {
                 anomalies,
                 anomalies_count,
+                diagnosis,
                 failing,
                 promises,
                 warnings,
@@ -355,10 +371,11 @@ impl Checked {
 
     /// Returns the anomalies, followed by the verdict.
     fn text(&self, is_verbose: bool) -> String {
-        let printed = self.anomalies.iter().take(if is_verbose { usize::MAX } else { PRINTED_MAX });
-        let mut details: Vec<String> =
-            printed.map(|anomaly| format!("{}: {}", anomaly.kind, anomaly.sentence)).collect();
-        if (1..self.anomalies_count).contains(&details.len()) {
+        // The first is the verdict's own.
+        let mut kinds = BTreeSet::from_iter(self.anomalies.first().map(|first| &first.kind));
+        let printed = self.anomalies.iter().filter(|anomaly| kinds.insert(&anomaly.kind) || is_verbose);
+        let mut details = Vec::from_iter(printed.map(|anomaly| anomaly.sentence.clone()));
+        if is_verbose && (1..self.anomalies_count).contains(&details.len()) {
             details.push(format!("… and {} more", self.anomalies_count - details.len()));
         }
         if let Some(report) = &self.isolation {
@@ -377,6 +394,8 @@ impl Checked {
         details.extend(
             self.availability.iter().flat_map(availability).map(|line| format!("availability: {line}")),
         );
+        let diagnosed = self.diagnosis.iter().flat_map(|it| diagnosis::rows(it, self.run.as_ref()));
+        details.extend(diagnosed.map(|(label, value)| format!("{label:<12} {value}")));
         let details = details.iter().map(|line| format!("  {}\n", printable(line)));
         let late = self.late.iter().map(|late| format!("availability: {late}\n"));
         details.chain([self.line() + "\n"]).chain(late).collect()

@@ -40,6 +40,7 @@ pub(super) fn check(
         parts: &parts,
         spans,
         shards,
+        final_from_ns: subject.pipeline.final_from_ns,
         screen: &screen,
         budget: *budget,
         observed: Observations::default(),
@@ -95,6 +96,7 @@ struct PartChecker<'a> {
     spans: &'a [FaultSpan],
     /// The number of shards, if the history belongs to a run.
     shards: Option<u32>,
+    final_from_ns: Option<u64>,
     screen: &'a Screen,
     /// The remaining budget.
     budget: Budget,
@@ -118,7 +120,7 @@ impl PartChecker<'_> {
             });
         self.parts.caveats.apply(&history, &mut report);
         self.budget.time = self.budget.time.saturating_sub(started.elapsed());
-        let mut gathered = PartialCheck::of_run(self.shards);
+        let mut gathered = PartialCheck::of_run(self.shards).with_final_reads(self.final_from_ns);
         gathered.add(&history, report, self.spans);
         Ok(gathered)
     }

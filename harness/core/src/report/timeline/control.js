@@ -73,6 +73,7 @@ function choose(op) {
   if (middle < view.from || middle > view.until) setRange(middle - (view.until - view.from) / 2, middle + (view.until - view.from) / 2);
   const row = rowOf(op) * view.lane;
   if (row < view.scroll || row + view.lane > view.scroll + view.height - top()) scrollTo(row - (view.height - top()) / 2);
+  announce(at[op]);
   updatePanel();
   redraw();
 }
@@ -131,6 +132,7 @@ canvas.addEventListener("pointermove", (event) => {
 canvas.addEventListener("pointerup", (event) => {
   if (drag && !drag.moved) {
     view.chosen = operationAt(event.offsetX, event.offsetY);
+    if (event.offsetX >= LEFT) announce((view.cursor = timeAt(event.offsetX)));
     updatePanel();
     redraw();
   }
@@ -152,6 +154,14 @@ const moveMap = (event) => {
 };
 map.addEventListener("pointerdown", moveMap);
 map.addEventListener("pointermove", moveMap);
+
+addEventListener("log-cursor", ({ detail }) => {
+  view.cursor = detail - source.base;
+  const half = Math.max(view.until - view.from, 5e8) / 2;
+  if (view.cursor < view.from || view.cursor > view.until) setRange(view.cursor - half, view.cursor + half, false);
+  figure.dataset.cursor = detail;
+  redraw();
+});
 
 function setTheme(theme) {
   document.documentElement.dataset.theme = theme;

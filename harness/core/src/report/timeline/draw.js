@@ -38,6 +38,9 @@ function draw() {
   drawChosen(pen);
   pen.restore();
   drawHeads(pen);
+  source.nodes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * BAND));
+  pen.fillStyle = colors.found;
+  if (view.cursor !== undefined) pen.fillRect(x(view.cursor) - 1, AXIS - 4, 2, view.height);
   pen.restore();
   drawNames(pen, first, until);
   drawScrollbar(pen);
@@ -111,6 +114,24 @@ function drawHeads(pen) {
   }
 }
 
+// A line means that the node is up, and a tick that it created, renamed, truncated or removed a file.
+function drawNode(pen, node, py) {
+  const place = (ns) => (ns === null ? view.width : x(ns - source.base));
+  pen.fillStyle = colors.dim;
+  pen.fillRect(LEFT, py + BAND / 2 - 1, view.width, 1);
+  const color = { leader: colors.ok, down: colors.fail, paused: colors.pause, disk: colors.fault };
+  for (const { state, label, from, until } of node.spans) head(pen, place(from), place(until), py, color[state], label);
+  node.marks.forEach(([ns, label], at) => {
+    const px = place(ns);
+    if (px < LEFT || px > view.width) return;
+    pen.fillStyle = colors.fg;
+    pen.fillRect(px, py + BAND - 7, 1, 5);
+    const room = place(node.marks[at + 1]?.[0] ?? null) - px;
+    if (view.until - view.from > 2e9 || room < pen.measureText(label).width + 12) return;
+    head(pen, px + 3, px + pen.measureText(label).width + 12, py, colors.rule, label);
+  });
+}
+
 function drawNames(pen, first, until) {
   pen.fillStyle = colors.card;
   pen.fillRect(0, 0, LEFT, view.height);
@@ -121,6 +142,7 @@ function drawNames(pen, first, until) {
     const name = groups.length > 1 ? `leader g${group}` : "leader";
     pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * BAND + BAND / 2);
   });
+  source.nodes.forEach((node, row) => pen.fillText(node.name, LEFT - 10, nodesTop() + row * BAND + BAND / 2));
   for (let row = first; row < until; row++) {
     if (y(row) < top() - view.lane / 2) continue;
     pen.fillStyle = row < pinned.length ? colors.fg : colors.dim;

@@ -19,7 +19,7 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => setT
 
 Object.assign(figure.dataset, {
   lanes: clientLanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,
-  points: columns.point.filter((point) => point >= 0).length, bands: bands.length,
+  points: columns.point.filter((point) => point >= 0).length, bands: bands.length, nodes: source.nodes.length,
 });
 // With #measure in the URL, times the frames of a zoom out and back in.
 if (location.hash === "#measure") {

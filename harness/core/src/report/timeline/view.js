@@ -26,6 +26,7 @@ const view = {
   hovered: -1,
   found: [],
   foundAt: -1,
+  cursor: undefined, // the time of the line that is chosen in the log pane
 };
 
 // Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps
@@ -43,13 +44,21 @@ function pin(ops) {
 let visibleKinds = bandKinds;
 
 const marginNs = () => length * 0.02;
-const top = () => AXIS + (visibleKinds.length + groups.length) * BAND + 6;
+const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * BAND;
+const top = () => nodesTop() + source.nodes.length * BAND + 6;
 const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 8 - view.height);
 const x = (ns) => LEFT + ((ns - view.from) / (view.until - view.from)) * (view.width - LEFT);
 const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.until - view.from);
 const y = (lane) => top() + lane * view.lane - view.scroll;
 
-function setRange(from, until) {
+// Lets the log pane follow. It scrolls to `focus`, if that is given.
+function announce(focus) {
+  const [from, until] = [view.from + source.base, view.until + source.base];
+  dispatchEvent(new CustomEvent("timeline-range", { detail: { from, until, focus: focus === undefined ? focus : focus + source.base } }));
+}
+
+function setRange(from, until, movesLogs = true) {
+  const before = view.from;
   const wide = Math.min(Math.max(until - from, SHORTEST), length + 2 * marginNs());
   const middle = (from + until) / 2;
   const low = Math.min(Math.max(middle - wide / 2, -marginNs()), length + marginNs() - wide);
@@ -58,6 +67,7 @@ function setRange(from, until) {
   const visible = new Set(bands.filter((band) => band.from <= view.until && bandUntil(band) >= low).map((band) => band.kind));
   // While dragging, the lanes must not move under the pointer.
   if (!drag) visibleKinds = bandKinds.filter((kind) => visible.has(kind));
+  announce(movesLogs && Math.abs(low - before) >= 1 ? low : undefined);
   redraw();
 }
 const whole = () => setRange(-marginNs(), length + marginNs());
@@ -111,7 +121,7 @@ function fit() {
   const ratio = window.devicePixelRatio || 1;
   view.width = Math.max(360, canvas.parentElement.clientWidth);
   const space = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
-  const header = AXIS + (bandKinds.length + groups.length) * BAND + 14;
+  const header = AXIS + (bandKinds.length + groups.length + source.nodes.length) * BAND + 14;
   view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((space - header) / lanes.length)));
   view.height = Math.min(header + lanes.length * view.lane, Math.max(space, header + 6 * view.lane));
   panel.style.maxHeight = `${Math.max(view.height, space) + MAP}px`;

@@ -1,0 +1,101 @@
+//! The diagnosis of a failure: `diagnosis.json`, and the `diagnosis` field of `run --json` and `check --json`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::rundir::{read_json, write_json};
+use super::{Incident, LogLine, RunDir, StoreError};
+
+const FILE: &str = "diagnosis.json";
+/// The version of that file.
+pub(crate) const DIAGNOSIS_VERSION: u32 = 1;
+
+/// Says what happened to the data, and what else happened at that time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// The version of the format.
+    pub version: u32,
+    /// The kinds of failure, the gravest first. A replay counts only if it has the first among its own.
+    pub kinds: Vec<String>,
+    /// The number of anomalies of each kind.
+    pub counts: BTreeMap<String, usize>,
+    /// The effect of the gravest anomaly on the data, if the history shows it.
+    pub effect: Option<Effect>,
+    /// The same in a sentence, which may be empty.
+    pub sentence: String,
+    /// The write in question, who last saw it, who first missed it, and the final reads.
+    pub observations: Vec<Observation>,
+    /// The start of the time in which to look for the cause, in nanoseconds of the run.
+    pub from_ns: u64,
+    /// Its end: the first bad observation.
+    pub until_ns: u64,
+    /// The most important faults, elections and restarts of that time, in order.
+    pub incidents: Vec<Incident>,
+    /// The number of less important ones.
+    pub incidents_omitted: usize,
+    /// Log lines of that time whose templates are rare in the run, in order.
+    pub rare_lines: Vec<RareLine>,
+}
+
+/// The effect of an anomaly on the data, the gravest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Effect {
+    /// An acknowledged write never came back.
+    Lost,
+    /// The final reads of the nodes differ.
+    Divergent,
+    /// Reads missed a write that was seen again later.
+    Stale,
+}
+
+/// An operation that bears on the data in question.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Observation {
+    /// `written`, `last seen`, `first missed`, `seen again` or `final read`.
+    pub role: String,
+    /// The id of the operation.
+    pub operation: u64,
+    /// When it completed, in nanoseconds of the run.
+    pub at_ns: u64,
+    /// Its client, node, time and result.
+    pub text: String,
+}
+
+/// The first line of a rare template.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RareLine {
+    /// The line.
+    #[serde(flatten)]
+    pub line: LogLine,
+    /// The number of lines with its template in the whole run.
+    pub count: u64,
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Effect::Lost => "lost for good",
+            Effect::Divergent => "replicas disagree",
+            Effect::Stale => "stale for a time",
+        })
+    }
+}
+
+impl RunDir {
+    /// Reads the diagnosis. Only runs with a violation or a crash have one, and none of an earlier release.
+    #[must_use]
+    pub fn read_diagnosis(&self) -> Option<Diagnosis> {
+        read_json(&self.path().join(FILE)).ok().filter(|it: &Diagnosis| it.version == DIAGNOSIS_VERSION)
+    }
+
+    pub(crate) fn write_diagnosis(&self, diagnosis: &Diagnosis) -> Result<(), StoreError> {
+        write_json(&self.path().join(FILE), diagnosis)
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads the logs of a run's nodes, merged by time with the run's faults and leader changes.
+//!
+//! Lines are streamed, so memory does not grow with the logs. Those of earlier releases have no times, and come
+//! last, node by node.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read};
+use std::iter::Peekable;
+use std::path::Path;
+use std::sync::Arc;
+
+use ordeal_history::display::{moment, printable};
+use serde::{Deserialize, Serialize};
+
+use super::RunDir;
+use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
+use crate::mask;
+
+/// Longer lines are split.
+const LINE_BYTES_MAX: u64 = 64 * 1024;
+
+/// A line of a node, or of the harness.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogLine {
+    /// When it arrived, in nanoseconds of the run, if that was recorded.
+    pub at_ns: Option<u64>,
+    /// The node that wrote it, or `None` for the harness.
+    pub node: Option<Arc<str>>,
+    /// Its number among the lines that were kept of that node, from 1. It is 0 for the harness.
+    pub number: u64,
+    /// The text without colours. It may contain control characters.
+    pub text: String,
+}
+
+type Source = Peekable<Box<dyn Iterator<Item = LogLine>>>;
+
+/// The lines of one file.
+struct FileLines {
+    node: Arc<str>,
+    reader: BufReader<File>,
+    offset: u64,
+    at_ns: Option<u64>,
+    /// The offsets and times that are still ahead.
+    stamps: Peekable<std::vec::IntoIter<(u64, u64)>>,
+}
+
+impl LogLine {
+    /// Returns a line of the harness.
+    #[must_use]
+    pub fn new(at_ns: u64, text: String) -> LogLine {
+        LogLine { at_ns: Some(at_ns), node: None, number: 0, text }
+    }
+
+    /// Returns the number of lines between this one and another, if both are of the same node.
+    #[must_use]
+    pub fn distance(&self, other: &LogLine) -> Option<u64> {
+        (self.node.is_some() && self.node == other.node).then(|| self.number.abs_diff(other.number))
+    }
+
+    /// Returns the text in a form that is safe for a terminal.
+    #[must_use]
+    pub fn printable(&self) -> String {
+        printable(&self.text.replace('\t', "    "))
+    }
+}
+
+/// One line that is safe for a terminal: `21.679 s  n1  text`.
+impl fmt::Display for LogLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = self.at_ns.map_or_else(|| "?".to_owned(), moment);
+        write!(f, "{time}  {}  {}", printable(self.node.as_deref().unwrap_or("--")), self.printable())
+    }
+}
+
+impl RunDir {
+    /// Returns the names of the nodes that have a log, in order.
+    #[must_use]
+    pub fn logged_nodes(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.nodes()).into_iter().flatten().flatten();
+        let logged = entries.filter(|entry| entry.path().join("log").is_file());
+        let mut names = Vec::from_iter(logged.filter_map(|entry| entry.file_name().into_string().ok()));
+        names.sort_by_key(|name| (name.len(), name.clone()));
+        names
+    }
+
+    /// Returns whether the lines of the nodes have times.
+    #[must_use]
+    pub fn has_log_times(&self) -> bool {
+        self.logged_nodes()
+            .iter()
+            .any(|node| self.nodes().join(node).join(format!("log{TIMES_SUFFIX}")).is_file())
+    }
+
+    /// Returns the lines of all nodes, the run's incidents and the `added` lines, in the order of their times.
+    pub fn log_lines(&self, added: Vec<LogLine>) -> impl Iterator<Item = LogLine> + use<> {
+        let mut own = Vec::from_iter(self.incidents().iter().map(super::Incident::line).chain(added));
+        own.sort_by_key(|line| line.at_ns);
+        let nodes =
+            self.logged_nodes().into_iter().map(|node| node_lines(&self.nodes().join(&node), &node.into()));
+        let own: Box<dyn Iterator<Item = LogLine>> = Box::new(own.into_iter());
+        let mut sources: Vec<Source> = std::iter::once(own).chain(nodes).map(Iterator::peekable).collect();
+        std::iter::from_fn(move || {
+            let heads = sources.iter_mut().filter_map(|it| Some((it.peek()?.at_ns.unwrap_or(u64::MAX), it)));
+            heads.min_by_key(|(at_ns, _)| *at_ns)?.1.next()
+        })
+    }
+}
+
+/// Returns the lines of a node, after a note if rotation has dropped earlier ones.
+fn node_lines(dir: &Path, node: &Arc<str>) -> Box<dyn Iterator<Item = LogLine>> {
+    let (mut files, mut note) = (Vec::new(), None);
+    for name in ["log.old", "log"] {
+        let path = dir.join(name);
+        let Some(file) = path.is_file().then(|| File::open(path).ok()).flatten() else { continue };
+        let (dropped, stamps) = read_times(&dir.join(format!("{name}{TIMES_SUFFIX}"))).unwrap_or_default();
+        if let Some(&(_, at_ns)) = stamps.first().filter(|_| files.is_empty() && dropped > 0) {
+            let text =
+                format!("the first {} MiB of the log of {node} were not kept", dropped.div_ceil(1 << 20));
+            note = Some(LogLine::new(at_ns, text));
+        }
+        let (reader, stamps) = (BufReader::new(file), stamps.into_iter().peekable());
+        files.push(FileLines { node: Arc::clone(node), reader, offset: 0, at_ns: None, stamps });
+    }
+    let lines = (1..).zip(files.into_iter().flatten()).map(|(number, line)| LogLine { number, ..line });
+    Box::new(note.into_iter().chain(lines))
+}
+
+/// Returns the bytes that came before a log, and its stamps up to the first one that is damaged.
+fn read_times(path: &Path) -> Option<(u64, Vec<(u64, u64)>)> {
+    let bytes = path.is_file().then(|| fs::read(path).ok())??;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n'));
+    let dropped = lines.next()?.strip_prefix(TIMES_HEADER)?.strip_prefix(' ')?.parse().ok()?;
+    let stamps = lines.map_while(|line| {
+        let (offset, at_ns) = line.split_once(' ')?;
+        offset.parse().ok().zip(at_ns.parse().ok())
+    });
+    Some((dropped, stamps.collect()))
+}
+
+impl Iterator for FileLines {
+    type Item = LogLine;
+
+    fn next(&mut self) -> Option<LogLine> {
+        while let Some((_, at_ns)) = self.stamps.next_if(|&(offset, _)| offset <= self.offset) {
+            self.at_ns = Some(at_ns);
+        }
+        let limit =
+            self.stamps.peek().map_or(u64::MAX, |&(offset, _)| offset - self.offset).min(LINE_BYTES_MAX);
+        let mut bytes = Vec::new();
+        let count =
+            self.reader.by_ref().take(limit).read_until(b'\n', &mut bytes).ok().filter(|count| *count > 0)?;
+        self.offset += count as u64;
+        let text = mask::without_colours(String::from_utf8_lossy(&bytes).trim_end_matches(['\n', '\r']));
+        Some(LogLine { at_ns: self.at_ns, node: Some(Arc::clone(&self.node)), number: 0, text })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_are_merged_by_time_and_those_without_times_come_last() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, content) in [
+            ("n1/log.old", &b"first\n"[..]),
+            ("n1/log.old.times", b"ordeal-log-times 1 2097152\n0 1000000\n"),
+            ("n1/log", b"torn\x1b[31mred\x1b[0m \x1b[2J\xff\r\n"),
+            ("n1/log.times", b"ordeal-log-times 1 2097158\n0 3000000\n4 5000000\n99 6"),
+            ("n10/log", b"a\nb\n"),
+            ("n10/log.times", b"ordeal-log-times 1 0\n0 2000000\n"),
+            ("n2/log", b"old\n"),
+        ] {
+            let path = dir.path().join("nodes").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        let lines =
+            RunDir::new(dir.path().to_owned()).log_lines(vec![LogLine::new(4_000_000, "own".to_owned())]);
+        let expected = [
+            "0.001 s  --  the first 2 MiB of the log of n1 were not kept",
+            "0.001 s  n1  first",
+            "0.002 s  n10  a",
+            "0.002 s  n10  b",
+            "0.003 s  n1  torn",
+            "0.004 s  --  own",
+            "0.005 s  n1  red \\u001b[2J\u{fffd}",
+            "?  n2  old",
+        ];
+        assert_eq!(Vec::from_iter(lines.map(|line| line.to_string())), expected);
+    }
+}

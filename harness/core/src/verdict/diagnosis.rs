@@ -1,0 +1,160 @@
+//! Assembles the diagnosis of a failure: its kinds, its effect on the data, and what was unusual at the time.
+
+use std::collections::BTreeMap;
+
+use ordeal_history::check::Analysis;
+use ordeal_history::{Budget, Report};
+
+use super::impact::{DIVERGENT, Impact, LOST_WRITE};
+use super::rare::rare_lines;
+use super::workload::{RunCheck, check_run};
+use crate::artifacts::{
+    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunVerdict, Summary, spans,
+};
+use crate::exit::Cause;
+use crate::mask;
+
+const INCIDENTS_MAX: usize = 8;
+/// The shortest window. The cause of a stale read, such as an election, may precede the write that it misses.
+const WINDOW_NS_MIN: u64 = 1_000_000_000;
+/// The window of a failure that no operation shows.
+const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
+/// A line may arrive a little after the reply that it explains.
+const LOG_DELAY_NS: u64 = 20_000_000;
+
+/// The number of anomalies of each kind.
+pub type KindCounts = BTreeMap<String, usize>;
+
+/// Returns the diagnosis of a run that has a violation or a crash. That of an earlier release is computed now.
+#[must_use]
+pub fn diagnosis(summary: &Summary) -> Option<Diagnosis> {
+    let dir = summary.run_dir();
+    if !is_failure(summary) {
+        return None;
+    }
+    dir.read_diagnosis().or_else(|| {
+        let spans = spans(&dir.read_events().ok()?);
+        // A run may have been stored without its history.
+        let check = check_run(&dir, &spans, &Budget::default(), false, &|_| {}).ok();
+        of_run(&dir, summary, check.as_ref())
+    })
+}
+
+/// Diagnoses the anomalies of a history. With its `run`, that includes the faults and the logs.
+#[must_use]
+pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -> Diagnosis {
+    for violation in impact.lasting.iter().filter(|it| it.kind == impact.lead.kind || it.kind == DIVERGENT) {
+        counts.entry(violation.kind.to_owned()).or_insert(violation.count);
+    }
+    let effect =
+        impact.effect.or_else(|| effect_of(&impact.lead.kind).filter(|_| impact.observations.is_empty()));
+    let lead = match effect {
+        Some(Effect::Lost) => LOST_WRITE,
+        Some(Effect::Divergent) => DIVERGENT,
+        _ => &impact.lead.kind,
+    };
+    let others = counts.keys().map(String::as_str).chain(impact.lasting.iter().map(|it| it.kind));
+    let mut diagnosis = Diagnosis {
+        version: DIAGNOSIS_VERSION,
+        effect,
+        sentence: impact.sentence.clone(),
+        observations: impact.observations.clone(),
+        ..Diagnosis::default()
+    };
+    std::iter::once(lead).chain(others).for_each(|kind| add_kind(&mut diagnosis, kind));
+    (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
+    run.into_iter().for_each(|run| add_context(&mut diagnosis, run));
+    diagnosis
+}
+
+/// Counts the anomalies of a check of linearizability.
+#[must_use]
+pub fn counts_of_report(report: &Report) -> KindCounts {
+    tally(report.anomalies.iter().map(|anomaly| (anomaly.kind.words(), 1)))
+}
+
+/// Counts the anomalies of any other check.
+pub(super) fn counts_of_analysis(analysis: &Analysis) -> KindCounts {
+    let cycles = analysis.isolation.iter().flat_map(|report| &report.anomalies).map(|it| (&*it.kind, 1));
+    tally(analysis.violations.iter().map(|it| (it.kind, it.count)).chain(cycles))
+}
+
+pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) -> Option<Diagnosis> {
+    if !is_failure(summary) {
+        return None;
+    }
+    let incidents = dir.incidents();
+    let failure_ns = incidents.iter().find(|it| it.kind == IncidentKind::Failure).map(|it| it.at_ns);
+    let examined = check.and_then(|check| Some((check.impact.clone()?, check.counts.clone())));
+    let stored = || {
+        let impact = Impact::of_record(summary.anomalies.first()?, None, &Default::default());
+        Some((impact, tally(summary.anomalies.iter().map(|anomaly| (&*anomaly.kind, 1)))))
+    };
+    let mut diagnosis = match examined.or_else(stored) {
+        Some((impact, counts)) => diagnose(&impact, counts, Some(dir)),
+        None => {
+            // A broken invariant ends the faults.
+            let is_fault = |it: &&Incident| matches!(it.kind, IncidentKind::Healing | IncidentKind::Restart);
+            let healed_ns = incidents.iter().rfind(is_fault).or(incidents.last()).map_or(0, |it| it.at_ns);
+            let until_ns = failure_ns.unwrap_or(healed_ns);
+            let from_ns = until_ns.saturating_sub(BEFORE_FAILURE_NS);
+            let mut diagnosis =
+                Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
+            add_context(&mut diagnosis, dir);
+            diagnosis
+        }
+    };
+    // The first finding of a run with an anomaly is that anomaly.
+    for finding in summary.findings.iter().skip((summary.verdict == RunVerdict::NotLinearizable).into()) {
+        if finding.code == Cause::NotLinearizable.code() {
+            add_kind(&mut diagnosis, &mask::template(&finding.what));
+        } else if finding.code == Cause::Cluster.code() {
+            add_kind(&mut diagnosis, if failure_ns.is_some() { "node failure" } else { "cluster failure" });
+        }
+    }
+    Some(diagnosis)
+}
+
+fn is_failure(summary: &Summary) -> bool {
+    [Cause::NotLinearizable, Cause::Cluster].iter().any(|cause| cause.code() == summary.exit)
+}
+
+/// Returns the effect that the name of an anomaly states.
+fn effect_of(kind: &str) -> Option<Effect> {
+    match kind {
+        LOST_WRITE | "lost element" | "lost message" | "lost add" => Some(Effect::Lost),
+        DIVERGENT | "divergent final reads" => Some(Effect::Divergent),
+        _ => None,
+    }
+}
+
+fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
+    // Which of the two a stale replica shows first is chance.
+    let kind = if kind == "non-monotonic read" { "stale read" } else { kind };
+    if diagnosis.kinds.iter().all(|known| known != kind) {
+        diagnosis.kinds.push(kind.to_owned());
+    }
+}
+
+/// Adds the incidents and the rare log lines of the window.
+fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir) {
+    let until_ns = diagnosis.until_ns;
+    let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
+    let mut incidents = dir.incidents();
+    incidents.retain(|it| it.at_ns <= until_ns && it.until_ns >= from_ns && it.kind != IncidentKind::Phase);
+    // In a long window, the cause is most likely near the write or near the failure.
+    incidents.sort_by_key(|it| (it.kind, it.at_ns.abs_diff(diagnosis.from_ns).min(until_ns - it.at_ns)));
+    diagnosis.incidents_omitted = incidents.len().saturating_sub(INCIDENTS_MAX);
+    incidents.truncate(INCIDENTS_MAX);
+    incidents.sort_by_key(|incident| incident.at_ns);
+    diagnosis.incidents = incidents;
+    diagnosis.rare_lines =
+        rare_lines(dir.log_lines(Vec::new()), (from_ns, until_ns.saturating_add(LOG_DELAY_NS)));
+}
+
+fn tally<'a>(kinds: impl Iterator<Item = (&'a str, usize)>) -> KindCounts {
+    kinds.fold(KindCounts::new(), |mut counts, (kind, count)| {
+        *counts.entry(kind.to_owned()).or_default() += count;
+        counts
+    })
+}

@@ -1,0 +1,226 @@
+//! Follows one write through the reads of its key: who last saw it, who first missed it, and whether it came back.
+//!
+//! A read is counted as showing or missing the write only if its value proves that. So a write is followed only if
+//! its value is unique, and an appended element only if it ends with a separator.
+
+use ordeal_history::display::{call_name, moment};
+use ordeal_history::models::{OpResult, TxnOp};
+use ordeal_history::{Answer, Call, History, Operation};
+
+use crate::artifacts::Observation;
+
+/// The characters of a value that are shown.
+const VALUE_CHARS: usize = 32;
+
+/// A value that an operation wrote, appended or read.
+#[derive(Clone, Copy)]
+pub(super) struct Access<'a> {
+    pub(super) operation: &'a Operation,
+    /// The key within a transaction, or else the operation's.
+    pub(super) key: &'a str,
+    /// `None` for an absent key, or a delete.
+    value: Option<&'a str>,
+    is_append: bool,
+}
+
+/// The reads of one write.
+pub(super) struct Trace<'a> {
+    pub(super) write: Access<'a>,
+    /// The last read that showed it before the first miss.
+    pub(super) last_seen: Option<Access<'a>>,
+    pub(super) first_miss: Access<'a>,
+    /// The first read that showed it after the first miss.
+    pub(super) seen_again: Option<Access<'a>>,
+    /// The last final read from each node, and whether it misses the write.
+    pub(super) finals: Vec<(Access<'a>, bool)>,
+    /// Whether a read lacks this append and has one that began after it.
+    pub(super) is_bypassed: bool,
+}
+
+impl<'a> Trace<'a> {
+    /// Follows the update of `write` that `culprit` is known to miss.
+    pub(super) fn of(
+        history: &'a History,
+        write: &'a Operation,
+        culprit: &'a Operation,
+        final_from_ns: u64,
+    ) -> Option<Trace<'a>> {
+        let related = || history.operations.iter().filter(|it| it.key == write.key && !it.is_failed());
+        updates(write).into_iter().filter(|_| !write.is_failed()).find_map(|update| {
+            let is_same_key = |access: &Access<'_>| access.key == update.key;
+            let miss = reads(culprit).into_iter().find(|read| is_same_key(read) && !update.is_in(read))?;
+            let updates = Vec::from_iter(related().flat_map(updates).filter(is_same_key));
+            let reads = Vec::from_iter(related().flat_map(reads).filter(is_same_key));
+            Trace::through(update, miss, &updates, &reads, final_from_ns)
+        })
+    }
+
+    fn through(
+        write: Access<'a>,
+        miss: Access<'a>,
+        updates: &[Access<'a>],
+        reads: &[Access<'a>],
+        final_from_ns: u64,
+    ) -> Option<Trace<'a>> {
+        let is_delimited = !write.is_append || !write.value?.ends_with(char::is_alphanumeric);
+        let is_unique =
+            write.value.is_some() && updates.iter().filter(|it| it.value == write.value).count() == 1;
+        if !is_delimited || !is_unique || updates.iter().any(|other| other.is_append != write.is_append) {
+            return None;
+        }
+        let showing = Vec::from_iter(reads.iter().copied().filter(|read| write.is_in(read)));
+        let known_ns = write.operation.answered_ns().or(showing.iter().map(Access::end_ns).min())?;
+        let is_older = |read: &Access<'_>| {
+            let mut writers = updates.iter().filter(|other| other.value == read.value).peekable();
+            (read.value.is_none() || writers.peek().is_some())
+                && writers
+                    .all(|it| it.operation.answered_ns().is_some_and(|ns| ns < write.operation.invoked_ns))
+        };
+        let misses = |read: &Access<'_>| {
+            read.operation.invoked_ns > known_ns
+                && !write.is_in(read)
+                && (write.is_append || read.operation.id == miss.operation.id || is_older(read))
+        };
+        let first_miss = reads.iter().copied().filter(misses).min_by_key(Access::end_ns)?;
+        let before = showing.iter().filter(|read| read.operation.invoked_ns <= first_miss.end_ns());
+        let after = showing.iter().filter(|read| read.operation.invoked_ns > first_miss.end_ns());
+        let mut finals: Vec<(Access<'a>, bool)> = Vec::new();
+        for read in reads.iter().filter(|read| read.operation.invoked_ns >= final_from_ns) {
+            finals.retain(|(other, _)| other.operation.node != read.operation.node);
+            finals.push((*read, misses(read)));
+        }
+        finals.sort_by_key(|(read, _)| read.operation.node.clone());
+        let later =
+            Vec::from_iter(updates.iter().filter(|it| it.is_append && it.operation.invoked_ns > known_ns));
+        let last_miss = reads.iter().copied().rfind(misses).unwrap_or(first_miss);
+        Some(Trace {
+            write,
+            last_seen: before.copied().max_by_key(Access::end_ns),
+            first_miss,
+            seen_again: after.copied().min_by_key(Access::end_ns),
+            finals,
+            is_bypassed: later.iter().any(|append| append.is_in(&last_miss)),
+        })
+    }
+
+    /// Names the write: `the append of "c75-268,", acknowledged at 21.667 s,`.
+    pub(super) fn subject(&self) -> String {
+        let Access { operation, value, is_append, .. } = self.write;
+        let noun = if is_append { "append" } else { "write" };
+        let when = operation.answered_ns().map_or("which reads had seen".to_owned(), |at_ns| {
+            format!("acknowledged to {} at {}", operation.client, moment(at_ns))
+        });
+        format!("the {noun} of {}, {when},", shown(value))
+    }
+
+    /// Lists the operations, with the final reads last.
+    pub(super) fn observations(&self) -> Vec<Observation> {
+        let element = shown(self.write.value);
+        let describe = |role: &str, read: &Access<'_>| {
+            let result = match (self.write.is_append && read.value.is_some(), self.write.is_in(read)) {
+                (true, true) => format!("has {element}"),
+                (true, false) => format!("lacks {element} in {}", shown(read.value)),
+                (false, _) => format!("found {}", shown(read.value)),
+            };
+            observation(role, read.operation, &result)
+        };
+        let mut all =
+            vec![observation("written", self.write.operation, &format!("{element} to {}", self.write.key))];
+        all.extend(self.last_seen.iter().map(|read| describe("last seen", read)));
+        all.push(describe("first missed", &self.first_miss));
+        all.extend(self.seen_again.iter().map(|read| describe("seen again", read)));
+        all.extend(self.finals.iter().map(|(read, _)| describe("final read", read)));
+        all
+    }
+}
+
+impl Access<'_> {
+    pub(super) fn end_ns(&self) -> u64 {
+        end_ns(self.operation)
+    }
+
+    /// Returns whether a read shows this update.
+    fn is_in(&self, read: &Access<'_>) -> bool {
+        let (Some(value), Some(seen)) = (self.value, read.value) else { return false };
+        let starts_element = |at: usize| !seen[..at].ends_with(char::is_alphanumeric);
+        value == seen || (self.is_append && seen.match_indices(value).any(|(at, _)| starts_element(at)))
+    }
+}
+
+/// Describes the value that a final read found.
+pub(super) fn final_read(read: &Operation) -> Observation {
+    let values = Vec::from_iter(reads(read).iter().map(|read| shown(read.value)));
+    observation("final read", read, &format!("found {}", values.join(", ")))
+}
+
+pub(super) fn end_ns(operation: &Operation) -> u64 {
+    operation.answered_ns().unwrap_or(operation.invoked_ns)
+}
+
+fn observation(role: &str, operation: &Operation, result: &str) -> Observation {
+    let Operation { id, client, call, node, .. } = operation;
+    let (at_ns, node) =
+        (end_ns(operation), node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default());
+    let text = format!("{} {id} by {client}{node} at {}: {result}", call_name(call), moment(at_ns));
+    Observation { role: role.to_owned(), operation: id.0, at_ns, text }
+}
+
+/// Quotes both ends of a value: a padded one differs at its start, and a list at its end.
+fn shown(value: Option<&str>) -> String {
+    let Some(value) = value else { return "no value".to_owned() };
+    let count = value.chars().count();
+    if count <= VALUE_CHARS {
+        return format!("{value:?}");
+    }
+    let (start, end) = (value.chars().take(VALUE_CHARS / 3), value.chars().skip(count - VALUE_CHARS / 2));
+    format!("{:?}", String::from_iter(start.chain(['…']).chain(end)))
+}
+
+/// Returns the updates that an operation made, or may have made.
+fn updates(operation: &Operation) -> Vec<Access<'_>> {
+    let access = |key, value, is_append| Access { operation, key, value, is_append };
+    match (&operation.call, operation.answer()) {
+        (Call::Write(value), _) | (Call::Cas { new: value, .. }, None | Some(Answer::CasDone)) => {
+            vec![access(&*operation.key, Some(value.as_str()), false)]
+        }
+        (Call::Append(value), _) => vec![access(&operation.key, Some(value.as_str()), true)],
+        (Call::Delete, _) => vec![access(&operation.key, None, false)],
+        (Call::Txn(txn), answer) => {
+            let succeeded =
+                if let Some(Answer::Txn(result)) = answer { Some(result.succeeded) } else { None };
+            let branches = [(&txn.then, true), (&txn.or_else, false)].into_iter();
+            let steps = branches.filter(|(_, when)| succeeded != Some(!when)).flat_map(|(steps, _)| steps);
+            let updates = steps.filter_map(|step| match step {
+                TxnOp::Get(_) => None,
+                TxnOp::Put(key, value) => Some(access(key.as_str(), Some(value.as_str()), false)),
+                TxnOp::Append(key, value) => Some(access(key.as_str(), Some(value.as_str()), true)),
+                TxnOp::Delete(key) => Some(access(key.as_str(), None, false)),
+            });
+            updates.collect()
+        }
+        (Call::Read | Call::Cas { .. }, _) => Vec::new(),
+    }
+}
+
+/// Returns the values that an operation found.
+fn reads(operation: &Operation) -> Vec<Access<'_>> {
+    let access = |key, value| Access { operation, key, value, is_append: false };
+    match (&operation.call, operation.answer()) {
+        (_, Some(Answer::Value(value) | Answer::CasFailed(value @ Some(_))))
+        | (Call::Cas { expected: value, .. }, Some(Answer::CasDone)) => {
+            vec![access(&*operation.key, value.as_deref())]
+        }
+        (_, Some(Answer::CasFailedAbsent)) => vec![access(&operation.key, None)],
+        (Call::Txn(txn), Some(Answer::Txn(result))) => {
+            let steps = if result.succeeded { &txn.then } else { &txn.or_else };
+            let gets = steps.iter().zip(&result.told).filter_map(|pair| match pair {
+                (TxnOp::Get(key), OpResult::Value(found)) => {
+                    Some(access(key.as_str(), found.as_ref().map(|(value, _)| value.as_str())))
+                }
+                _ => None,
+            });
+            gets.collect()
+        }
+        _ => Vec::new(),
+    }
+}
