@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_harness_core::observe::memory::Memories;
 use ordeal_history::Budget;
@@ -21,7 +21,7 @@ use crate::lab::sandbox::host;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
     Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
-    has_episodes, kinds, swarm,
+    has_episodes, kinds, repeated, swarm,
 };
 use crate::report::text;
 use crate::rng::fresh_seed;
@@ -39,6 +39,7 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     "test",
     "nemesis",
     "first",
+    "repeat",
     "require_coverage",
     "strategy",
     "failover",
@@ -283,7 +284,7 @@ impl RunArgs {
     /// Merges the flags, the schedule file and the strategy's defaults, in that order of precedence.
     fn merged(&self) -> Result<(Asked, Options, Option<Vec<PlannedFault>>), Failure> {
         let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
-        let (written, set) =
+        let (mut written, set) =
             script.map(|script| (self.truncate_to_time(script.faults), script.asked)).unzip();
         let mut flags = (self.asked.overrides.clone(), self.options.clone());
         flags.1.workload.clone_from(&self.asked.workload);
@@ -301,6 +302,12 @@ impl RunArgs {
             false => setup::apply_file(load_system(&options)?.as_ref(), asked, options),
         }
         .map_err(Failure::of(Cause::Usage))?;
+        // The run stores the rounds that it executed.
+        if options.repeat.take() == Some(true) {
+            let hint = "--repeat repeats the faults of a schedule\nhint: add --schedule FILE";
+            let faults = written.as_mut().context(hint).map_err(Failure::of(Cause::Usage))?;
+            *faults = repeated(faults, asked.settings(0, Vec::new()).time_ms);
+        }
         let is_uniform = match &written {
             Some(faults) => !has_episodes(faults),
             // Availability and throughput limits assume quiet time between faults.
@@ -405,7 +412,16 @@ fn parse_schedule(path: &Path) -> Result<(Script, Options), Failure> {
         return Err(wrong(format!("not a regular file, but it must be read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(unread)?;
-    Script::with_options(&text).map_err(|error| wrong(error.to_string()))
+    let (mut script, mut options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;
+    // A file that is not in the working directory may be beside the schedule, as in an export.
+    let beside = |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
+    script.asked.node_bin = script.asked.node_bin.map(|name| beside(&name).unwrap_or(name));
+    if let Some(name) = options.system.as_mut().filter(|name| name.contains(['/', '.']))
+        && let Some(found) = beside(Path::new(name))
+    {
+        *name = found.display().to_string();
+    }
+    Ok((script, options))
 }
 
 /// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.

@@ -40,6 +40,8 @@ pub use overrides::{Overrides, span};
 #[doc(hidden)]
 pub use script::check_written_for;
 pub use script::{Script, ScriptError, check_written, kinds};
+#[doc(hidden)]
+pub use script::{repeated, round_ms};
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Capabilities, FaultSet, KEYS_MAX, LeftOut, NODES_MAX, RATE_MAX,
     ReadLevel, Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
@@ -281,6 +283,14 @@ impl PlannedFault {
     #[must_use]
     pub fn until_ms(&self) -> u64 {
         self.at_ms + self.for_ms
+    }
+
+    /// Returns the fault at another time. A trigger that counts operations holds only for the original time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn moved_to(&self, at_ms: u64) -> PlannedFault {
+        let anchor = self.anchor.clone().filter(|anchor| !matches!(anchor, Trigger::Answered(_)));
+        PlannedFault { at_ms, anchor, ..self.clone() }
     }
 }
 

@@ -50,6 +50,10 @@ pub struct Options {
     /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub first: Vec<String>,
+    /// Repeat the faults of --schedule on the same cluster, as often as they fit into --time
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub repeat: Option<bool>,
     /// Connect nodes and clients with mutual TLS, using generated certificates
     #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -103,6 +107,7 @@ impl Options {
             nemesis: if self.nemesis.is_empty() { other.nemesis } else { self.nemesis },
             first: [self.first, other.first].concat(),
             require_coverage: self.require_coverage.or(other.require_coverage),
+            repeat: self.repeat.or(other.repeat),
             tls: self.tls.or(other.tls),
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
@@ -186,6 +191,9 @@ impl fmt::Display for Options {
         }
         if let Some(model) = self.disk_model.and_then(|model| model.to_possible_value()) {
             writeln!(f, "set disk-model {}", model.get_name())?;
+        }
+        if self.repeat == Some(true) {
+            writeln!(f, "set repeat true")?;
         }
         if self.tls == Some(true) {
             writeln!(f, "set tls true")?;

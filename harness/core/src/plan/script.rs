@@ -11,6 +11,11 @@ use super::{
 };
 use crate::node_id::NodeId;
 
+/// The pause between the rounds of timed faults, the shortest round, and the most faults that repetition makes.
+const RECOVERY_MS: u64 = 1_000;
+const ROUND_MS_MIN: u64 = 250;
+const REPEATED_MAX: u64 = 100_000;
+
 /// A schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Script {
@@ -37,6 +42,28 @@ pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
     kinds.sort_unstable();
     kinds.dedup();
     kinds
+}
+
+/// Returns the length of one round of faults that are repeated.
+#[doc(hidden)]
+#[must_use]
+pub fn round_ms(faults: &[PlannedFault]) -> u64 {
+    // An episode ends with a cluster that serves, but other faults need time for that.
+    let pause_ms = if super::has_episodes(faults) { 0 } else { RECOVERY_MS };
+    (faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0) + pause_ms).max(ROUND_MS_MIN)
+}
+
+/// Returns as many rounds of the faults as fit into `time_ms`, and at least one.
+#[doc(hidden)]
+#[must_use]
+pub fn repeated(faults: &[PlannedFault], time_ms: u64) -> Vec<PlannedFault> {
+    let round_ms = round_ms(faults);
+    let rounds = (time_ms / round_ms).min(REPEATED_MAX / faults.len().max(1) as u64).max(1);
+    let copy = |round: u64, planned: &PlannedFault| match round == 0 || planned.is_untimed_episode() {
+        true => planned.clone(),
+        false => planned.moved_to(planned.at_ms + round * round_ms),
+    };
+    (0..rounds).flat_map(|round| faults.iter().map(move |planned| copy(round, planned))).collect()
 }
 
 /// Checks that the nodes and groups that faults and triggers name exist with these settings.
