@@ -10,12 +10,12 @@ use super::output::{print, print_json};
 use super::{Done, Failure};
 use crate::exit::Cause;
 use crate::nightly::config::{Config, Settings, Shard, Time, parse_size};
-use crate::nightly::process::dry_run;
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::store::{Store, is_in_last_night, read_records};
 use crate::nightly::{profiles, runner};
 use crate::plan::maelstrom;
+use crate::run::child::dry_run;
 use crate::run::progress::{explain, say};
 
 const BUDGET_MS: u64 = 8 * 3_600_000;

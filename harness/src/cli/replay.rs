@@ -1,18 +1,18 @@
 //! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::{Done, Failure, StoreArgs};
-use crate::artifacts::{LATEST, Store, Summary};
+use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::{Cause, code_of};
 use crate::lab::NetChoice;
+use crate::run::pool::Pool;
 use crate::run::progress::say;
-use crate::run::replay::{Again, Entry, enter_for, has};
+use crate::run::replay::{Replay, choose_for, has};
 use crate::shrink::Rate;
+use crate::system::printable;
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]
@@ -21,9 +21,9 @@ use crate::shrink::Rate;
         run its schedule ten times and report how often the result reproduces\n  \
     ordeal replay 2026-11-22T07-00-12-seed42 --times 50 --json\n      \
         run it 50 times and print the rate as one line of JSON\n\n\
-    A replay reproduces the result if the original exit code is its own or among its findings: for 10 any \
-    consistency violation, for 12 any unexpected node exit or failure to recover, and so on. Replays in which \
-    a fault could not be injected are not counted. Each replay is stored as a run.\n\n\
+    A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
+    a stale read does not reproduce a lost write. Replays in which a fault could not be injected are left out. Each \
+    replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
     Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
     schedule.")]
 pub struct ReplayArgs {
@@ -33,6 +33,9 @@ pub struct ReplayArgs {
     /// Number of replays
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
+    /// Replays to run at once [default: one for each idle core, up to 8]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
@@ -50,11 +53,16 @@ struct Outcome {
     run: String,
     /// The exit code to reproduce.
     code: u8,
+    /// The kind of violation or crash to reproduce.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
     same: u32,
     replays: u32,
     /// The 95 % confidence interval of the reproduction rate.
     low: f64,
     high: f64,
+    /// The reproductions in a minute of replaying, one replay at a time.
+    per_minute: f64,
     /// The exit code of each replay.
     codes: Vec<u8>,
     /// The name of each replay.
@@ -62,59 +70,68 @@ struct Outcome {
 }
 
 pub(super) fn execute(args: &ReplayArgs) -> Done {
-    // Fail on a missing run before setting up the network.
-    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
-    // `Again::of` reports a damaged schedule.
-    let options = run.read_options().unwrap_or_default();
-    let choice = match enter_for(&options, args.net).map_err(Failure::of(Cause::SetUp))? {
-        Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
-        Entry::Here(choice) => choice,
-    };
-    let again = Again::of(&run, choice).map_err(Failure::of(Cause::BadInput))?;
     let store = Store::at(&args.store.store);
+    let (run, again) = load(&store, &args.run, args.net)?;
     let latest = store.latest();
-    let (mut rate, mut summaries, mut broken) = (Rate::default(), Vec::new(), false);
+    let mut pool = Pool::new(&again, args.net, args.store.store.clone(), args.jobs)
+        .map_err(Failure::of(Cause::SetUp))?;
+    let (mut measured, mut summaries, mut broken) = (Reproduction::default(), Vec::new(), None);
     for number in 1..=args.times {
-        let summary = again.play(&again.script, args.store.store.clone());
-        // Keep `latest` pointing at the original run, which the user may shrink or show next.
-        if let Err(error) = latest.iter().try_for_each(|run| store.point_latest(run)) {
-            say(&error.to_string());
-        }
-        let summary = match summary {
-            Ok(summary) => summary,
-            Err(error) if summaries.is_empty() => return Err(Failure { cause: Cause::SetUp, error }),
-            // Still report the earlier replays.
+        let upcoming = vec![again.script.clone(); ((args.times - number) as usize).min(pool.jobs)];
+        let (summary, took) = match pool.play(&again.script, &upcoming) {
+            Ok(played) => played,
             Err(error) => {
-                say(&format!("replay {number} of {}: {error:#}", args.times));
-                broken = true;
+                broken = Some(error.context(format!("replay {number} of {}", args.times)));
                 break;
             }
         };
-        say(&format!("replay {number} of {}: {}", args.times, describe(&summary)));
-        let is_over = has(&summary, Cause::Interrupted.code());
-        let is_same = again.is_same(&summary);
+        let (is_over, is_same) = (has(&summary, Cause::Interrupted.code()), again.is_same(&summary));
+        let other = if !is_same && summary.exit == again.code { " (another kind of failure)" } else { "" };
+        say(&format!("replay {number} of {}{other}: {}", args.times, describe(&summary)));
         if is_same || !(is_over || again.says_nothing(&summary)) {
-            rate.note(is_same);
+            measured.note(is_same, took.as_millis().try_into().unwrap_or(u64::MAX));
         }
         summaries.push(summary);
-        if is_over {
+        if is_over || pool.is_interrupted() {
             break;
         }
     }
+    let is_interrupted = pool.is_interrupted();
+    drop(pool);
+    // Keep `latest` pointing at the original run, which the user may shrink or show next.
+    let pointed = latest.iter().try_for_each(|run| store.point_latest(run));
+    if let Err(error) = pointed.and_then(|()| run.add_reproduction(&run.schedule(), measured)) {
+        say(&format!("warning: {error}"));
+    }
+    let stopped_by =
+        if is_interrupted { Some(Cause::Interrupted) } else { broken.as_ref().map(|_| Cause::SetUp) };
+    match broken.filter(|_| !is_interrupted) {
+        Some(error) if summaries.is_empty() => return Err(Failure { cause: Cause::SetUp, error }),
+        // Still report the earlier replays.
+        Some(error) => say(&format!("{error:#}")),
+        None => {}
+    }
+    let rate = Rate { failed: measured.failed, plays: measured.replays };
     let codes = summaries.iter().map(|summary| summary.exit);
-    let codes: Vec<u8> = codes.chain(broken.then_some(Cause::SetUp.code())).collect();
+    let mut codes = Vec::from_iter(codes);
+    codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
     let causes: Vec<Cause> =
         Cause::BY_RANK.into_iter().filter(|cause| codes.contains(&cause.code())).collect();
     let exit = code_of(&causes);
     if !args.json {
-        let code = again.code;
-        return print(&format!("{}: exit code {code} reproduced in {rate}\n", run.name()), exit);
+        let (failure, per_minute) = (again.failure(), measured.per_minute());
+        return print(
+            &format!("{}: {failure} reproduced in {rate}, {per_minute:.1} times a minute\n", run.name()),
+            exit,
+        );
     }
     let (low, high) = rate.interval();
     let outcome = Outcome {
         version: 1,
         run: run.name(),
         code: again.code,
+        kind: again.kind,
+        per_minute: measured.per_minute(),
         same: rate.failed,
         replays: rate.plays,
         low,
@@ -125,8 +142,23 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
     print_json(&outcome, exit)
 }
 
+/// Finds a run and prepares its replays. A missing run fails before the network is tried.
+pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
+    let run = store.find(name).map_err(Failure::of(Cause::BadInput))?;
+    // `Replay::of` reports a damaged schedule.
+    let choice =
+        choose_for(&run.read_options().unwrap_or_default(), net).map_err(Failure::of(Cause::SetUp))?;
+    let replay = Replay::of(&run, choice).map_err(Failure::of(Cause::BadInput))?;
+    Ok((run, replay))
+}
+
 /// Describes one replay in a line.
 fn describe(summary: &Summary) -> String {
     let what = summary.findings.first().map_or(summary.sentence.as_str(), |first| first.what.as_str());
-    format!("exit code {}, run {}: {what}", summary.exit, summary.run)
+    format!(
+        "exit code {}, run {}: {}",
+        summary.exit,
+        summary.run,
+        printable(what.lines().next().unwrap_or_default())
+    )
 }

@@ -1,7 +1,7 @@
 //! `ordeal shrink`: reduces the schedule of a failing run to the faults that it needs.
 
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -9,13 +9,15 @@ use ordeal_history::display::shell_word;
 
 use super::output::print;
 use super::{Done, Failure, StoreArgs, time};
-use crate::artifacts::{LATEST, Requirement, RunDir, Store, Summary};
+use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
-use crate::plan::{Script, kinds};
+use crate::plan::{Options, Script, has_episodes, kinds, repeated, seconds};
+use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
-use crate::run::replay::{Again, Entry, enter_for, has, shown_ms};
+use crate::run::replay::{Replay, has, shown_ms, window_ms};
 use crate::shrink::{Oracle, Trial, shrink};
+use crate::system::printable;
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -24,7 +26,8 @@ use crate::shrink::{Oracle, Trial, shrink};
         remove everything from its schedule that the failure does not need\n  \
     ordeal shrink 2026-11-22T07-00-12-seed42 --budget 1h\n      \
         allow more time, for a smaller schedule and more evidence\n\n\
-        The shortest schedule so far is always in the file `shrunk` in the run's directory, even after Ctrl-C. Run \
+        It starts with the faults just before the failure, and repeats them on one cluster. The best schedule so \
+        far is always in the file `shrunk` in the run's directory, even after Ctrl-C. Run \
         it with `ordeal run --schedule`. `ordeal replay --help` explains what counts as the same failure.\n\n\
         Exit codes: 0 the reduced schedule still fails, 11 the failure did not reproduce, 3 the run is missing, \
         did not fail, only missed --require-ops, or has no schedule, 130 interrupted.")]
@@ -35,6 +38,9 @@ pub struct ShrinkArgs {
     /// Time limit for all replays
     #[arg(long, value_name = "TIME", default_value = "20m", value_parser = time::parse)]
     budget: Duration,
+    /// Replays to run at once [default: one for each idle core, up to 8]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
@@ -44,31 +50,30 @@ pub struct ShrinkArgs {
 
 /// The attempts to inject all faults of a schedule. After the last one, the schedule counts as passing.
 const TRIES: u32 = 3;
+/// The lines of the best schedule that the progress shows.
+const LINES_SHOWN: usize = 5;
 
 /// An [`Oracle`] that executes each schedule as a real run.
-struct Replayer {
-    again: Again,
-    /// The run being shrunk.
-    run: RunDir,
-    /// The store for replays. Only the last failing one is kept.
-    replays: PathBuf,
+struct Replayer<'a> {
+    again: &'a Replay,
+    pool: Pool<'a>,
+    /// The run being shrunk, and the options of the schedule that it gets.
+    run: &'a RunDir,
+    options: Options,
+    /// The last failing replay, which is the only one that is kept.
     last_failed: Option<String>,
+    upcoming: Option<Vec<Script>>,
+    /// The replays of each schedule, by its text.
+    measured: BTreeMap<String, Reproduction>,
     until: Instant,
     plays: u32,
-    interrupted: bool,
     /// The error that ended the search.
     broken: Option<anyhow::Error>,
 }
 
 pub(super) fn execute(args: &ShrinkArgs) -> Done {
-    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
-    // `Again::of` reports a damaged schedule.
-    let options = run.read_options().unwrap_or_default();
-    let choice = match enter_for(&options, args.net).map_err(Failure::of(Cause::SetUp))? {
-        Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
-        Entry::Here(choice) => choice,
-    };
-    let again = Again::of(&run, choice).map_err(Failure::of(Cause::BadInput))?;
+    let until = Instant::now() + args.budget;
+    let (run, mut again) = super::replay::load(&Store::at(&args.store.store), &args.run, args.net)?;
     if again.code == 0 {
         let error =
             anyhow::anyhow!("run {} did not fail\nhint: `ordeal list` shows those that did", run.name());
@@ -82,73 +87,114 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
         );
         return Err(Failure { cause: Cause::BadInput, error });
     }
-    let (script, code) = (again.script.clone(), again.code);
+    // A change of members or shards cannot simply be made again.
+    let faults = &again.script.faults;
+    if !has_episodes(faults) && kinds(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups()) {
+        again.window_ms = None;
+    }
+    again.options.repeat = again.window_ms.map(|_| true);
+    let mut options = run.read_options().map_err(Failure::of(Cause::BadInput))?;
+    options.repeat = again.options.repeat;
+    let replays = run.path().join("replays");
+    let pool = Pool::new(&again, args.net, replays.clone(), args.jobs).map_err(Failure::of(Cause::SetUp))?;
+    say(&format!("looking for {} with {} replays at a time", again.failure(), pool.jobs));
+    let (last_failed, upcoming, measured, broken) = Default::default();
     let mut replayer = Replayer {
-        again,
-        replays: run.path().join("replays"),
-        run,
-        last_failed: None,
-        until: Instant::now() + args.budget,
+        again: &again,
+        pool,
+        run: &run,
+        options,
+        last_failed,
+        upcoming,
+        measured,
+        until,
         plays: 0,
-        interrupted: false,
-        broken: None,
+        broken,
     };
-    let short = shrink(&script, &mut replayer);
-    if let Some(error) = replayer.broken {
+    let short = shrink(&again.script, &mut replayer);
+    let Replayer { pool, options, last_failed, measured, plays, broken, .. } = replayer;
+    let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
+    drop(pool);
+    remove_others(&replays, last_failed.as_deref());
+    if let Some(error) = broken.filter(|_| interrupted.is_none()) {
         return Err(Failure { cause: Cause::SetUp, error });
     }
     let Some(short) = short else {
-        let plays = replayer.plays;
-        let exit = if replayer.interrupted { Cause::Interrupted } else { Cause::Undecided }.code();
-        return print(&format!("none of {plays} replays reproduced exit code {code}\n"), exit);
+        let text = format!("none of {plays} replays reproduced {}\n", again.failure());
+        return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
     };
-    replayer.run.write_shrunk(&short.script, &short.to_string()).map_err(Failure::of(Cause::SetUp))?;
-    let required = replayer.run.read_requirements().map_err(Failure::of(Cause::SetUp))?;
-    let command = command(&replayer.run.shrunk(), &short.script, &required);
-    let exit = if replayer.interrupted { Cause::Interrupted.code() } else { 0 };
-    print(
-        &format!("{}\n`{command}` runs it\n{short}\n", replayer.again.options.schedule(&short.script)),
-        exit,
-    )
+    let measured = measured.get(&short.script.to_string()).copied().unwrap_or_default();
+    run.write_shrunk_with(&short.script, &options, &short.to_string())
+        .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
+        .map_err(Failure::of(Cause::SetUp))?;
+    let command = command(&run.shrunk().display().to_string(), again.requirements(&short.script));
+    let (schedule, per_minute) = (options.schedule(&short.script), measured.per_minute());
+    let text =
+        format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{short}\n");
+    print(&text, interrupted.unwrap_or(0))
 }
 
-/// Returns the command that runs the schedule in `file`, with the requirements that apply to its remaining
-/// faults.
-fn command(file: &Path, script: &Script, required: &[Requirement]) -> String {
-    let kinds = kinds(&script.faults);
-    let is_measured = |required: &&Requirement| kinds.iter().any(|kind| required.is_about(*kind));
-    let command = format!("ordeal run --schedule {}", shell_word(&file.display().to_string()));
-    required.iter().filter(is_measured).fold(command, |command, required| {
+/// Returns the command that runs the schedule in `file` with these requirements.
+pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Requirement>) -> String {
+    required.fold(format!("ordeal run --schedule {}", shell_word(file)), |command, required| {
         format!("{command} --require {}", shell_word(&required.to_string()))
     })
 }
 
-impl Replayer {
+/// Removes the replays that were abandoned. A failure to do so only wastes space.
+fn remove_others(replays: &Path, kept: Option<&str>) {
+    let runs = Store::at(replays).runs().unwrap_or_default();
+    for run in runs.iter().filter(|run| kept.is_none_or(|kept| !Path::new(kept).ends_with(run.name()))) {
+        let _ = std::fs::remove_dir_all(run.path());
+    }
+}
+
+impl Replayer<'_> {
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
-    fn run_with_retries(&self, script: &Script) -> anyhow::Result<Summary> {
+    fn run_with_retries(&mut self, script: &Script) -> anyhow::Result<(Summary, Duration)> {
+        // A sequential test usually needs the same schedule again.
+        let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![script.clone(); self.pool.jobs]);
+        upcoming.truncate(self.pool.jobs);
         for _ in 1..TRIES {
-            let summary = self.again.play(script, self.replays.clone())?;
+            let (summary, took) = self.pool.play(script, &upcoming)?;
             if has(&summary, Cause::Interrupted.code()) || !self.again.says_nothing(&summary) {
-                return Ok(summary);
+                return Ok((summary, took));
             }
             // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(summary.dir);
         }
-        self.again.play(script, self.replays.clone())
+        self.pool.play(script, &upcoming)
     }
 
     fn run_one(&mut self, script: &Script) -> anyhow::Result<Option<Trial>> {
-        let summary = self.run_with_retries(script)?;
+        let (summary, took) = self.run_with_retries(script)?;
         if has(&summary, Cause::Interrupted.code()) {
-            self.interrupted = true;
             return Ok(None);
         }
         self.plays += 1;
-        let failed = self.again.is_same(&summary);
-        let at_ms = if failed { shown_ms(&self.replays, &summary)? } else { None };
-        let (faults, end) = (script.faults.len(), if failed { "failed" } else { "did not fail" });
-        let left = self.until.saturating_duration_since(Instant::now()).as_secs();
-        say(&format!("replay {}: faults {faults}, {end}; {left} s left", self.plays));
+        let (failed, dir) = (self.again.is_same(&summary), summary.run_dir());
+        let diagnosis = dir.read_diagnosis();
+        // The final reads may be the first to miss a write, long after the fault that lost it.
+        let window =
+            diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&script.faults));
+        let at_ms = match window {
+            _ if !failed => None,
+            Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
+            None => shown_ms(dir.path(), &summary)?,
+        };
+        let measured = self.measured.entry(script.to_string()).or_default();
+        measured.note(failed, took.as_millis().try_into().unwrap_or(u64::MAX));
+        let end = match diagnosis.as_ref().and_then(|it| it.kinds.first()) {
+            _ if failed => "failed".to_owned(),
+            Some(kind) => format!("failed in another way ({})", printable(kind)),
+            None => "did not fail".to_owned(),
+        };
+        let (so_far, left) = (*measured, self.until.saturating_duration_since(Instant::now()).as_secs());
+        let (number, what) = (self.plays, self.describe(script));
+        say(&format!(
+            "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
+            so_far.failed, so_far.replays
+        ));
         let needless = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
         if let Some(needless) = needless {
             // A failure to remove it only wastes space.
@@ -156,11 +202,26 @@ impl Replayer {
         }
         Ok(Some(Trial { failed, at_ms }))
     }
+
+    /// Describes a schedule: `2 episodes, 3 rounds in 24.000 s`.
+    fn describe(&self, script: &Script) -> String {
+        let (count, time_ms) = (script.faults.len(), script.asked.settings(0, Vec::new()).time_ms);
+        let noun = if has_episodes(&script.faults) { "episode" } else { "fault" };
+        let rounds = repeated(&script.faults, time_ms).len() / count.max(1);
+        let rounds = if self.options.repeat.is_some() && rounds > 1 {
+            format!(", {rounds} rounds")
+        } else {
+            String::new()
+        };
+        format!("{count} {noun}{}{rounds} in {}", if count == 1 { "" } else { "s" }, seconds(time_ms))
+    }
 }
 
-impl Oracle for Replayer {
+impl Oracle for Replayer<'_> {
     fn play(&mut self, script: &Script) -> Option<Trial> {
-        if Instant::now() >= self.until {
+        // The first replay runs whatever the budget, and no other starts that would end after it.
+        let needed = script.asked.time.filter(|_| self.plays > 0).unwrap_or_default();
+        if Instant::now() + needed >= self.until || self.pool.is_interrupted() {
             return None;
         }
         self.run_one(script).unwrap_or_else(|error| {
@@ -171,9 +232,19 @@ impl Oracle for Replayer {
 
     fn keep(&mut self, best: &Script) {
         let remark = format!("{} of {} faults so far", best.faults.len(), self.again.script.faults.len());
-        if let Err(error) = self.run.write_shrunk(best, &remark) {
+        if let Err(error) = self.run.write_shrunk_with(best, &self.options, &remark) {
             say(&explain(&error.into()));
         }
+        say(&format!("best so far: {}", self.describe(best)));
+        best.faults.iter().take(LINES_SHOWN).for_each(|planned| say(&printable(&format!("  {planned}"))));
+    }
+
+    fn expect(&mut self, upcoming: Vec<Script>) {
+        self.upcoming = Some(upcoming);
+    }
+
+    fn window_ms(&self) -> Option<(u64, u64)> {
+        self.again.window_ms
     }
 }
 
@@ -182,12 +253,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_keeps_applicable_requirements() {
-        let required = ["recover<5s", "kill.lost<30%", "pause.gap<1s"];
-        let required = required.map(|text| text.parse::<Requirement>().expect(text));
-        let script: Script = "1 kill n1 for 1".parse().expect("a schedule");
-        let command = command(Path::new("/my runs/shrunk"), &script, &required);
-        let expected = "'/my runs/shrunk' --require 'recover<5s' --require 'kill.lost<30%'";
-        assert_eq!(command, format!("ordeal run --schedule {expected}"));
+    fn the_command_is_quoted() {
+        let required: Requirement = "kill.lost<30%".parse().expect("a requirement");
+        let command = command("/my runs/shrunk", [&required].into_iter());
+        assert_eq!(command, "ordeal run --schedule '/my runs/shrunk' --require 'kill.lost<30%'");
     }
 }

@@ -4,7 +4,7 @@
 //!   config, profiles ─▶ runner ─▶ record (counts and failure groups) ─▶ store ─▶ report
 //!                         ├─ scheduler   chooses a profile
 //!                         ├─ triage      replays and shrinks failures
-//!                         ├─ process     `ordeal run` and `ordeal shrink` as children
+//!                         ├─ run::child  `ordeal run` and `ordeal shrink` as children
 //!                         ├─ outcome     reads a result and computes its signature
 //!                         └─ retention   keeps the store under its cap
 //! ```
@@ -15,7 +15,6 @@
 pub(crate) mod config;
 mod load;
 mod outcome;
-pub(crate) mod process;
 pub(crate) mod profiles;
 pub(crate) mod record;
 pub(crate) mod report;

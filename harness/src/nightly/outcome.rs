@@ -8,12 +8,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use super::process::{STDERR, STDOUT};
 use super::record::{Counts, ProfileStats, is_bug, is_inconclusive};
-use crate::artifacts::{Event, RunVerdict, Store, Summary, tail};
+use crate::artifacts::{Effect, Event, RunVerdict, Store, Summary, tail};
 use crate::exit::Cause;
 use crate::report::escape::head;
+use crate::run::child::{STDERR, STDOUT, error_line};
+use crate::system::split_quote;
 
+/// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
+pub(super) const LOST: &str = ", lost for good";
 const SIGNATURE_CHARS_MAX: usize = 160;
 const MESSAGE_CHARS_MAX: usize = 800;
 const OUTPUT_BYTES_MAX: u64 = 2_000;
@@ -49,13 +52,14 @@ impl Outcome {
                 }
             };
         };
-        let message = summary.findings.first().map_or(&summary.sentence, |finding| &finding.what);
+        let (message, quoted) =
+            split_quote(summary.findings.first().map_or(&summary.sentence, |it| &it.what));
         let crash = (summary.exit == Cause::Cluster.code()).then(|| crash(&summary)).flatten();
-        let (symptom, output) = crash.unwrap_or_else(|| (symptom(&summary, message), String::new()));
+        let (symptom, output) = crash.unwrap_or_else(|| (symptom(&summary, &message), quoted.join("\n")));
         Outcome {
             code: summary.exit,
             signature: signature(summary.exit, &symptom),
-            message: head(message, MESSAGE_CHARS_MAX),
+            message: head(&message, MESSAGE_CHARS_MAX),
             output,
             dir: Some(summary.dir.clone().into()),
             summary: Some(summary),
@@ -77,6 +81,18 @@ impl Outcome {
     /// Whether the run failed with this exit code, or with a more severe one as well.
     pub(super) fn has(&self, code: u8) -> bool {
         self.summary.as_ref().is_some_and(|summary| crate::run::replay::has(summary, code))
+    }
+
+    /// Whether the run shows the failure of a group. A violation must be of the same kind.
+    pub(super) fn reproduces(&self, group: &str, code: u8) -> bool {
+        let Some(summary) = self.summary.as_ref().filter(|_| self.has(code)) else { return false };
+        let Some(symptom) = group.strip_prefix("violation: ") else { return true };
+        let Some(diagnosis) = summary.run_dir().read_diagnosis() else { return true };
+        let findings = summary.findings.iter().map(|finding| normalize(&finding.what));
+        let mut symptoms = diagnosis.counts.into_keys().chain(diagnosis.kinds).chain(findings);
+        self.signature == group
+            || (symptom.ends_with(LOST) && diagnosis.effect == Some(Effect::Lost))
+            || symptoms.any(|other| signature(code, &other) == group)
     }
 
     pub(super) fn load_ms(&self) -> u64 {
@@ -114,12 +130,6 @@ pub(super) fn scenario_situation(name: &str) -> String {
     format!("scenario {name}")
 }
 
-/// Extracts the error message from the stderr of an `ordeal` command.
-pub(super) fn error_line(stderr: &str) -> String {
-    let line = stderr.lines().find_map(|line| line.strip_prefix("error: ")).or(stderr.lines().last());
-    printable(line.unwrap_or("no error message"))
-}
-
 /// Makes text safe for one line of a terminal.
 pub(super) fn printable(text: &str) -> String {
     ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
@@ -140,7 +150,10 @@ fn signature(code: u8, symptom: &str) -> String {
 
 fn symptom(summary: &Summary, message: &str) -> String {
     match (summary.anomalies.first(), &summary.scenario) {
-        (Some(anomaly), _) if summary.verdict == RunVerdict::NotLinearizable => anomaly.kind.clone(),
+        (Some(anomaly), _) if summary.verdict == RunVerdict::NotLinearizable => {
+            let effect = summary.run_dir().read_diagnosis().and_then(|diagnosis| diagnosis.effect);
+            format!("{}{}", anomaly.kind, if effect == Some(Effect::Lost) { LOST } else { "" })
+        }
         (_, Some(scenario)) if !is_bug(summary.exit) && !is_inconclusive(summary.exit) => {
             format!("{scenario}: {}", normalize(message))
         }

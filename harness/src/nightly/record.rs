@@ -164,7 +164,12 @@ impl Record {
     }
 
     pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
-        self.settings.config.accepts(&group_id(signature), signature)
+        // Earlier releases gave the group the id of its signature without the effect.
+        let plain = signature.strip_suffix(super::outcome::LOST);
+        [signature]
+            .into_iter()
+            .chain(plain)
+            .find_map(|it| self.settings.config.accepts(&group_id(it), signature))
     }
 }
 

@@ -18,7 +18,6 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::config::{Settings, Time};
 use super::load::Load;
 use super::outcome::{Outcome, printable};
-use super::process::{self, Process, STDERR};
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
 use super::scheduler::{Draw, Scheduler};
@@ -27,6 +26,7 @@ use super::triage::{self, RATE_REPLAYS, Stored};
 use super::{millis, retention};
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
+use crate::run::child::{self, Process, STDERR};
 use crate::run::progress::{Screen, explain};
 
 /// The disk space that is set aside for each job until a run has needed more.
@@ -342,7 +342,7 @@ impl Runner<'_> {
         })?;
         let (signature, until_ms) = (signature.clone(), self.now_ms() + allowed_ms);
         let Example { id, recipe, time_ms, .. } = group.examples[0].clone();
-        // `shrink` replays the whole schedule several times before it removes anything.
+        // `shrink` needs several replays before it finds anything.
         if recipe.schedule.is_some() && allowed_ms >= 8 * time_ms {
             let time_ms = allowed_ms - (allowed_ms / 5).min(RATE_REPLAYS * time_ms);
             return Some(Task {
@@ -378,11 +378,11 @@ impl Runner<'_> {
             // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
             retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
                 .map_err(at(&dir))?;
-            command = process::command("shrink");
-            command.arg(&dir).arg(format!("--budget={}", Time(task.time_ms)));
+            command = child::command("shrink");
+            command.arg(&dir).arg("--jobs=1").arg(format!("--budget={}", Time(task.time_ms)));
             command.args(task.recipe.args.iter().filter(|arg| arg.starts_with("--net=")));
         } else {
-            command = process::command("run");
+            command = child::command("run");
             command.arg("--json").args(&self.settings.target).args(&task.recipe.args);
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");
@@ -398,7 +398,7 @@ impl Runner<'_> {
                 command.arg("--memory").arg(std::path::absolute(self.store.dir.join(MEMORY))?);
             }
         }
-        let process = Process::spawn(command, &dir)?;
+        let process = Process::spawn(command, &dir, &dir)?;
         self.jobs.push(Job {
             id,
             task,
@@ -454,7 +454,11 @@ impl Runner<'_> {
             }
             Purpose::Stored { signature, code } => {
                 if !is_inconclusive(outcome.code) {
-                    self.tonight_mut().replays.entry(signature.clone()).or_default().note(outcome.has(*code));
+                    self.tonight_mut()
+                        .replays
+                        .entry(signature.clone())
+                        .or_default()
+                        .note(outcome.reproduces(signature, *code));
                 }
                 self.finish_run(job, STORED, None, &outcome)?;
             }
@@ -497,7 +501,7 @@ impl Runner<'_> {
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
             && !is_inconclusive(outcome.code)
         {
-            group.note_replay(outcome.has(group.code));
+            group.note_replay(outcome.reproduces(signature, group.code));
         }
         if outcome.load_ms() > 0 {
             self.follow_ups.extend(self.next_replay(signature, until_ms));

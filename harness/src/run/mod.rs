@@ -1,7 +1,10 @@
 //! A run, from its settings to its verdict.
 //!
-//! `setup` resolves the system under test, and [`replay`] runs a stored schedule again.
+//! `setup` resolves the system under test, and [`replay`] runs a stored schedule again. `pool` runs several at
+//! once, each in a `child` process.
 
+pub(crate) mod child;
+pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;
 pub(crate) mod setup;

@@ -7,12 +7,15 @@ use ordeal_history::Budget;
 
 use super::progress::Screen;
 use super::{RunConfig, carry_out, setup};
-use crate::artifacts::{Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
+use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::sandbox::host;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{FaultSet, Options, Script, WorkloadKind, check_written_for, kinds};
+use crate::plan::{
+    FaultKind, FaultSet, Options, Script, WorkloadKind, check_written_for, has_episodes, kinds,
+};
 use crate::system::external::FILE_NAME;
+use crate::verdict::diagnosis;
 
 // Names of the first release.
 #[doc(hidden)]
@@ -49,20 +52,29 @@ pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Ent
     if let Some(code) = delegate(options)? {
         return Ok(Entry::Elsewhere(code));
     }
+    if options.is_maelstrom() { choose_for(options, net).map(Entry::Here) } else { enter(net) }
+}
+
+/// Chooses the network backend of a run with these options.
+pub(crate) fn choose_for(options: &Options, net: NetChoice) -> anyhow::Result<Choice> {
     if !options.is_maelstrom() {
-        return enter(net);
+        return lab::choose(net);
     }
     let why = "the router of Maelstrom messages".to_owned();
-    Ok(Entry::Here(Choice { kind: LabKind::Proxy, why, pids: false, untreated: None }))
+    Ok(Choice { kind: LabKind::Proxy, why, pids: false, untreated: None })
 }
 
 /// A stored run that can be replayed.
 #[derive(Debug)]
 pub struct Replay {
-    /// Its exit code. A replay with the same code counts as the same failure.
+    /// Its exit code.
     pub code: u8,
     /// Its schedule.
     pub script: Script,
+    /// The kind of its gravest failure, if it has a violation or a crash. A replay must show it too.
+    pub(crate) kind: Option<String>,
+    /// The time in which to look for the cause, in milliseconds since the clients started.
+    pub(crate) window_ms: Option<(u64, u64)>,
     /// The number of faults that the original run missed.
     missed: usize,
     choice: Choice,
@@ -86,7 +98,7 @@ impl Replay {
                 dir.name()
             );
         }
-        let RunState::Judged(summary) = dir.state()? else {
+        let RunState::Judged(mut summary) = dir.state()? else {
             bail!(
                 "run {} has no verdict to reproduce\nhint: `ordeal list` shows the runs that have one",
                 dir.name()
@@ -112,7 +124,13 @@ impl Replay {
             *system = std::path::absolute(dir.path().join(FILE_NAME))?.display().to_string();
         }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
-        Ok(Replay { code, script, missed, choice, options, require_ops, require: dir.read_requirements()? })
+        // The run may have been moved.
+        summary.dir = dir.path().display().to_string();
+        let diagnosis = diagnosis(&summary);
+        let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
+        let (kind, require) =
+            (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_requirements()?);
+        Ok(Replay { code, script, kind, window_ms, missed, choice, options, require_ops, require })
     }
 
     /// Runs a schedule silently, and saves the run in `store`.
@@ -120,11 +138,7 @@ impl Replay {
     /// # Errors
     /// If the run cannot start.
     pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
-        let kinds = match &self.options.episode_faults {
-            Some(FaultSet::Named(kinds)) => kinds.clone(),
-            _ => kinds(&script.faults),
-        };
-        let settings = script.asked.settings(0, kinds);
+        let settings = script.asked.settings(0, fault_kinds(script, &self.options));
         settings.check()?;
         check_written_for(&script.faults, &settings, &setup::nodes(&settings, &self.options)?)?;
         let node_bin = match &script.asked.node_bin {
@@ -141,10 +155,7 @@ impl Replay {
             budget: Budget::default(),
             require_ops: self.require_ops,
             require: self.require.clone(),
-            // Online checking shortens a failing replay.
-            stop_at_violation: self.code == Cause::NotLinearizable.code()
-                && settings.workload == WorkloadKind::Register
-                && self.options.consistency_models.is_empty(),
+            stop_at_violation: self.stops_early(script),
             pcap: false,
             settings,
         };
@@ -154,10 +165,40 @@ impl Replay {
         })
     }
 
-    /// Returns whether a run failed in the same way, possibly alongside a more severe failure.
+    /// Returns the flags with which `ordeal run` replays a schedule.
+    pub(crate) fn flags(&self, script: &Script) -> Vec<String> {
+        // A requirement on faults that a shorter schedule lacks would be refused.
+        let mut flags = Vec::from_iter(self.requirements(script).map(|it| format!("--require={it}")));
+        flags.extend(self.require_ops.map(|count| format!("--require-ops={count}")));
+        flags.extend(self.stops_early(script).then(|| "--stop-at-violation".to_owned()));
+        flags
+    }
+
+    /// Returns the availability requirements that apply to the faults of a schedule.
+    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Requirement> {
+        applicable(&self.require, script, &self.options)
+    }
+
+    /// Describes the failure that a replay must show.
+    pub(crate) fn failure(&self) -> String {
+        let kind = self.kind.as_ref().map(|kind| format!(" ({})", crate::system::printable(kind)));
+        format!("exit code {}{}", self.code, kind.unwrap_or_default())
+    }
+
+    /// Online checking shortens a failing replay, but leaves out the final reads, which other kinds need.
+    fn stops_early(&self, script: &Script) -> bool {
+        self.kind.as_deref() == Some("stale read")
+            && script.asked.workload == Some(WorkloadKind::Register)
+            && self.options.workload.is_none()
+            && self.options.consistency_models.is_empty()
+    }
+
+    /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
     #[must_use]
     pub fn is_same(&self, summary: &Summary) -> bool {
-        summary.exit == self.code || has(summary, self.code)
+        let shows =
+            |kind: &String| diagnosis(summary).is_some_and(|diagnosis| diagnosis.kinds.contains(kind));
+        (summary.exit == self.code || has(summary, self.code)) && self.kind.as_ref().is_none_or(shows)
     }
 
     /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it
@@ -168,6 +209,37 @@ impl Replay {
         let missed_more = self.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
         !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
     }
+}
+
+/// Returns those availability requirements that apply to the faults of a schedule.
+pub(crate) fn applicable<'a>(
+    required: &'a [Requirement],
+    script: &Script,
+    options: &Options,
+) -> impl Iterator<Item = &'a Requirement> + use<'a> {
+    let kinds = fault_kinds(script, options);
+    required.iter().filter(move |required| kinds.iter().any(|kind| required.is_about(*kind)))
+}
+
+fn fault_kinds(script: &Script, options: &Options) -> Vec<FaultKind> {
+    match &options.episode_faults {
+        Some(FaultSet::Named(kinds)) if has_episodes(&script.faults) => kinds.clone(),
+        _ => kinds(&script.faults),
+    }
+}
+
+/// Returns the window of a diagnosis in milliseconds since the clients started.
+pub(crate) fn window_ms(dir: &RunDir, diagnosis: &Diagnosis) -> Option<(u64, u64)> {
+    let clients_ns = clients_ns(&dir.read_events().ok()?)?;
+    let since = |at_ns: u64| at_ns.saturating_sub(clients_ns) / 1_000_000;
+    Some((since(diagnosis.from_ns), since(diagnosis.until_ns)))
+}
+
+fn clients_ns(events: &[Event]) -> Option<u64> {
+    events.iter().find_map(|event| match event {
+        Event::Phase { at_ns, phase } if phase == "clients" => Some(*at_ns),
+        _ => None,
+    })
 }
 
 /// Counts the missed faults.
@@ -187,10 +259,7 @@ pub fn has(summary: &Summary, code: u8) -> bool {
 /// If its events cannot be read.
 pub fn shown_ms(dir: &std::path::Path, summary: &Summary) -> anyhow::Result<Option<u64>> {
     let events = Store::at(dir).find(&summary.dir)?.read_events()?;
-    let clients_ns = events.iter().find_map(|event| match event {
-        Event::Phase { at_ns, phase } if phase == "clients" => Some(*at_ns),
-        _ => None,
-    });
+    let clients_ns = clients_ns(&events);
     let crashed_ns = events.iter().find_map(|event| match event {
         Event::Crashed { at_ns, .. } => Some(*at_ns),
         _ => None,

@@ -1,15 +1,17 @@
 //! Delta debugging (Zeller and Hildebrandt, 2002) for failures that do not always reproduce.
 //!
-//! Removes time, faults, clients and keys while the schedule still fails. An [`Oracle`] runs each candidate
-//! until [`Odds`] can decide whether it fails often or rarely.
+//! For timed faults, `steps` removes time, faults, clients and keys while the schedule still fails. An [`Oracle`] runs
+//! each candidate until [`Odds`] can decide whether it fails often or rarely. Episodes take too long for that, so
+//! `episodes` starts from those around the failure.
 
+mod episodes;
 mod odds;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::plan::{Asked, PlannedFault, Script, kinds};
+use crate::plan::{Asked, PlannedFault, Script, has_episodes, kinds};
 
 pub use odds::{Odds, Rate};
 
@@ -40,6 +42,15 @@ pub trait Oracle {
 
     /// Saves the best schedule so far, because the search may end at any time.
     fn keep(&mut self, best: &Script);
+
+    /// Names the schedules that will probably be played next, so that they can start early.
+    fn expect(&mut self, _upcoming: Vec<Script>) {}
+
+    /// Returns when the original run went wrong, in milliseconds since its clients started. An oracle that knows
+    /// this also repeats the faults of each schedule for as long as its time allows.
+    fn window_ms(&self) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// The result of shrinking.
@@ -68,6 +79,8 @@ struct Search<'a> {
     before: Vec<Script>,
     /// The failure rate of each schedule that was run, by its text.
     known: BTreeMap<String, Rate>,
+    /// The times at which each schedule failed, by its text.
+    failures_ms: BTreeMap<String, Vec<u64>>,
     /// The latest time at which the best schedule was seen to fail.
     failed_ms: Option<u64>,
     plays: u32,
@@ -85,19 +98,14 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
         best: Script { asked, faults: script.faults.clone() },
         before: Vec::new(),
         known: BTreeMap::new(),
+        failures_ms: BTreeMap::new(),
         failed_ms: None,
         plays: 0,
         over: false,
     };
-    search.begin()?;
-    search.reduce();
-    let without = loop {
-        let without = search.reasons();
-        // A fault may have become unnecessary since others were removed.
-        let needless = without.iter().find(|(_, rate)| search.odds.decide(*rate) == Some(true));
-        let Some((fault, _)) = needless else { break without };
-        let shorter = search.without(fault);
-        search.take(shorter);
+    let without = match search.oracle.window_ms() {
+        Some(window_ms) if has_episodes(&script.faults) => search.reduce_episodes(window_ms)?,
+        window_ms => search.reduce_timed(window_ms)?,
     };
     let rate = search.rate(&search.best);
     Some(Shrunk {
@@ -111,10 +119,25 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
 }
 
 impl Search<'_> {
+    /// Reduces a schedule step by step, and returns the failure rate without each remaining fault.
+    fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<(PlannedFault, Rate)>> {
+        window_ms.into_iter().for_each(|window_ms| self.guess(window_ms));
+        self.begin()?;
+        self.reduce();
+        loop {
+            let without = self.reasons();
+            // A fault may have become unnecessary since others were removed.
+            let needless = without.iter().find(|(_, rate)| self.odds.decide(*rate) == Some(true));
+            let Some((fault, _)) = needless else { return Some(without) };
+            let shorter = self.without(fault);
+            self.take(shorter);
+        }
+    }
+
     /// Estimates the failure rate of the original schedule.
     fn begin(&mut self) -> Option<()> {
         let whole = self.best.clone();
-        let mut rate = Rate::default();
+        let mut rate = self.rate(&whole);
         while rate.plays < FIRST_REPLAYS || (rate.failed == 0 && rate.plays < FIRST_REPLAYS_MAX) {
             if self.play(&whole).is_none() {
                 break;
@@ -213,6 +236,7 @@ impl Search<'_> {
         self.known.entry(script.to_string()).or_default().note(seen.failed);
         if seen.failed {
             self.failed_ms = self.failed_ms.max(seen.at_ms);
+            self.failures_ms.entry(script.to_string()).or_default().extend(seen.at_ms);
         }
         Some(seen)
     }

@@ -3,14 +3,36 @@
 use std::time::Duration;
 
 use super::Search;
-use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, Script, TIME_MS_MIN, has_episodes};
+use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, Script, TIME_MS_MIN, has_episodes, round_ms};
 
 /// The time kept after the latest observed failure, because other replays may fail a little later.
 const MARGIN_MS: u64 = 1_000;
 /// The shortest fault. A shorter one would end before it is verified.
 const FAULT_MS_MIN: u64 = 250;
 
+/// The time before a failure in which a fault is a suspect, and the replays of the suspects alone.
+const SUSPECT_MS: u64 = 3_000;
+const GUESS_REPLAYS: u32 = 2;
+
 impl Search<'_> {
+    /// Tries only the faults around the failure, moved to the start of the run.
+    pub(super) fn guess(&mut self, (from_ms, until_ms): (u64, u64)) {
+        let mut script = self.best.clone();
+        script
+            .faults
+            .retain(|planned| planned.at_ms <= until_ms && planned.until_ms() + SUSPECT_MS >= from_ms);
+        let Some(first) = script.faults.first().filter(|_| script.faults.len() < self.best.faults.len())
+        else {
+            return;
+        };
+        let shift_ms = first.at_ms.saturating_sub(MARGIN_MS);
+        script.faults.iter_mut().for_each(|planned| *planned = planned.moved_to(planned.at_ms - shift_ms));
+        script.asked.time = Some(Duration::from_millis((2 * round_ms(&script.faults)).min(self.time_ms())));
+        if (0..GUESS_REPLAYS).any(|_| self.play(&script).is_some_and(|trial| trial.failed)) {
+            self.take(script);
+        }
+    }
+
     /// Removes the time after the failure.
     pub(super) fn truncate(&mut self) {
         let time_ms = self.time_ms();
@@ -85,13 +107,13 @@ impl Search<'_> {
         }
     }
 
-    fn time_ms(&self) -> u64 {
+    pub(super) fn time_ms(&self) -> u64 {
         self.best.asked.time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
 /// Moves the remaining episodes together, so that fewer episodes also mean a shorter run.
-fn close_gaps(script: &mut Script) {
+pub(super) fn close_gaps(script: &mut Script) {
     if !has_episodes(&script.faults) {
         return;
     }

@@ -88,11 +88,14 @@ impl Report {
         if !links.is_empty() {
             writeln!(out, "<p>Reports: {}</p>", links.join(", "))?;
         }
-        for (title, text) in
-            [("Schedule", group.schedule.as_deref().unwrap_or("")), ("Last output", &group.output)]
-        {
+        let schedule = group.schedule.as_deref().unwrap_or("");
+        for (title, open, text) in [("Last output", " open", &*group.output), ("Schedule", "", schedule)] {
             if !text.is_empty() {
-                writeln!(out, "<details><summary>{title}</summary><pre>{}</pre></details>", Escaped(text))?;
+                writeln!(
+                    out,
+                    "<details{open}><summary>{title}</summary><pre>{}</pre></details>",
+                    Escaped(text)
+                )?;
             }
         }
         writeln!(out, "</details>")

@@ -14,8 +14,9 @@ use serde::Serialize;
 
 use super::record::{self, Counts, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
-use super::{process, triage};
+use super::triage;
 use crate::exit::{Cause, code_of};
+use crate::run::child::STDERR;
 
 const VERSION: u32 = 1;
 /// Nights in the trend.
@@ -307,8 +308,7 @@ impl Finding {
         let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
         let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
         let reports = examples.filter_map(|example| {
-            let paths =
-                ["report.html", process::STDERR].map(|name| format!("{FAILURES}/{}/{name}", example.id));
+            let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", example.id));
             let path = paths.into_iter().find(|path| store.dir.join(path).exists())?;
             Some(Link { profile: example.profile.clone(), time_ms: example.time_ms, path })
         });

@@ -2,10 +2,15 @@
 
 use super::{Report, Status};
 use crate::nightly::outcome::printable;
+use crate::report::escape::{head, markdown as escape, markdown_block};
 
 /// Groups per section. The page has all of them.
 const TERMINAL_GROUPS_MAX: usize = 5;
 const MARKDOWN_GROUPS_MAX: usize = 30;
+/// The last output of a node that is shown.
+const TERMINAL_OUTPUT_LINES: usize = 3;
+const MARKDOWN_OUTPUT_LINES: usize = 12;
+const OUTPUT_CHARS_MAX: usize = 200;
 
 impl Report {
     pub(crate) fn text(&self) -> String {
@@ -16,6 +21,9 @@ impl Report {
             for group in groups.iter().take(TERMINAL_GROUPS_MAX) {
                 lines.push(format!("  {} [{}] {}", group.id, group.status, group.signature));
                 lines.push(format!("    {}", group.details()));
+                let output =
+                    last_lines(&group.output, if group.fails_night { TERMINAL_OUTPUT_LINES } else { 0 });
+                lines.extend(output.iter().map(|line| format!("    | {line}")));
                 lines.extend(group.fails_night.then(|| format!("    {}", group.command)));
             }
             lines.extend(omitted(groups.len(), TERMINAL_GROUPS_MAX));
@@ -36,8 +44,11 @@ impl Report {
                 blocks.push(format!("**{}** `{}` {signature} ({details})", group.status, group.id));
                 if group.status != Status::NoLongerSeen {
                     blocks.push(format!("> {}", escape(&group.message)));
-                    // Unlike a fence, an indented block cannot be closed by its content.
-                    blocks.push(format!("    {}", printable(&group.command)));
+                    blocks.push(markdown_block([&group.command]));
+                    let output = last_lines(&group.output, MARKDOWN_OUTPUT_LINES);
+                    if !output.is_empty() {
+                        blocks.extend(["Last output:".to_owned(), markdown_block(output)]);
+                    }
                 }
             }
             blocks.extend(omitted(groups.len(), MARKDOWN_GROUPS_MAX));
@@ -53,10 +64,8 @@ fn omitted(count: usize, shown: usize) -> Option<String> {
     (count > shown).then(|| format!("  and {} more in index.html", count - shown))
 }
 
-fn escape(text: &str) -> String {
-    let chars = printable(text);
-    chars
-        .chars()
-        .flat_map(|c| "\\`*_[]<>&#|~$!@".contains(c).then_some('\\').into_iter().chain([c]))
-        .collect()
+/// Returns the last lines of a group's output.
+fn last_lines(output: &str, count: usize) -> Vec<String> {
+    let lines = Vec::from_iter(output.lines().filter(|line| !line.trim().is_empty()));
+    lines[lines.len().saturating_sub(count)..].iter().map(|line| head(line, OUTPUT_CHARS_MAX)).collect()
 }

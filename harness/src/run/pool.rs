@@ -1,0 +1,134 @@
+//! Replays schedules in child processes, several at a time.
+//!
+//! Results are returned in the order in which the replays were started. Failing replays end sooner, so taking the first
+//! to finish would overstate the rate.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use clap::ValueEnum;
+use nix::sys::signal::Signal;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::child::{self, Process, STDERR, STDOUT, error_line};
+use super::replay::Replay;
+use crate::artifacts::Summary;
+use crate::lab::NetChoice;
+use crate::plan::Script;
+
+const TICK: Duration = Duration::from_millis(20);
+/// How long the idle time of the cores is measured.
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
+/// More replays of one schedule would rarely be used.
+const JOBS_MAX: usize = 8;
+
+/// The replays that are running, or have ended and were not asked for yet.
+pub(crate) struct Pool<'a> {
+    replay: &'a Replay,
+    net: NetChoice,
+    store: PathBuf,
+    pub(crate) jobs: usize,
+    started: Vec<Job>,
+    interrupted: Arc<AtomicBool>,
+}
+
+struct Job {
+    script: Script,
+    process: Process,
+    since: Instant,
+    took: Option<Duration>,
+}
+
+impl<'a> Pool<'a> {
+    /// Creates a pool that keeps its runs in `store`. By default it has a job for each idle core.
+    pub(crate) fn new(
+        replay: &'a Replay,
+        net: NetChoice,
+        store: PathBuf,
+        jobs: Option<u16>,
+    ) -> anyhow::Result<Self> {
+        let interrupted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+        }
+        let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
+        Ok(Pool { replay, net, store, jobs, started: Vec::new(), interrupted })
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::Relaxed)
+    }
+
+    /// Returns the result and the wall time of one replay. Meanwhile the free jobs start on the `upcoming` schedules,
+    /// and replays of any others are abandoned.
+    pub(crate) fn play(
+        &mut self,
+        script: &Script,
+        upcoming: &[Script],
+    ) -> anyhow::Result<(Summary, Duration)> {
+        let wanted = Vec::from_iter(std::iter::once(script).chain(upcoming));
+        self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.script));
+        let mut is_signalled = false;
+        let (job, took) = loop {
+            for job in self.started.iter_mut().filter(|job| job.took.is_none()) {
+                job.took = job.process.status().map(|_| job.since.elapsed());
+            }
+            let oldest = self.started.iter().position(|job| job.script == *script);
+            if let Some((at, took)) = oldest.and_then(|at| Some((at, self.started[at].took?))) {
+                break (self.started.remove(at), took);
+            }
+            for (at, &next) in wanted.iter().enumerate().filter(|_| !is_signalled) {
+                let running = self.started.iter().filter(|job| job.took.is_none()).count();
+                let copies = self.started.iter().filter(|job| job.script == *next).count();
+                if copies <= wanted[..at].iter().filter(|it| **it == next).count()
+                    && (at == 0 || running < self.jobs)
+                {
+                    self.started.push(self.start(next)?);
+                }
+            }
+            if self.is_interrupted() && !std::mem::replace(&mut is_signalled, true) {
+                self.started.iter_mut().for_each(|job| job.process.signal(Signal::SIGTERM));
+            }
+            std::thread::sleep(TICK);
+        };
+        let read = |name| fs::read(job.process.dir.join(name)).unwrap_or_default();
+        let summary = serde_json::from_slice(&read(STDOUT)).map_err(|_| {
+            anyhow!("the replay did not start: {}", error_line(&String::from_utf8_lossy(&read(STDERR))))
+        })?;
+        Ok((summary, took))
+    }
+
+    fn start(&self, script: &Script) -> anyhow::Result<Job> {
+        let dir = tempfile::tempdir()?;
+        let (schedule, mut command) = (dir.path().join("schedule"), child::command("run"));
+        fs::write(&schedule, self.replay.options.schedule(script))?;
+        command.arg("--json").arg("--schedule").arg(schedule).args(self.replay.flags(script));
+        command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
+        let process = Process::spawn(command, dir.path(), &self.store)?;
+        // The process removes it from now on.
+        let _ = dir.keep();
+        Ok(Job { script: script.clone(), process, since: Instant::now(), took: None })
+    }
+}
+
+/// Returns the number of cores that this process may use and that are idle now.
+fn idle_cores() -> usize {
+    let sample = || {
+        let text = fs::read_to_string("/proc/stat").ok()?;
+        let ticks =
+            Vec::from_iter(text.lines().next()?.split(' ').filter_map(|word| word.parse::<usize>().ok()));
+        let cores = text.lines().filter(|line| line.starts_with("cpu")).count() - 1;
+        Some((ticks.get(3)? + ticks.get(4)?, ticks.iter().take(8).sum::<usize>(), cores))
+    };
+    let before = sample();
+    std::thread::sleep(SAMPLE_TIME);
+    let idle = before.zip(sample()).and_then(|((idle_before, all_before, _), (idle, all, cores))| {
+        let all = all.saturating_sub(all_before);
+        (idle.saturating_sub(idle_before) * cores + all / 2).checked_div(all)
+    });
+    idle.unwrap_or(1).min(std::thread::available_parallelism().map_or(1, usize::from))
+}

@@ -1,0 +1,259 @@
+//! Shrinks a schedule of episodes by growing it from the failure outwards.
+//!
+//! Each episode starts from a healthy cluster, so few of them matter, and those are near the failure. A candidate is
+//! repeated on one cluster, which gives it several chances for one start-up. One failure of the same kind proves that
+//! it is enough. The remaining replays then find the candidate and the time that fail most often in a minute.
+
+use std::time::Duration;
+
+use super::steps::close_gaps;
+use super::{FIRST_REPLAYS_MAX, Rate, Search};
+use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN, round_ms};
+
+/// The time for which a candidate is repeated, unless the original run was shorter.
+const TIME_MS_MAX: u64 = 24_000;
+/// A guess of the time that a run needs for starting, final reads and checking.
+const OVERHEAD_MS: u64 = 4_000;
+/// The replays of each first candidate before the search gives up, and those of each smaller one.
+const FIRST_ROUNDS: u32 = 6;
+const SMALLER_ROUNDS: u32 = 3;
+/// The replays that measure a schedule, and those that choose among several.
+const MEASURING_REPLAYS: u32 = 8;
+const CHOOSING_REPLAYS_MAX: u32 = 24;
+/// The episodes that are tried alone once a schedule has been found.
+const OTHERS_MAX: usize = 8;
+/// The failure rate that is assumed for a candidate before its first replay.
+const CAUTIOUS: f64 = 0.3;
+const HOPEFUL: f64 = 0.8;
+
+impl Search<'_> {
+    /// Returns the failure rate without each remaining episode, or `None` if nothing failed.
+    pub(super) fn reduce_episodes(&mut self, window_ms: (u64, u64)) -> Option<Vec<(PlannedFault, Rate)>> {
+        let original = self.best.clone();
+        let time_ms = self.time_ms().min(TIME_MS_MAX);
+        let build = |episodes: &[PlannedFault]| repeated(&original, episodes, time_ms);
+        let mut tried = unique(suspects(&original.faults, window_ms).iter().map(|it| build(it)));
+        let rounds = FIRST_ROUNDS.max(FIRST_REPLAYS_MAX / u32::try_from(tried.len()).unwrap_or(1));
+        let mut found = self.first_to_fail(&tried, rounds);
+        found.as_ref()?;
+        while let Some(script) = found {
+            let failed_ms = self.failures_ms.get(&script.to_string()).and_then(|all| all.first().copied());
+            let smaller = unique(subsets(&script.faults, failed_ms).iter().map(|it| build(it)));
+            self.take(script);
+            found = self.first_to_fail(&smaller, SMALLER_ROUNDS);
+            tried.extend(smaller);
+        }
+        tried.retain(|script| !script.faults.is_empty() || *script == self.best);
+        tried.push(build(&without_steps(&self.best.faults)));
+        self.choose(&unique(tried.iter().cloned()), CAUTIOUS);
+        while self.trim() {}
+        // Another episode may provoke the same failure more often than the one that happened to.
+        let mut nearest = original.faults.clone();
+        nearest.sort_by_key(|planned| planned.at_ms.abs_diff(window_ms.0));
+        tried.extend(nearest.chunks(1).take(OTHERS_MAX).map(build).chain([self.best.clone()]));
+        let before = self.best.clone();
+        self.choose(&unique(tried.into_iter()), HOPEFUL);
+        while self.best != before && self.trim() {}
+        let best = self.best.faults.clone();
+        let others = |at: usize| build(&[&best[..at], &best[at + 1..]].concat());
+        Some((0..best.len()).map(|at| (best[at].clone(), self.rate(&others(at)))).collect())
+    }
+
+    /// Plays the candidates in turn until one fails, or each has had `rounds` replays.
+    fn first_to_fail(&mut self, candidates: &[Script], rounds: u32) -> Option<Script> {
+        // A run without faults that passes once is unlikely to fail later.
+        let is_due = |script: &Script, round| {
+            round >= self.rate(script).plays && (round == 0 || !script.faults.is_empty())
+        };
+        let turns = (0..rounds).flat_map(|round| candidates.iter().filter(move |it| is_due(it, round)));
+        let turns = Vec::from_iter(turns.cloned());
+        for (at, script) in turns.iter().enumerate() {
+            let measured = Some(&self.best).filter(|best| self.rate(best).failed > 0);
+            self.oracle.expect(turns[at + 1..].iter().chain(measured).cloned().collect());
+            if self.play(script)?.failed {
+                return Some(script.clone());
+            }
+        }
+        None
+    }
+
+    /// Plays the most promising candidate until it has been measured, and keeps the best that is known to fail.
+    fn choose(&mut self, candidates: &[Script], prior: f64) {
+        for _ in 0..CHOOSING_REPLAYS_MAX {
+            let mut ranked = candidates.to_vec();
+            ranked.sort_by(|one, other| self.merit(other, prior).total_cmp(&self.merit(one, prior)));
+            let rate = self.rate(&ranked[0]);
+            if rate.plays >= MEASURING_REPLAYS {
+                break;
+            }
+            // One that has not failed yet will probably not be played again.
+            self.oracle.expect(ranked[usize::from(rate.failed == 0)..].to_vec());
+            if self.play(&ranked[0]).is_none() {
+                break;
+            }
+            // One lucky replay must not replace a schedule that was measured.
+            let plays_min = self.rate(&self.best).plays.min(MEASURING_REPLAYS / 2);
+            ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).plays >= plays_min);
+            let merit = |script: &Script| self.merit(script, CAUTIOUS);
+            let better = ranked.into_iter().max_by(|one, other| merit(one).total_cmp(&merit(other)));
+            if let Some(better) = better.filter(|it| merit(it) > merit(&self.best)) {
+                self.take(better);
+            }
+        }
+    }
+
+    /// Drops the rounds after which the best schedule has usually failed already, and returns whether that helped.
+    fn trim(&mut self) -> bool {
+        let (round_ms, rate) = (round_ms(&self.best.faults), self.rate(&self.best));
+        let times = self.failures_ms.get(&self.best.to_string()).cloned().unwrap_or_default();
+        let failed_within = |rounds: u64| times.iter().filter(|&&ms| ms < rounds * round_ms).count() as f64;
+        let yield_of = |rounds: &u64| failed_within(*rounds) / (rounds * round_ms + OVERHEAD_MS) as f64;
+        // A user should not need many replays to see one failure.
+        let is_reliable = |rounds: &u64| failed_within(*rounds) >= 0.6 * f64::from(rate.failed);
+        let rounds = (1..=self.time_ms() / round_ms)
+            .filter(is_reliable)
+            .max_by(|a, b| yield_of(a).total_cmp(&yield_of(b)));
+        // A run reports its gravest anomaly and not its first, so one that nearly always fails may need fewer.
+        let half =
+            Some(self.time_ms() / round_ms / 2).filter(|half| *half > 0 && rate.failed * 4 > rate.plays * 3);
+        let rounds = rounds.into_iter().chain(half).min();
+        let mut shorter = self.best.clone();
+        shorter.asked.time = rounds.map(|rounds| Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
+        if rounds.is_none() || shorter == self.best {
+            return false;
+        }
+        while self.rate(&shorter).plays < MEASURING_REPLAYS && self.play(&shorter).is_some() {}
+        let rate = self.rate(&shorter);
+        let is_better = rate.failed > 0
+            && rate.plays >= MEASURING_REPLAYS / 2
+            && self.merit(&shorter, CAUTIOUS) > self.merit(&self.best, CAUTIOUS);
+        if is_better {
+            self.take(shorter);
+        }
+        is_better
+    }
+
+    /// Estimates the failures in a millisecond of replaying, discounted by the length of the schedule.
+    fn merit(&self, script: &Script, prior: f64) -> f64 {
+        let Rate { failed, plays } = self.rate(script);
+        let time = script.asked.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
+        let share = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
+        // If the failure needs no fault, that is worth knowing at a lower rate.
+        let length = (script.faults.len() as f64).max(0.1);
+        share / time.as_secs_f64() / length
+    }
+}
+
+/// Returns a schedule that repeats some episodes for about `time_ms`.
+fn repeated(original: &Script, episodes: &[PlannedFault], time_ms: u64) -> Script {
+    let mut script = Script { asked: original.asked.clone(), faults: episodes.to_vec() };
+    close_gaps(&mut script);
+    let round_ms = round_ms(&script.faults);
+    let rounds = ((time_ms + round_ms / 2) / round_ms).max(1);
+    script.asked.time = Some(Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
+    script
+}
+
+/// Returns the episodes of the window, and then ever longer runs of those before it.
+fn suspects(episodes: &[PlannedFault], (from_ms, until_ms): (u64, u64)) -> Vec<Vec<PlannedFault>> {
+    let (first, last) = (running_at(episodes, from_ms), running_at(episodes, until_ms));
+    let first = first.min(last);
+    let mut ranges = vec![first..=first, last..=last, first..=last.min(first + 2)];
+    ranges.extend([1, 3, 9].map(|before| first.saturating_sub(before)..=last));
+    ranges.push(0..=last);
+    ranges.into_iter().map(|range| episodes[range].to_vec()).collect()
+}
+
+/// Returns smaller sets of episodes, first those with the one that was running at `failed_ms`.
+fn subsets(episodes: &[PlannedFault], failed_ms: Option<u64>) -> Vec<Vec<PlannedFault>> {
+    let count = episodes.len();
+    if count <= 1 {
+        return vec![Vec::new(); count];
+    }
+    let last = failed_ms.map_or(count - 1, |ms| running_at(episodes, ms % round_ms(episodes)));
+    // The episodes repeat, so the last comes before the first.
+    let mut order = episodes.to_vec();
+    order.rotate_left((last + 1) % count);
+    let suffixes = [1, 2, count.div_ceil(2)].into_iter().filter(|length| *length < count);
+    let mut subsets = Vec::from_iter(suffixes.map(|length| order[count - length..].to_vec()));
+    let size = count.div_ceil(5);
+    subsets
+        .extend((0..count).step_by(size).map(|at| [&order[..at], &order[(at + size).min(count)..]].concat()));
+    subsets
+}
+
+/// Lets episodes choose their own events and faults, instead of waiting for those that were recorded.
+fn without_steps(episodes: &[PlannedFault]) -> Vec<PlannedFault> {
+    let mut episodes = episodes.to_vec();
+    for planned in &mut episodes {
+        if let Fault::Episode { name, .. } = &mut planned.fault {
+            name.truncate(name.find(' ').unwrap_or(name.len()));
+        }
+    }
+    episodes
+}
+
+fn running_at(episodes: &[PlannedFault], at_ms: u64) -> usize {
+    episodes.iter().rposition(|planned| planned.at_ms <= at_ms).unwrap_or(0)
+}
+
+fn unique(scripts: impl Iterator<Item = Script>) -> Vec<Script> {
+    scripts.fold(Vec::new(), |mut all, script| {
+        all.extend((!all.contains(&script)).then_some(script));
+        all
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::RngExt;
+    use rand_pcg::Pcg64Mcg;
+
+    use super::*;
+    use crate::rng::{Stream, generator};
+    use crate::shrink::{Oracle, Trial, shrink};
+
+    /// Each time that the episode `last` ends after the episode `first` has run, the run fails at some chance.
+    struct Cluster {
+        first: u64,
+        last: u64,
+        rng: Pcg64Mcg,
+        left_ms: u64,
+    }
+
+    impl Oracle for Cluster {
+        fn play(&mut self, script: &Script) -> Option<Trial> {
+            let time_ms = u64::try_from(script.asked.time?.as_millis()).unwrap();
+            self.left_ms = self.left_ms.checked_sub(time_ms + OVERHEAD_MS)?;
+            let mut is_armed = false;
+            let failed = crate::plan::repeated(&script.faults, time_ms).into_iter().find(|planned| {
+                let Fault::Episode { seed, .. } = planned.fault else { return false };
+                is_armed |= seed == self.first;
+                is_armed && seed == self.last && self.rng.random_bool(0.25)
+            });
+            Some(Trial { failed: failed.is_some(), at_ms: failed.map(|planned| planned.until_ms() - 1) })
+        }
+
+        fn keep(&mut self, _best: &Script) {}
+
+        fn window_ms(&self) -> Option<(u64, u64)> {
+            Some((self.last * 2_000 + 500, self.last * 2_000 + 1_500))
+        }
+    }
+
+    #[test]
+    fn a_rare_failure_shrinks_to_the_episodes_that_it_needs() {
+        let lines = (0..15).map(|at| format!("{} episode partition seed {at} for 2\n", 2 * at));
+        let script: Script = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
+        for (first, last, length_max) in [(9, 9, 1), (8, 9, 2), (6, 9, 3)] {
+            let is_short = |seed: &u64| {
+                let mut cluster =
+                    Cluster { first, last, rng: generator(*seed, Stream::Script), left_ms: 1_200_000 };
+                shrink(&script, &mut cluster)
+                    .is_some_and(|it| it.script.faults.len() <= length_max && it.rate.failed > 0)
+            };
+            let short = (0..40).filter(is_short).count();
+            assert!(short >= 34, "{short} of 40 searches for the episodes {first} and {last}");
+        }
+    }
+}
