@@ -56,9 +56,9 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("cluster", &["lab", "system", "observe"]),
     ("plan", &["lab", "cluster", "observe", "rng"]),
     ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch"]),
-    ("artifacts", &["plan", "cluster", "lab"]),
-    ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit"]),
-    ("report", &["plan", "artifacts", "cluster", "lab", "verdict", "exit"]),
+    ("artifacts", &["plan", "cluster", "lab", "mask"]),
+    ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
+    ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit"]),
     (
         "run",
         &[
@@ -115,6 +115,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("shrink", &["plan", "rng"]),
+    ("export", &["artifacts", "plan", "report", "shrink", "system", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
     ("manual", &["cluster", "system", "lab", "run", "exit", "rng"]),
     (
@@ -131,6 +132,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "run",
             "scenario",
             "shrink",
+            "export",
             "nightly",
             "doctor",
             "manual",

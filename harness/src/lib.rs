@@ -10,6 +10,7 @@
 //!           └───▶ artifacts, report    the run directory; the summary and report.html
 //!   cli ─▶ scenario           scripted tests with their own limits, instead of a plan
 //!   cli ─▶ nightly, shrink    unattended testing; schedule minimization
+//!   cli ─▶ export             a bug report with the files that reproduce it
 //!   cli ─▶ manual, doctor     manual clusters; checks of this machine
 //! ```
 //!
@@ -21,6 +22,7 @@
 
 pub mod cli;
 pub mod doctor;
+mod export;
 pub mod manual;
 mod nightly;
 pub mod run;

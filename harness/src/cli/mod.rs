@@ -7,8 +7,10 @@ mod catalog;
 mod check;
 mod convert;
 mod crash_test;
+mod export;
 mod input;
 mod list;
+mod logs;
 mod maelstrom;
 mod nightly;
 mod outfile;
@@ -97,14 +99,21 @@ impl HarnessCommand {
 pub enum ExtraCommand {
     /// Restart a single node on the disk states that a power loss could leave, and check its recovery
     CrashTest(Box<crash_test::CrashTestArgs>),
+    /// Print the logs of a run's nodes on one clock, merged with its faults and leader changes
+    Logs(logs::LogsArgs),
+    /// Write a bug report of a failing run, with the files that reproduce it on another machine
+    Export(export::ExportArgs),
 }
 
 impl ExtraCommand {
     /// Runs the command and returns its exit code.
     #[must_use]
     pub fn execute(self) -> ExitCode {
-        let ExtraCommand::CrashTest(args) = self;
-        exit_code(crash_test::execute(&args))
+        exit_code(match self {
+            ExtraCommand::CrashTest(args) => crash_test::execute(&args),
+            ExtraCommand::Logs(args) => logs::execute(&args),
+            ExtraCommand::Export(args) => export::execute(&args),
+        })
     }
 }
 

@@ -1,0 +1,112 @@
+//! `ordeal export`: a bug report of a failing run, with the files that reproduce it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::Args;
+use ordeal_history::display::shell_word;
+
+use super::output::print;
+use super::{Done, Failure, StoreArgs};
+use crate::artifacts::{LATEST, RunDir, RunState, Store, Summary};
+use crate::exit::Cause;
+use crate::export::{Export, SCHEDULE};
+use crate::run::progress::say;
+use crate::run::replay::applicable;
+use crate::system::printable;
+
+/// Flags of `ordeal export`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal export latest -o lost-write
+      write README.md, the schedule, the system's files, the logs and report.html
+  ordeal export latest -o lost-write --include lib
+      also copy a directory that the system file does not name
+
+Run `ordeal shrink` or `ordeal replay` first: the export has the shrunk schedule, and the rate at which it failed. Home \
+directories, the values of your environment variables and settings that look like credentials are removed. Read the \
+files before you publish them.
+
+Exit codes: 0 written, 3 the run is missing, damaged or did not fail, 2 the directory is not empty, 13 it cannot be \
+written.")]
+pub struct ExportArgs {
+    /// The name or path of a run
+    #[arg(value_name = "RUN", default_value = LATEST)]
+    run: String,
+    /// The directory to create
+    #[arg(short, long, value_name = "DIR")]
+    output: PathBuf,
+    /// Also copy this file or directory from the directory of the system file; can be repeated
+    #[arg(long, value_name = "PATH")]
+    include: Vec<PathBuf>,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+pub(super) fn execute(args: &ExportArgs) -> Done {
+    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
+    let (summary, out) = (failed(&run).map_err(Failure::of(Cause::BadInput))?, &args.output);
+    if out.symlink_metadata().is_ok() && !fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_none())
+    {
+        let error = anyhow!(
+            "{} already exists and is not an empty directory\nhint: name another with -o",
+            out.display()
+        );
+        return Err(Failure { cause: Cause::Usage, error });
+    }
+    let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
+    let export = Export::of(&run, summary).map_err(Failure::of(Cause::BadInput))?;
+    let required = run.read_requirements().map_err(Failure::of(Cause::BadInput))?;
+    let command = super::shrink::command(SCHEDULE, applicable(&required, &export.script, &export.options))
+        + &required_ops;
+    if export.rate.is_none() {
+        let name = shell_word(&args.run);
+        say(&format!(
+            "warning: the reproduction rate is unknown; `ordeal replay {name}` or `ordeal shrink {name}` measures it"
+        ));
+    }
+    // An export that fails leaves nothing behind.
+    let context = || format!("write {}", out.display());
+    let part = stage(out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
+    let notes = export.write(part.path(), &command, &args.include).map_err(|error| {
+        let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
+        Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
+    })?;
+    publish(part.path(), out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
+    notes.iter().for_each(|note| say(&printable(&format!("note: {note}"))));
+    print(&format!("{}\n", out.join("README.md").display()), 0)
+}
+
+fn failed(run: &RunDir) -> anyhow::Result<Summary> {
+    let (name, hint) = (run.name(), "hint: `ordeal list` shows the runs that failed");
+    let RunState::Judged(summary) = run.state()? else { bail!("run {name} has no verdict\n{hint}") };
+    ensure!(summary.exit != 0, "run {name} did not fail\n{hint}");
+    if let Some(scenario) = &summary.scenario {
+        let seed = summary.settings.seed;
+        bail!(
+            "run {name} has no schedule\nhint: `ordeal run --scenario {scenario} --seed {seed}` runs it again"
+        );
+    }
+    Ok(*summary)
+}
+
+/// Creates a temporary directory on the file system of `out`.
+fn stage(out: &Path) -> std::io::Result<tempfile::TempDir> {
+    let parent = if out.is_dir() { out.to_owned() } else { std::path::absolute(out)?.with_file_name("") };
+    fs::create_dir_all(&parent)?;
+    tempfile::Builder::new()
+        .prefix(".export")
+        .permissions(PermissionsExt::from_mode(0o777))
+        .tempdir_in(parent)
+}
+
+/// An existing directory is filled and not replaced, because it may be the working directory.
+fn publish(part: &Path, out: &Path) -> std::io::Result<()> {
+    if !out.is_dir() {
+        return fs::rename(part, out);
+    }
+    fs::read_dir(part)?
+        .try_for_each(|entry| entry.and_then(|it| fs::rename(it.path(), out.join(it.file_name()))))
+}

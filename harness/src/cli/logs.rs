@@ -1,0 +1,173 @@
+//! `ordeal logs`: the output of a run's nodes, merged with its faults and leader changes.
+
+use std::io::{self, BufWriter, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use clap::Args;
+use ordeal_history::display::printable;
+use ordeal_history::{Budget, OpId};
+use regex_lite::Regex;
+
+use super::{Done, Failure, StoreArgs, time};
+use crate::artifacts::{LATEST, LogLine, RunDir, Store};
+use crate::exit::Cause;
+use crate::report::{call_text, result_text};
+use crate::run::progress::say;
+use crate::verdict::{histories, recorded};
+
+/// The characters of an operation's argument or result that are shown.
+const VALUE_CHARS: usize = 60;
+
+/// Flags of `ordeal logs`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal logs latest
+      print the logs of all nodes, with the faults and leader changes
+  ordeal logs latest --around 21.7s --window 500ms --node n1,n3
+      print those of two nodes from 21.45 s to 21.95 s
+  ordeal logs latest --around 6761 --grep \"(?i)trunc|snapshot\"
+      print the matching lines from 1 s before operation #6761 until 1 s after it
+
+Each line is `TIME  NODE  TEXT`, where TIME is when it arrived, on the clock of the history. Ordeal's own lines have \
+`--` as their node. Logs of earlier releases have `?` as their time, and come last.
+
+Exit codes: 0 printed, even if no line matched, 3 the run is missing or damaged, 2 a flag is wrong.")]
+pub struct LogsArgs {
+    /// The name or path of a run
+    #[arg(value_name = "RUN", default_value = LATEST)]
+    run: String,
+    /// Print only these nodes, and the faults; can be repeated
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    node: Vec<String>,
+    /// Print only the lines around an operation, such as 57 or '#57', or a time, such as 12.55s
+    #[arg(long, value_name = "OP|TIME", value_parser = parse_around)]
+    around: Option<Around>,
+    /// The length of the interval for --around, which is added to that of an operation
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time::parse, requires = "around")]
+    window: Duration,
+    /// Print only the lines whose text matches this regular expression
+    #[arg(long, value_name = "RE", allow_hyphen_values = true, value_parser = Regex::new)]
+    grep: Option<Regex>,
+    /// Print one line of JSON for each line
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Around {
+    Operation(u64),
+    Time(u64),
+}
+
+#[derive(serde::Serialize)]
+struct JsonLine<'a> {
+    version: u32,
+    #[serde(flatten)]
+    line: &'a LogLine,
+}
+
+pub(super) fn execute(args: &LogsArgs) -> Done {
+    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
+    if run.events().exists() {
+        run.read_events().map_err(Failure::of(Cause::BadInput))?;
+    }
+    let nodes = chosen_nodes(&run, &args.node).map_err(Failure::of(Cause::Usage))?;
+    let (added, interval) = match args.around {
+        None => (Vec::new(), None),
+        Some(Around::Time(at_ns)) => (Vec::new(), Some((at_ns, at_ns))),
+        Some(Around::Operation(id)) => {
+            let lines = operation_lines(&run, id)?;
+            let ends = lines[0].at_ns.zip(lines[lines.len() - 1].at_ns);
+            (lines, ends)
+        }
+    };
+    if run.logged_nodes().is_empty() {
+        say("warning: the run has no logs of nodes");
+    } else if !run.has_log_times() {
+        let effect =
+            if interval.is_some() { "--around leaves them out" } else { "they come last, node by node" };
+        say(&format!("warning: the logs of this run were recorded without times, so {effect}"));
+    }
+    let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
+    let interval = interval.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
+    // The regular expression is far slower than a search for plain text.
+    let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
+    let mut lines = run.log_lines(added).filter(|line| {
+        line.node.as_ref().is_none_or(|node| nodes.is_empty() || nodes.iter().any(|it| **it == **node))
+            && interval
+                .as_ref()
+                .is_none_or(|interval| line.at_ns.is_some_and(|at_ns| interval.contains(&at_ns)))
+            && match (plain, &args.grep) {
+                (Some(text), _) => line.text.contains(text),
+                (None, pattern) => pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text)),
+            }
+    });
+    let mut out = BufWriter::new(io::stdout().lock());
+    let written = lines.try_for_each(|line| match args.json {
+        true => {
+            writeln!(out, "{}", printable(&serde_json::to_string(&JsonLine { version: 1, line: &line })?))
+        }
+        false => writeln!(out, "{line}"),
+    });
+    match written.and_then(|()| out.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(error).context("write the logs").map_err(Failure::of(Cause::SetUp))
+        }
+        Ok(()) | Err(_) => Ok(ExitCode::SUCCESS),
+    }
+}
+
+fn parse_around(text: &str) -> Result<Around, String> {
+    match text.strip_prefix('#').unwrap_or(text).parse() {
+        Ok(id) => Ok(Around::Operation(id)),
+        Err(_) => time::moment(text)
+            .map(Around::Time)
+            .map_err(|_| "expected the id of an operation, such as 57, or a time, such as 12.55s".to_owned()),
+    }
+}
+
+/// Returns the names of the nodes that `--node` asks for. A number stands for the node with that number.
+fn chosen_nodes(run: &RunDir, asked: &[String]) -> anyhow::Result<Vec<String>> {
+    let known = run.logged_nodes();
+    let name = |asked: &String| {
+        let name = if asked.parse::<u32>().is_ok() { format!("n{asked}") } else { asked.clone() };
+        let nodes = if known.is_empty() { "none".to_owned() } else { printable(&known.join(", ")) };
+        ensure!(
+            known.contains(&name),
+            "--node {asked:?}: no such node\nhint: the nodes with a log are {nodes}"
+        );
+        Ok(name)
+    };
+    asked.iter().map(name).collect()
+}
+
+/// Returns the invocation and any completion of an operation, in the history that decided the verdict.
+fn operation_lines(run: &RunDir, id: u64) -> Result<Vec<LogLine>, Failure> {
+    let find = || {
+        let blamed = run.read_workload()?.and_then(|record| record.result).map_or(0, |result| result.history);
+        let history = histories::of_run(run, &Budget::default())?.swap_remove(blamed);
+        if blamed == 0 && history.record.key_value {
+            return Ok(recorded(run)?.0.operation(OpId(id)).map(|op| {
+                let call = format!("{} on {}: {}", op.client, op.key, call_text(op, VALUE_CHARS));
+                (op.invoked_ns, call, op.returned.as_ref().map(|it| it.0), result_text(op, VALUE_CHARS))
+            }));
+        }
+        let short = |text: &str| ordeal_history::display::shortened(text, VALUE_CHARS);
+        anyhow::Ok(history.rows()?.into_iter().find(|row| row.id == id).map(|row| {
+            let call = format!("c{}: {} {}", row.client, row.function, short(&row.argument));
+            (row.invoked_ns, call, row.returned_ns, format!("{:?} {}", row.status, short(&row.result)))
+        }))
+    };
+    let Some((invoked_ns, call, returned_ns, result)) = find().map_err(Failure::of(Cause::BadInput))? else {
+        let error = anyhow!(
+            "--around {id}: the run has no operation #{id}\nhint: a time needs its unit, as in {id}s"
+        );
+        return Err(Failure { cause: Cause::Usage, error });
+    };
+    let completion = returned_ns.map(|at_ns| LogLine::new(at_ns, format!("#{id} completed: {result}")));
+    Ok([LogLine::new(invoked_ns, format!("#{id} invoked by {call}"))].into_iter().chain(completion).collect())
+}

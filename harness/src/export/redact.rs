@@ -1,0 +1,182 @@
+//! Removes home directories, the values of environment variables and credentials from exported text.
+
+use std::cmp::Reverse;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use crate::report::escape::Escaped;
+
+/// Parts of the names under which credentials are kept.
+const SECRET_WORDS: [&str; 8] =
+    ["secret", "token", "password", "passwd", "credential", "apikey", "_key", "auth"];
+/// A shorter value of a variable is probably a common word or a number.
+const VALUE_CHARS_MIN: usize = 12;
+const SECRET_CHARS_MIN: usize = 6;
+/// Paths that are the same on other machines.
+const SYSTEM_DIRS: [&str; 7] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/opt", "/dev"];
+const HOME_PARENTS: [&str; 2] = ["/home/", "/Users/"];
+const REMOVED: &str = "REMOVED";
+
+/// Texts with their replacements, the longest first.
+pub(super) struct Redactor {
+    paths: Vec<(String, String)>,
+    values: Vec<(String, String)>,
+}
+
+impl Redactor {
+    /// `places` are directories with the names that stand for them.
+    pub(super) fn new(
+        places: &[(PathBuf, &str)],
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Redactor {
+        let is_specific =
+            |path: &Path| path.is_absolute() && path.parent().is_some() && path != Path::new("/tmp");
+        let places = places.iter().filter(|(path, _)| is_specific(path));
+        let mut paths =
+            Vec::from_iter(places.map(|(path, name)| (path.display().to_string(), (*name).to_owned())));
+        let mut values = Vec::new();
+        for (name, value) in
+            environment.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        {
+            let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+            let is_shared =
+                SYSTEM_DIRS.iter().any(|dir| Path::new(&value).starts_with(dir)) && !value.contains(':');
+            let chars_min = if is_secret_name(&name) { SECRET_CHARS_MIN } else { VALUE_CHARS_MIN };
+            if name == "HOME" && is_specific(Path::new(&value)) {
+                paths.push((value.trim_end_matches('/').to_owned(), "~".to_owned()));
+            } else if value.chars().count() >= chars_min && !is_shared {
+                // A page has the value in its escaped forms.
+                let json = serde_json::Value::from(value.as_str()).to_string().replace('<', "\\u003c");
+                let mut forms = vec![Escaped(&value).to_string(), json[1..json.len() - 1].to_owned(), value];
+                forms.dedup();
+                values.extend(forms.into_iter().map(|form| (form, format!("${name}"))));
+            }
+        }
+        paths.sort_by_key(|(path, _)| Reverse(path.len()));
+        values.sort_by_key(|(value, _)| Reverse(value.len()));
+        // A directory of the run keeps its name, even if a variable such as PWD holds a part of it.
+        values.retain(|(value, _)| paths.iter().all(|(path, _)| path != value));
+        Redactor { paths, values }
+    }
+
+    /// Replaces known paths and values, and any home directory.
+    pub(super) fn text(&self, text: &str) -> String {
+        let (places, home) = self.paths.iter().partition::<Vec<_>, _>(|(_, name)| name != "~");
+        let replace_path =
+            |text: String, (path, name): &(String, String)| replace_paths(text, path, |_| Some((0, name)));
+        let text = places.into_iter().fold(text.to_owned(), replace_path);
+        let text = self.values.iter().fold(text, |text, (value, name)| match text.contains(value) {
+            true => text.replace(value, name),
+            false => text,
+        });
+        let text = home.into_iter().fold(text, replace_path);
+        HOME_PARENTS.iter().fold(text, |text, parent| {
+            let user = |rest: &str| rest.find(|it| !is_name_char(it)).unwrap_or(rest.len());
+            replace_paths(text, parent, |rest| Some((user(rest), "~")).filter(|(length, _)| *length > 0))
+        })
+    }
+
+    /// Also removes the value of any `NAME=VALUE` or `NAME: VALUE` whose name suggests a credential.
+    pub(super) fn log_line(&self, line: &str) -> String {
+        let (line, mut kept, mut from) = (self.text(line), String::new(), 0);
+        for (at, _) in line.match_indices(['=', ':']) {
+            let Some(before) = line.get(from..at) else { continue };
+            let name = before
+                .trim_end_matches(['"', '\'', ' '])
+                .rsplit(|it| !is_name_char(it))
+                .next()
+                .unwrap_or_default();
+            let rest = line[at + 1..].trim_start_matches(['"', '\'', ' ']);
+            let value = rest.split(['"', '\'', ' ', ',', ';']).next().unwrap_or_default();
+            // A number is more likely a fencing token or a setting.
+            let is_secret =
+                value.len() >= SECRET_CHARS_MIN && value.parse::<u64>().is_err() && !value.starts_with('$');
+            if is_secret && is_secret_name(name) {
+                kept.extend([&line[from..line.len() - rest.len()], REMOVED]);
+                from = line.len() - rest.len() + value.len();
+            }
+        }
+        kept + &line[from..]
+    }
+
+    /// Like [`Redactor::text`]. A line that changes loses the checksum at its end.
+    pub(super) fn history_line(&self, line: &str) -> String {
+        let redacted = self.text(line);
+        match redacted.rsplit_once(",\"crc\":").filter(|_| redacted != line) {
+            Some((fields, _)) => format!("{fields}}}"),
+            None => redacted,
+        }
+    }
+
+    /// Like [`Redactor::text`], but leaves the page's own scripts as they are.
+    pub(super) fn page(&self, html: &str) -> String {
+        let parts = html.split_inclusive("</script>").map(|part| match part.split_once("<script>") {
+            Some((text, script)) => format!("{}<script>{script}", self.text(text)),
+            None => self.text(part),
+        });
+        parts.collect()
+    }
+}
+
+/// Returns whether the name of a variable or a setting suggests a credential.
+pub(super) fn is_secret_name(name: &str) -> bool {
+    let name = name.to_lowercase().replace('-', "_");
+    SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+fn is_name_char(letter: char) -> bool {
+    letter.is_alphanumeric() || "._-".contains(letter)
+}
+
+/// Replaces each path that begins with `start`. `extend` gets the text after `start`, and returns the number of further
+/// bytes to replace and the replacement.
+fn replace_paths<'a>(text: String, start: &str, extend: impl Fn(&str) -> Option<(usize, &'a str)>) -> String {
+    if !text.contains(start) {
+        return text;
+    }
+    let (mut replaced, mut from) = (String::new(), 0);
+    for (at, _) in text.match_indices(start) {
+        let Some((more, name)) = extend(&text[at + start.len()..]).filter(|_| at >= from) else { continue };
+        let end = at + start.len() + more;
+        // `/root` is not the start of `/rootfs`.
+        if !text[end..].starts_with(|it: char| it.is_alphanumeric() || "_-".contains(it)) {
+            replaced.extend([&text[from..at], name]);
+            from = end;
+        }
+    }
+    replaced + &text[from..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_text_is_replaced_and_the_rest_stays() {
+        let environment = [
+            ("HOME", "/root"),
+            ("PWD", "/root/work/project"),
+            ("SHELL", "/usr/bin/bash"),
+            ("API_TOKEN", "a<b\"cde"),
+            ("COMPANY", "an internal name"),
+            ("LEVEL", "info"),
+        ];
+        let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let redactor = Redactor::new(
+            &[("/root/work/project/runs/1".into(), "run"), ("/".into(), "system")],
+            environment,
+        );
+        for (line, expected) in [
+            ("open /root/work/project/runs/1/nodes/n1", "open run/nodes/n1"),
+            ("/root/.cargo:/home/ann.b/bin /rootfs /home/", "~/.cargo:~/bin /rootfs /home/"),
+            ("info /usr/bin/bash an internal name", "info /usr/bin/bash $COMPANY"),
+            ("a<b\"cde a&lt;b&quot;cde a\\u003cb\\\"cde", "$API_TOKEN $API_TOKEN $API_TOKEN"),
+            (
+                "DB_PASSWORD=hunter22 {\"api_key\": \"é=x:yyyy\"} token=1234567",
+                "DB_PASSWORD=REMOVED {\"api_key\": \"REMOVED\"} token=1234567",
+            ),
+        ] {
+            assert_eq!(redactor.log_line(line), expected);
+        }
+    }
+}
