@@ -89,7 +89,13 @@ fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
     for (trigger, code) in
         [("after 20 remove \"st*\"", 10), ("before 20 remove \"state\"", 0), ("after 20 rename", 0)]
     {
-        example.write("schedule", &format!("set system saver.toml\nset time 3s\n{trigger}: kill for 0.1\n"));
+        // A write that follows the restart hides the loss of its key, so one key is not enough.
+        example.write(
+            "schedule",
+            &format!(
+                "set system saver.toml\nset time 3s\nset clients 16\nset keys 16\n{trigger}: kill for 0.1\n"
+            ),
+        );
         let summary = example.json("run --schedule schedule", code);
         assert_eq!(struck(&summary, "crash_points").len(), 1, "{summary}");
         assert!(example.read("ordeal-runs/latest/schedule").contains(&format!("{trigger}: kill it for")));
