@@ -4,6 +4,7 @@
 
 mod access;
 mod bad_input;
+mod causes;
 mod cleanup;
 mod coverage;
 mod crash_test;

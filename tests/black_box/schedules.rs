@@ -76,6 +76,19 @@ fn a_failing_run_is_replayed_and_shrunk() {
 }
 
 #[test]
+fn repeat_fills_the_time_with_rounds_of_a_schedule() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("faults"), "set repeat true\nset time 10s\n1 kill n1 for 1\n")
+        .expect("a file");
+    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let plan = json(&here(&["run", "--schedule", "faults", "--dry-run", "--json"]).exits(0));
+    let starts =
+        Vec::from_iter(plan["faults"].as_array().expect("faults").iter().map(|fault| &fault["at_ms"]));
+    assert_eq!(starts, [1_000, 4_000, 7_000]);
+    here(&["run", "--repeat", "--dry-run"]).exits(2).explains("--repeat");
+}
+
+#[test]
 fn replays_inherit_the_requirements_of_their_run() {
     let dir = tempfile::tempdir().expect("a directory");
     let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));

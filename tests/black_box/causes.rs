@@ -1,0 +1,209 @@
+//! From a violation to its cause: stamped logs, the diagnosis, the report's log pane, replays and exports.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::example::Example;
+use super::report::{Browser, attribute};
+use super::{ORDEAL, done, json, ordeal};
+
+const SECRET: &str = "s3cr3t-of-the-tester";
+
+/// Makes the example's server log markup, control characters, invalid UTF-8 and private text, and write a log file.
+const TALKATIVE: &str = r#"import sys, helper
+sys.stdout.buffer.write(b"</script><img src=x id=injected> \x1b[2J\x07\xff ``` \xe2\x80\xae\n")
+print("key", os.environ.get("MY_API_KEY"), "in", os.getcwd(), "of /home/someone/bin")
+if os.path.exists("log"):
+    with open("server-1.out", "a") as file:
+        print("<b>discarding</b> the torn tail", file=file)
+args = parser.parse_args()"#;
+
+fn example(start: &str) -> Option<Example> {
+    let example = Example::with_simulated_disk("python3 --version")?;
+    example.run("system init .").exits(0);
+    example.edit("server.py", "args = parser.parse_args()", start);
+    Some(example)
+}
+
+fn unpack(archive: &str) -> tempfile::TempDir {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(archive));
+    done(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+    dir
+}
+
+fn roles(diagnosis: &Value) -> Vec<&str> {
+    diagnosis["observations"].as_array().unwrap().iter().map(|it| it["role"].as_str().unwrap()).collect()
+}
+
+fn is_plain(text: &str) -> bool {
+    !text.contains(|it: char| (it.is_control() && it != '\n') || it == '\u{202e}')
+}
+
+/// Clicks the entry of the diagnosis that contains `text`, and returns the page with the chosen line as an attribute.
+fn click(browser: &Browser, page: &Path, text: &str) -> String {
+    let script = format!(
+        "const link = [...document.querySelectorAll('#diagnosis a')].find((it) => it.textContent.includes({text:?}));
+        const isInView = (it) => it.getBoundingClientRect().top >= 0 && it.getBoundingClientRect().bottom <= innerHeight;
+        const wasInView = isInView(link);
+        link.click();
+        const row = document.querySelector('#log-rows .chosen');
+        Object.assign(document.body.dataset, {{ seen: wasInView && isInView(row), chosen: row.textContent }});
+        document.body.dataset.injected = document.getElementById('injected') !== null;"
+    );
+    let copy = page.with_file_name("clicked.html");
+    fs::write(&copy, format!("{}<script>{script}</script>", fs::read_to_string(page).unwrap())).unwrap();
+    let dom = browser.dom(&copy, "");
+    assert_eq!(
+        ["ready", "seen", "injected"].map(|name| attribute::<String>(&dom, name)),
+        ["yes", "true", "false"]
+    );
+    fs::remove_file(copy).unwrap();
+    dom
+}
+
+#[test]
+fn the_write_that_zookeeper_lost_is_traced_without_stamps() {
+    let dir = unpack("tests/cases/zookeeper-lost-write.tar.xz");
+    let here = |args: &[&str]| done(ordeal(args).current_dir(&dir));
+    let text = here(&["check", "run"]).exits(10).stdout;
+    assert!(text.lines().last().unwrap().contains("is absent from the final read"), "{text}");
+    let diagnosis = &json(&here(&["check", "run", "--json"]).exits(10).stdout)["diagnosis"];
+    assert_eq!(diagnosis["effect"], "lost");
+    assert_eq!(roles(diagnosis), ["written", "last seen", "first missed", "final read"]);
+
+    let logs =
+        here(&["logs", "run", "--node", "3", "--grep", "Truncating l.g"]).exits(0).says("without times");
+    assert!(logs.stdout.starts_with("?  n3  ") && logs.stdout.lines().count() == 1, "{}", logs.stdout);
+    let around = here(&["logs", "run", "--around", "#6501"]).exits(0).stdout;
+    assert!(around.contains("35.984 s  --  #6501 invoked") && around.contains("leader: n2"), "{around}");
+    here(&["logs", "run", "--around", "99999"]).exits(2).explains("no operation");
+    here(&["logs", "run", "--node", "n4"]).exits(2).explains("n4");
+    here(&["logs", "run", "--grep", "("]).exits(2);
+    here(&["logs", "missing"]).exits(3).explains("missing");
+
+    here(&["report", "run"]).exits(0);
+    let Some(browser) = Browser::new() else { return };
+    let dom = click(&browser, &dir.path().join("run/report.html"), "Truncating log");
+    assert!(attribute::<String>(&dom, "chosen").ends_with("leader 0x500000034"));
+    assert_eq!(attribute::<u32>(&dom, "nodes"), 3);
+}
+
+#[test]
+fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
+    let Some(example) = example(TALKATIVE) else { return };
+    example.edit("system.toml", "fails_over", "log_files = [\"server-*.out\"]\nfails_over");
+    example.edit("system.toml", "[ready]", "env = { DB_PASSWORD = \"hunter-two\" }\n[ready]");
+    example.write("helper.py", "");
+    example.write("notes.txt", "not for the export");
+    let settings = "set system system.toml\nset set fsync=off\nset workload append\nset nodes 1\nset time 4s";
+    example.write("faults", &format!("{settings}\n1.5 power n1 for 0.2\n"));
+    let run = |line: &str| done(example.command(line).env("MY_API_KEY", SECRET));
+    let summary = json(&run("run --schedule faults --json").exits(10).stdout);
+    let diagnosis = &summary["diagnosis"];
+    assert_eq!(
+        (&diagnosis["effect"], &diagnosis["kinds"][0]),
+        (&"lost".into(), &"lost write".into()),
+        "{diagnosis}"
+    );
+    assert!(summary["sentence"].as_str().unwrap().contains("power failure of n1"), "{}", summary["sentence"]);
+    assert!(diagnosis["incidents"].to_string().contains("fault: power failure of n1"), "{diagnosis}");
+
+    let logs = run("logs").exits(0).stdout;
+    let times =
+        Vec::from_iter(logs.lines().map(|line| line.split(" s  ").next().unwrap().parse::<f64>().unwrap()));
+    let order = ["  n1  listening", "  --  fault: power", "  n1  <b>discarding"]
+        .map(|text| logs.find(text).expect(text));
+    assert!(times.is_sorted() && order.is_sorted() && is_plain(&logs), "{logs}");
+    assert!(fs::read(example.0.path().join("ordeal-runs/latest/nodes/n1/log")).unwrap().contains(&0xff));
+    assert!(is_plain(&run("show").exits(0).stdout));
+    if let Some(browser) = Browser::new() {
+        let dom =
+            click(&browser, &example.0.path().join("ordeal-runs/latest/report.html"), "<b>discarding</b>");
+        assert!(
+            attribute::<String>(&dom, "chosen").contains("discarding")
+                && attribute::<f64>(&dom, "cursor") > 1e9
+        );
+    }
+
+    let replayed = example.json("replay --times 1", 10);
+    assert_eq!((&replayed["kind"], &replayed["same"]), (&"lost write".into(), &1.into()), "{replayed}");
+    let elsewhere = tempfile::tempdir().unwrap();
+    let out = elsewhere.path().join("bug");
+    let export = format!("export -o {}", out.display());
+    run(&export).exits(0).says("DB_PASSWORD");
+    run(&export).exits(2).explains("already exists");
+    let report = fs::read_to_string(out.join("README.md")).unwrap();
+    assert!(
+        report.contains("in 1 of 1") && report.contains("fsync = \"off\"") && is_plain(&report),
+        "{report}"
+    );
+    assert!(report.lines().all(|line| line.starts_with("    ") || !line.contains('<')), "{report}");
+    for private in
+        [SECRET, "hunter-two", "/home/someone", example.0.path().to_str().unwrap(), "not for the export"]
+    {
+        done(Command::new("grep").args(["-rlF", private]).arg(&out)).exits(1);
+    }
+
+    // The same exit code with another kind of anomaly is no reproduction.
+    example.edit("ordeal-runs/latest/diagnosis.json", "\"lost write\"", "\"phantom\"");
+    let replayed = example.json("replay --times 1", 10);
+    assert_eq!((&replayed["same"], &replayed["replays"]), (&0.into(), &1.into()), "{replayed}");
+
+    drop(example);
+    let again =
+        done(ordeal(["run", "--json", "--schedule", "bug/schedule"]).current_dir(&elsewhere)).exits(10);
+    assert_eq!(json(&again.stdout)["diagnosis"]["effect"], "lost");
+}
+
+#[test]
+fn a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
+    let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";
+    let Some(example) = example(&format!("{flood}\nargs = parser.parse_args()")) else { return };
+    example.edit(
+        "system.toml",
+        "log = \"^listening\"",
+        "send = \"{\\\"f\\\": \\\"role\\\"}\\n\"\nexpect = \"primary\"",
+    );
+    let measure = "import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
+    for line in ["run --system system.toml --nodes 1 --faults none --time 1s", "logs", "report --again"] {
+        let mut command = Command::new("python3");
+        command
+            .args(["-c", measure, ORDEAL])
+            .args(line.split(' '))
+            .current_dir(&example.0)
+            .env_remove("ORDEAL_STORE");
+        let peak_kib: u64 = done(&mut command).exits(0).stdout.trim().parse().unwrap();
+        assert!(peak_kib < 200 << 10, "{line}: {peak_kib} KiB");
+    }
+    let logs = example.run("logs").exits(0).stdout;
+    assert!(logs.len() < 20 << 20 && logs.contains("MiB of the log of n1 were not kept") && is_plain(&logs));
+    assert!(example.read("ordeal-runs/latest/report.html").len() < 2 << 20);
+}
+
+#[test]
+fn power_losses_alone_are_not_reported_as_disk_faults() {
+    let Some(example) = Example::with_simulated_disk("true") else { return };
+    let summary = example
+        .json("run --faults power --nemesis power-after-ack,restart-all --nodes 3 --time 4s --seed 1", 0);
+    assert!(
+        summary["coverage"]["episodes"].to_string().contains("stall the syncs"),
+        "{}",
+        summary["coverage"]
+    );
+    assert_eq!(Vec::from_iter(summary["faults"].as_array().unwrap().iter().map(|it| &it["kind"])), ["power"]);
+}
+
+#[test]
+fn a_run_with_version_1_of_log_times_diagnosis_and_reproduction_opens() {
+    let dir = unpack("tests/releases/diagnosis-1/run.tar.xz");
+    let here = |args: &[&str]| done(ordeal(args).current_dir(&dir)).exits(0).stdout;
+    assert!(here(&["logs", "run", "--grep", "listening"]).starts_with("0."));
+    assert_eq!(json(&here(&["show", "run", "--json"]))["diagnosis"]["effect"], "lost");
+    here(&["export", "run", "-o", "bug"]);
+    assert!(fs::read_to_string(dir.path().join("bug/README.md")).unwrap().contains("in 2 of 2"));
+}
