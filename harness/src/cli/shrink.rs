@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_history::display::shell_word;
+use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
 use super::{Done, Failure, StoreArgs, time};
@@ -213,7 +213,11 @@ impl Replayer<'_> {
         } else {
             String::new()
         };
-        format!("{count} {noun}{}{rounds} in {}", if count == 1 { "" } else { "s" }, seconds(time_ms))
+        let load = |script: &Script| script.asked.clients.zip(script.asked.keys);
+        let load = load(script).filter(|own| Some(*own) != load(&self.again.script));
+        let load =
+            load.map(|(clients, keys)| format!(" (clients: {clients}, keys: {keys})")).unwrap_or_default();
+        format!("{}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
     }
 }
 

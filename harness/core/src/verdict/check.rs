@@ -162,7 +162,9 @@ fn with_crashes(
         return during.text.clone();
     };
     let others = if crashes.len() > 1 { format!(" (and {} more)", crashes.len() - 1) } else { String::new() };
-    let (first, last, time) = (name(first), name(last), at(worst.applied_ns()));
+    let is_ambiguous = name(first) == name(last);
+    let [first, last] = [first, last].map(|it| if is_ambiguous { it.id.to_string() } else { name(it) });
+    let time = at(worst.applied_ns());
     let crash = format!("Between {first} and {last} came {}, at {time}{others}.", title(worst));
     if during.has_active { format!("{crash} {}", during.text) } else { crash }
 }
