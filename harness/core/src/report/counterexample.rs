@@ -104,7 +104,8 @@ impl Counterexample {
         if self.operations.first() == Some(&id) { ("shows", "▶ ") } else { ("", "") }
     }
 
-    fn excerpts<'a>(&self, rows: &[&'a dyn Entry], chars_max: usize) -> Excerpts<'a> {
+    /// Shortens the values of its `rows` around the elements that the explanation turns on.
+    pub fn excerpts<'a>(&self, rows: &[&'a dyn Entry], chars_max: usize) -> Excerpts<'a> {
         let explanation = format!("{} {}", self.sentence, self.reasons.join(" "));
         Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
     }

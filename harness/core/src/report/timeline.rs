@@ -82,6 +82,7 @@ impl<'a> Scene<'a> {
         let highlighted: HashSet<u64> =
             self.counterexamples.iter().flat_map(|each| &each.operations).copied().collect();
         let chosen = self.sample(&highlighted);
+        let cited = self.cited_texts(&chosen, &highlighted);
         let base = chosen[0].facts().invoked_ns;
         let lane_of = assign_lanes(&chosen, self.workers);
         let lanes = Vec::from_iter(BTreeSet::from_iter(lane_of.values().copied()));
@@ -100,8 +101,11 @@ impl<'a> Scene<'a> {
             ops.key.push(keys.index(&op.key()));
             ops.call.push(strings.index(&head(facts.function, chars)));
             // The text of a transaction holds several values.
-            ops.argument.push(strings.index(&head(&op.argument(chars), 3 * chars)));
-            ops.result.push(strings.index(&head(&op.result(chars), 3 * chars)));
+            let texts =
+                cited.get(&facts.id).cloned().unwrap_or_else(|| [op.argument(chars), op.result(chars)]);
+            let [argument, result] = texts.map(|text| strings.index(&head(&text, 3 * chars)));
+            ops.argument.push(argument);
+            ops.result.push(result);
             ops.node.push(strings.index(&tail(facts.node.unwrap_or_default(), NAME_CHARS)));
             ops.status.push(match facts.status {
                 Status::Ok => 0,
@@ -133,6 +137,28 @@ impl<'a> Scene<'a> {
             nodes: &self.nodes,
             failing: &self.counterexamples,
         }
+    }
+
+    /// Returns the argument and the result of each highlighted operation, as its first counterexample shortens them.
+    fn cited_texts(
+        &self,
+        entries: &[&'a dyn Entry],
+        highlighted: &HashSet<u64>,
+    ) -> HashMap<u64, [String; 2]> {
+        let entries =
+            Vec::from_iter(entries.iter().copied().filter(|op| highlighted.contains(&op.facts().id)));
+        let mut texts = HashMap::new();
+        for each in &self.counterexamples {
+            let ids = HashSet::<&u64>::from_iter(&each.operations);
+            let rows = Vec::from_iter(entries.iter().copied().filter(|op| ids.contains(&op.facts().id)));
+            let excerpts = each.excerpts(&rows, HIGHLIGHTED_CHARS);
+            for op in rows {
+                texts
+                    .entry(op.facts().id)
+                    .or_insert_with(|| [op.argument_with(&excerpts), op.result_with(&excerpts)]);
+            }
+        }
+        texts
     }
 
     /// The invocation time of the first culprit, or zero.
