@@ -152,6 +152,11 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     let replayed = example.json("replay --times 1", 10);
     assert_eq!((&replayed["same"], &replayed["replays"]), (&0.into(), &1.into()), "{replayed}");
 
+    example.write("night.toml", "canary = []\n[[profile]]\nname = 'power'\nargs = ['--schedule=faults']\n");
+    let night =
+        example.json("nightly --config night.toml --store night --budget 10m --jobs 1 --fail-fast", 10);
+    assert!(night["groups"][0]["signature"].as_str().unwrap().ends_with(", lost for good"), "{night:#}");
+
     drop(example);
     let again =
         done(ordeal(["run", "--json", "--schedule", "bug/schedule"]).current_dir(&elsewhere)).exits(10);

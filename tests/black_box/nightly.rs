@@ -173,6 +173,11 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
         xml.descendants().find(|node| node.has_tag_name("failure")).unwrap().text().unwrap().contains(MARKUP)
     );
     assert!(fixture.read("all/summary.md").contains(r"\</pre\>\<img"));
+    assert!(
+        fixture.read("all/summary.md").contains(&format!("\n    {MARKUP}")),
+        "the last output is a block"
+    );
+    assert!(!merged["groups"][0]["message"].as_str().unwrap().contains(MARKUP), "{merged:#}");
     assert!(!fixture.run("nightly merge b --store all").stdout.contains('\x1b'));
 
     let Some(browser) = Browser::new() else { return };
