@@ -334,6 +334,9 @@ impl Context<'_> {
         let (start, acknowledged) = (Instant::now(), self.acknowledgements(nodes));
         let is_replaced = !nodes.contains(&self.leader);
         let quiet = if is_replaced { self.failover().mul_f64(quiet) } else { Duration::ZERO };
+        // A claim is better evidence than the traffic, which may still show the end of another shard's outage.
+        let for_claims = quiet.min(self.failover().mul_f64(QUIET_MAX));
+        let awaits_claim = || self.leaders.has_probe && start.elapsed() < for_claims;
         let successor = self.until(limit, || {
             let claims = self
                 .claims(nodes)
@@ -348,7 +351,7 @@ impl Context<'_> {
                 });
             }
             // A node that already leads another shard may take over without the probe showing it.
-            match (!self.leaders.is_single()).then(|| self.effect(nodes))? {
+            match (!self.leaders.is_single() && !awaits_claim()).then(|| self.effect(nodes))? {
                 Effect::Failover { at, node, failed } => {
                     let evidence = Some(format!("{node} acknowledges writes after {failed} had failed"));
                     Some(Successor { node, since: at, evidence })
