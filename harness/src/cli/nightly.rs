@@ -9,9 +9,10 @@ use clap::{Args, Subcommand};
 use super::output::{print, print_json};
 use super::{Done, Failure};
 use crate::exit::Cause;
-use crate::nightly::config::{Config, Settings, Shard, Time, parse_size};
+use crate::nightly::config::{Config, Settings, Time, parse_size};
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
+use crate::nightly::shard::Shard;
 use crate::nightly::store::{Store, is_in_last_night, read_records};
 use crate::nightly::{profiles, runner};
 use crate::plan::maelstrom;
@@ -54,8 +55,9 @@ pub struct NightlyArgs {
     /// Run only these profiles, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     profile: Vec<String>,
-    /// Run share I of N; shards use different seeds and scenarios
-    #[arg(long, value_name = "I/N")]
+    /// Run share I of N; shards use different seeds and scenarios. `auto` takes both numbers from a Slurm job
+    /// array, or from the parallel jobs of GitLab or Buildkite
+    #[arg(long, value_name = "I/N|auto", value_parser = Shard::parse_flag)]
     shard: Option<Shard>,
     /// Number from which the seeds of the runs are counted [default: random]
     #[arg(long, value_name = "S")]

@@ -9,11 +9,11 @@ use std::str::FromStr;
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::shard::Shard;
 use crate::scenario;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
-const SHARDS_MAX: u64 = 1_000;
 /// Flags of `ordeal run` that a profile must not set.
 const RESERVED: [&str; 9] =
     ["--seed", "--store", "--json", "--dry-run", "--time", "--scenario", "--system", "--help", "-h"];
@@ -90,14 +90,6 @@ pub(crate) struct Settings {
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Time(pub(crate) u64);
 
-/// One of several machines, counted from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub(crate) struct Shard {
-    pub(crate) index: u64,
-    pub(crate) count: u64,
-}
-
 impl Config {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Config> {
         let mut bytes = Vec::new();
@@ -156,41 +148,6 @@ impl Profile {
         }
         ensure!(self.scenarios.is_empty() || self.time.is_none(), "scenarios set their own time");
         check_args(&self.args)
-    }
-}
-
-impl Shard {
-    /// Returns this shard's `n`th seed. Shards use different residues, so they never share a seed.
-    pub(super) fn seed(self, n: u64) -> u64 {
-        n * self.count + self.index - 1
-    }
-
-    /// Whether the `n`th item of a list, counted from 0, belongs to this shard.
-    pub(super) fn owns(self, n: u64) -> bool {
-        n % self.count == self.index - 1
-    }
-}
-
-impl Default for Shard {
-    fn default() -> Self {
-        Shard { index: 1, count: 1 }
-    }
-}
-
-impl FromStr for Shard {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        text.split_once('/')
-            .and_then(|(index, count)| Some(Shard { index: index.parse().ok()?, count: count.parse().ok()? }))
-            .filter(|shard| (1..=shard.count).contains(&shard.index) && shard.count <= SHARDS_MAX)
-            .ok_or_else(|| format!("expected I/N with 1 <= I <= N <= {SHARDS_MAX}, like 1/4"))
-    }
-}
-
-impl fmt::Display for Shard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.index, self.count)
     }
 }
 
@@ -305,13 +262,6 @@ mod tests {
         let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
-    }
-
-    #[test]
-    fn shards_share_no_seed() {
-        let seeds = (1..=3).flat_map(|index| (0..100).map(move |n| Shard { index, count: 3 }.seed(n)));
-        assert_eq!(seeds.collect::<BTreeSet<_>>().len(), 300);
-        assert!(["0/2", "3/2", "1/0", "1"].iter().all(|text| text.parse::<Shard>().is_err()));
     }
 
     #[test]

@@ -21,6 +21,7 @@ pub(crate) mod report;
 mod retention;
 pub(crate) mod runner;
 mod scheduler;
+pub(crate) mod shard;
 pub(crate) mod store;
 mod triage;
 
