@@ -10,7 +10,7 @@ mod test_node;
 use std::process::ExitCode;
 
 use ordeal_harness::lab::{self, LabKind, NetChoice};
-use runner::SKIPPED;
+use test_support::Need;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -40,15 +40,12 @@ fn case(name: &str) -> u8 {
         return 2;
     };
     if case.lab == Some(LabKind::Kernel) {
-        match lab::choose(NetChoice::Kernel) {
-            Ok(choice) if case.inside && !lab::is_inside() => {
-                return lab::reexec_inside(&choice).expect("the backend was just probed");
-            }
-            Ok(_) => {}
-            Err(error) => {
-                println!("{error:#}");
-                return SKIPPED;
-            }
+        if !lab::is_inside() {
+            fault_cases::skip_if(Need::KernelNetwork.unmet());
+        }
+        let choice = lab::choose(NetChoice::Kernel).expect("the machine has what the kernel backend needs");
+        if case.inside && !lab::is_inside() {
+            return lab::reexec_inside(&choice).expect("the backend was just probed");
         }
     }
     (case.run)();

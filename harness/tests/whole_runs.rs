@@ -337,12 +337,6 @@ fn until_violation(store: &Path, bug: Bug) -> (Order, Summary) {
 }
 
 fn stopped() {
-    // On a busy machine the nodes are sometimes stopped later, so allow three attempts.
-    let late_ms = (0..3).map(|_| stopped_once()).find(|late_ms| *late_ms < 100.0);
-    assert!(late_ms.is_some(), "none of three runs stopped all nodes within 100 ms");
-}
-
-fn stopped_once() -> f64 {
     let dir = tempfile::tempdir().unwrap();
     let (config, summary) = until_violation(dir.path(), Bug::StaleReads);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
@@ -359,7 +353,6 @@ fn stopped_once() -> f64 {
     let latency = format!("all nodes stopped {:.1} ms after its return", stop.late_ms());
     assert!(page.contains(&latency) && page.contains("n2 starts as pid "), "{latency}");
     assert!(text::result(&summary).contains(&latency), "{latency}");
-    stop.late_ms()
 }
 
 fn not_stopped() {

@@ -105,7 +105,7 @@ fn a_full_disk_is_reported_before_anything_starts() {
     inside.args(["-r", "-m", "sh", "-c", &script]);
     let probe = Command::new("unshare").args(["-r", "-m", "true"]).status();
     if !probe.is_ok_and(|status| status.success()) {
-        println!("skipped: mounting a small disk needs user namespaces");
+        test_support::skip("mounting a small disk needs user namespaces");
         return;
     }
     done(&mut inside).exits(13).explains("runs");

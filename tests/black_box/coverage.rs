@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use test_support::{Need, require};
 
 use super::example::Example;
 
@@ -48,15 +49,6 @@ fn schedule(settings: &str, names: &[&str]) -> String {
     format!("{settings}\n{}", String::from_iter(episodes))
 }
 
-/// Whether the kernel network and the simulated disk work here, which all faults together need.
-fn has_every_fault(example: &Example) -> bool {
-    let planned = example.run("run --faults packets,power,clocks --dry-run");
-    if planned.code != Some(0) {
-        println!("skipped: {}", planned.stderr);
-    }
-    planned.code == Some(0)
-}
-
 #[track_caller]
 fn assert_reached(summary: &Value, name: &str, evidence: &str) {
     let episodes = summary["coverage"]["episodes"].as_array().unwrap();
@@ -76,7 +68,7 @@ fn weak_kinds(summary: &Value) -> Vec<&str> {
 #[test]
 fn every_episode_reaches_its_situation_and_shows_the_evidence() {
     let example = Example::new();
-    if !has_every_fault(&example) {
+    if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {
         return;
     }
     let plan = example.json("run --groups 2 --dry-run", 0);

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::{Need, require};
 
 use super::{Done, done, json, ordeal};
 
@@ -18,27 +19,29 @@ impl Example {
         example
     }
 
-    /// Returns `None`, and says why, if `system` cannot run on this machine.
+    /// Skips the test unless the machine can run `system`. If it can, `ordeal doctor` must agree.
     pub(super) fn needing(system: &str) -> Option<Example> {
-        let example = Example::new();
-        example.run(&format!("system list {system}")).exits(0);
-        let doctor = example.run(&format!("doctor --system {system}"));
-        if doctor.code != Some(0) {
-            println!("skipped: {}", doctor.stdout);
-        }
-        (doctor.code == Some(0)).then_some(example)
+        let server = match system {
+            "etcd" => Need::Program("etcd"),
+            "nats" => Need::Program("nats-server"),
+            "postgres" => Need::Command("ls /usr/lib/postgresql/*/bin/initdb || command -v initdb"),
+            "redis" => Need::Program("redis-server"),
+            "system.toml" => Need::Program("python3"),
+            "zookeeper" => Need::Command("command -v java && ls /usr/share/java/zookeeper.jar"),
+            _ => panic!("no probe for {system}"),
+        };
+        require(&[Need::KernelNetwork, server]).then(|| {
+            let example = Example::new();
+            example.run(&format!("system list {system}")).exits(0);
+            example.run(&format!("doctor --system {system}")).exits(0);
+            example
+        })
     }
 
     /// Returns an empty directory, unless the machine cannot mount a simulated disk or fails the shell command `probe`.
     pub(super) fn with_simulated_disk(probe: &str) -> Option<Example> {
-        let script =
-            format!("exec 3<>/dev/fuse && PATH=$PATH:/usr/sbin:/sbin && ip link && iptables -L && {probe}");
-        let output = Command::new("unshare").args(["-r", "-m", "-n", "sh", "-c", &script]).output();
-        if !output.is_ok_and(|output| output.status.success()) {
-            println!("skipped: needs user namespaces and `{script}`");
-            return None;
-        }
-        Some(Example(tempfile::tempdir().expect("a directory")))
+        require(&[Need::SimulatedDisks, Need::Command(probe)])
+            .then(|| Example(tempfile::tempdir().expect("a directory")))
     }
 
     pub(super) fn command(&self, line: &str) -> Command {

@@ -112,7 +112,7 @@ fn the_documented_python_emitter_works() {
     for (script, code) in [(script.clone(), 0), (script.replace("store.get(\"x\")", "None"), 10)] {
         let Ok(status) = Command::new("python3").args(["-c", &script]).current_dir(dir.path()).status()
         else {
-            return eprintln!("skipped: python3 is not installed");
+            return test_support::skip("python3 is not installed");
         };
         assert!(status.success());
         run("check", &dir.path().join("history.jsonl"), "").exits(code);
@@ -123,7 +123,7 @@ fn the_documented_python_emitter_works() {
 #[test]
 fn public_histories_get_the_verdicts_of_their_own_checkers() {
     let Some(corpus) = std::env::var_os("ORDEAL_PEER_CORPUS").map(PathBuf::from) else {
-        return eprintln!("skipped: ORDEAL_PEER_CORPUS is not set");
+        return test_support::skip_without_corpus("ORDEAL_PEER_CORPUS is not set");
     };
     let mut wrong = Vec::new();
     for row in rows(&corpus.join("EXPECTED.tsv")) {

@@ -87,7 +87,7 @@ fn add_conflict(run: &Path, id: u64, [one, other]: [&str; 2]) {
 fn the_samples_of_elle_get_their_verdicts() {
     let corpus = std::env::var_os("ORDEAL_PEER_CORPUS").map(PathBuf::from);
     let Some(corpus) = corpus.filter(|corpus| corpus.join("elle").is_dir()) else {
-        return println!("skipped: ORDEAL_PEER_CORPUS has no copy of Elle's histories");
+        return test_support::skip_without_corpus("ORDEAL_PEER_CORPUS has no copy of Elle's histories");
     };
     let cases = [
         ("elle/histories/huge-scc.edn", "strict-serializable", Some("G2-item-realtime")),

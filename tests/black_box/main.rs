@@ -1,6 +1,6 @@
 //! Black-box tests of the binary: real runs, bad input, manual clusters and cleanup.
 //!
-//! A test that needs namespaces, root or an ordinary user is skipped, with a message, if that is unavailable.
+//! A test that needs namespaces, root or a server asks `test_support` for it, and never Ordeal itself.
 
 mod access;
 mod bad_input;

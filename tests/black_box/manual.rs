@@ -4,7 +4,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::access::{has, kill_all};
+use test_support::{Need, require};
+
+use super::access::kill_all;
+use super::example::Example;
+use super::manual_cluster::can_delay;
 use super::{Guarded, ORDEAL, done, ordeal};
 
 /// Runs the `sh` blocks of a page in one shell, in an empty directory, except the lines that `skips` selects.
@@ -48,17 +52,9 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     violations
 }
 
-fn can_run(system: &str) -> bool {
-    let doctor = done(&mut ordeal(["doctor", "--system", system]));
-    if doctor.code != Some(0) {
-        eprintln!("skipped: {}", doctor.stdout);
-    }
-    doctor.code == Some(0)
-}
-
 #[test]
 fn the_readme_works_as_written() {
-    let has_etcd = can_run("etcd");
+    let has_etcd = Example::needing("etcd").is_some();
     // CI runs the cargo commands.
     let skips = |line: &str| line.starts_with("cargo ") || (line.contains("--system etcd") && !has_etcd);
     assert!(follow("README.md", skips) >= 2);
@@ -66,18 +62,16 @@ fn the_readme_works_as_written() {
 
 #[test]
 fn the_tutorial_works_as_written() {
-    let dir = tempfile::tempdir().unwrap();
-    done(ordeal(["system", "init"]).arg(dir.path())).exits(0);
-    if can_run(dir.path().join("system.toml").to_str().unwrap()) {
+    if Example::needing("system.toml").is_some() {
         assert_eq!(follow("docs/tutorial.md", |_| false), 1);
     }
 }
 
 #[test]
 fn the_cluster_pages_work_as_written() {
-    let can_delay = done(&mut ordeal(["run", "--dry-run", "--faults", "packets"])).code == Some(0);
+    let can_delay = can_delay("auto");
     follow("docs/cluster.md", |line| line.contains("cluster packets") && !can_delay);
-    if has("curl") {
+    if require(&[Need::Program("curl")]) {
         follow("docs/http.md", |_| false);
         follow("docs/security.md", |_| false);
     }

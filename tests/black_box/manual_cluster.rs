@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
+use test_support::{Need, require};
+
 use super::shards::json;
 use super::{Done, Guarded, are_level, done, ordeal, processes_of, soon};
 
@@ -143,16 +145,8 @@ fn huge_pages_are_disabled(dir: &Path) {
 }
 
 /// The proxy can always delay; the kernel backend needs NFQUEUE.
-fn can_delay(net: &str) -> bool {
-    let plans = |faults| {
-        done(&mut ordeal(["run", "--dry-run", "--net", "kernel", "--faults", faults])).code == Some(0)
-    };
-    let is_proxy = net == "proxy" || json(&done(&mut ordeal(["doctor", "--json"])).stdout)["net"] != "kernel";
-    let can_delay = is_proxy || plans("packets");
-    if !can_delay {
-        eprintln!("skipped: packet faults are not available");
-    }
-    can_delay
+pub(super) fn can_delay(net: &str) -> bool {
+    net == "proxy" || Need::KernelNetwork.unmet().is_some() || require(&[Need::PacketFaults])
 }
 
 fn a_second_cluster_is_refused(dir: &Path) {

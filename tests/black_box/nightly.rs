@@ -152,7 +152,13 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
     let fixture = Fixture::new("canary = []");
     fixture.buggy_node();
     let a = fixture.night("a", "--shard 1/2", "passed");
-    let b = fixture.report(&format!("{NIGHT} --store b --shard 2/2 --node-bin buggy --fail-fast"));
+    let mut second =
+        fixture.command(&format!("{NIGHT} --store b --shard auto --node-bin buggy --fail-fast --json"));
+    for name in ["SLURM_ARRAY_TASK_ID", "BUILDKITE_PARALLEL_JOB", "CI_NODE_INDEX"] {
+        second.env_remove(name);
+    }
+    done(&mut second).exits(2).explains("not a task of a Slurm array");
+    let b = json(&done(second.envs([("CI_NODE_INDEX", "2"), ("CI_NODE_TOTAL", "2")])).exits(12).stdout);
     assert_eq!((&a["exit"], &fixture.report("nightly merge a --store all")["exit"]), (&json!(0), &json!(13)));
     let merged = fixture.report("nightly merge a b b --store all");
     assert_fields(&merged, &json!({"exit": 12, "shards": 2}));
@@ -284,7 +290,7 @@ fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
         command
     };
     if !in_namespace("true").output().is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: a full disk needs a mount namespace");
+        return test_support::skip("a full disk needs a mount namespace");
     }
     fixture.node("filler", &format!("head -c 80m /dev/zero > {:?}", fixture.path("disk/filler")));
     let night = format!("\"$0\" {NIGHT} --store disk/s --node-bin filler");

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use test_support::{Need, require};
+
 use super::{Done, ORDEAL, done, json, ordeal};
 
 fn run(faults: &str, seed: &str, more: &[&str]) -> Done {
@@ -10,18 +12,9 @@ fn run(faults: &str, seed: &str, more: &[&str]) -> Done {
     done(ordeal(args.into_iter().chain(more.iter().copied())).current_dir(dir.path()))
 }
 
-/// Returns whether this machine supports simulated disks, and prints the reason if not.
-fn has_simulated_disks() -> bool {
-    let planned = run("power,disk", "1", &["--dry-run"]);
-    if planned.code != Some(0) {
-        println!("skipped: {}", planned.stderr);
-    }
-    planned.code == Some(0)
-}
-
 #[test]
 fn unsynced_writes_are_lost_by_a_power_loss_but_not_by_a_kill() {
-    if !has_simulated_disks() {
+    if !require(&[Need::SimulatedDisks]) {
         return;
     }
     let never = ["--node-arg", "--sync=never"];
@@ -42,7 +35,7 @@ fn disk_faults_are_left_out_if_fuse_cannot_be_mounted() {
         command
     };
     if !without_fuse(&["true"]).status().is_ok_and(|status| status.success()) {
-        return println!("skipped: hiding /dev/fuse needs that device and user namespaces");
+        return test_support::skip("hiding /dev/fuse needs that device and user namespaces");
     }
     let report = json(&done(&mut without_fuse(&[ORDEAL, "doctor", "--json"])).exits(0).stdout);
     let fuse = report["checks"].as_array().expect("checks").iter().find(|check| check["what"] == "fuse");
@@ -55,7 +48,7 @@ fn disk_faults_are_left_out_if_fuse_cannot_be_mounted() {
 
 #[test]
 fn nodes_that_sync_survive_power_loss_and_disk_faults() {
-    if has_simulated_disks() {
+    if require(&[Need::SimulatedDisks]) {
         let valid = run("power,disk", "2", &[]).exits(0);
         assert!(valid.stdout.lines().any(|line| line.starts_with("valid")), "{}", valid.stdout);
     }

@@ -16,7 +16,7 @@ fn chromium() -> Option<PathBuf> {
     let found = std::env::split_paths(&path).flat_map(|dir| names.map(|name| dir.join(name)));
     let found = named.into_iter().chain(found).find(|program| program.is_file());
     if found.is_none() {
-        println!("skipped: no chromium here (set CHROMIUM, or apt-get install chromium)");
+        test_support::skip("no chromium here (set CHROMIUM, or apt-get install chromium)");
     }
     found
 }

@@ -70,7 +70,7 @@ fn membership_changes_and_leadership_transfers_work() {
 #[test]
 fn an_ordinary_user_needs_no_root() {
     if !nix::unistd::geteuid().is_root() {
-        println!("skipped: not root, so the other tests already run as an ordinary user");
+        test_support::skip("not root, so the other tests already run as an ordinary user");
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");

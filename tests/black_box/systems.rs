@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Stdio;
 
+use test_support::{Need, require};
+
 use super::example::Example;
 use super::{Guarded, done, json, processes_of, soon};
 
@@ -21,9 +23,8 @@ fn etcd_survives_a_power_loss_only_with_fsync() {
     let Some(example) = Example::needing("etcd") else { return };
     fs::write(example.0.path().join("faults"), "0.5 on answer 20: power n1 for 0\n").expect("a schedule");
     let run = "run --system etcd --nodes 1 --workload append --rate 100 --time 3s --schedule faults";
-    let planned = example.run("run --faults power --dry-run");
-    if planned.code != Some(0) {
-        return println!("skipped: {}", planned.stderr);
+    if !require(&[Need::SimulatedDisks]) {
+        return;
     }
     example.run(run).exits(0);
     example.run(&format!("{run} --set fsync=off")).exits(10);
@@ -35,9 +36,8 @@ fn etcd_survives_a_power_loss_only_with_fsync() {
 #[test]
 fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
     let Some(example) = Example::needing("nats") else { return };
-    let planned = example.run("run --faults power --dry-run");
-    if planned.code != Some(0) {
-        return println!("skipped: {}", planned.stderr);
+    if !require(&[Need::SimulatedDisks]) {
+        return;
     }
     for (fault, code) in [("kill", 0), ("power", 10)] {
         fs::write(example.0.path().join("faults"), format!("1 {fault} n1 for 0\n")).expect("a schedule");
@@ -54,8 +54,8 @@ fn the_example_answers_its_workloads() {
 #[test]
 fn the_schedules_of_known_bugs_are_accepted() {
     let Some(example) = Example::needing("etcd") else { return };
-    for (bug, faults) in [(20418, "packets"), (14370, "power")] {
-        if example.run(&format!("run --faults {faults} --dry-run")).code == Some(0) {
+    for (bug, need) in [(20418, Need::PacketFaults), (14370, Need::SimulatedDisks)] {
+        if require(&[need]) {
             let path = format!("{}/examples/etcd-{bug}.schedule", env!("CARGO_MANIFEST_DIR"));
             done(example.command("run --dry-run --schedule").arg(path)).exits(0);
         }
@@ -141,9 +141,8 @@ fn packets_are_corrupted_only_if_the_file_allows_it() {
     fs::write(example.0.path().join("faults"), "0.1 packets along n1 n2 corrupt=50% for 0.8\n")
         .expect("a schedule");
     let run = "run --system . --nodes 2 --clients 2 --time 1s --schedule faults";
-    let planned = example.run("run --faults packets --dry-run");
-    if planned.code != Some(0) {
-        return println!("skipped: {}", planned.stderr);
+    if !require(&[Need::PacketFaults]) {
+        return;
     }
     example.run(run);
     let events = example.read("ordeal-runs/latest/events.jsonl");

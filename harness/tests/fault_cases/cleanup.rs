@@ -10,8 +10,9 @@ use ordeal_harness::lab::{self, KernelLab, LabKind, NetChoice};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
+use test_support::Need;
 
-use super::{cluster_in, nodes, wait_until};
+use super::{cluster_in, nodes, skip_if, wait_until};
 
 /// A harness that starts a cluster, prints `up` and waits to be killed.
 pub fn victim(kind: &str, dir: &str) -> u8 {
@@ -161,12 +162,7 @@ fn children(pid: &str) -> Vec<String> {
 
 /// The harness runs in a pid namespace, unless the machine forbids it: some containers cannot mount /proc.
 pub fn pid_namespace() {
-    let choice = lab::choose(NetChoice::Kernel).expect("the outer harness has chosen");
-    if !choice.pids {
-        assert!(choice.why.contains("fresh /proc"), "{}", choice.why);
-        println!("measured: {}", choice.why);
-        return;
-    }
+    skip_if(Need::PidNamespace.unmet());
     assert_eq!(nix::unistd::getppid().as_raw(), 1, "init is our parent");
     let init = std::fs::read_to_string("/proc/1/cmdline").unwrap();
     assert!(init.contains("lab-exec\0init"), "{init:?}");

@@ -14,6 +14,7 @@ use ordeal_harness::cluster::{Action, Cluster, ClusterConfig};
 use ordeal_harness::lab::clocks::{self, ClockFault, Page};
 use ordeal_harness::lab::disk::Disks;
 use ordeal_harness::lab::{LabKind, ProxyLab};
+use test_support::Need;
 
 use super::{clock, cluster, nodes, skip_if, wait_until};
 use crate::test_node::{TestSystem, ask};
@@ -37,7 +38,7 @@ fn near(found: i64, expected: i64) -> bool {
 
 /// Injects and clears each kind of clock fault on n2. The clocks of n1 stay correct.
 pub fn each_fault(kind: LabKind) {
-    skip_if(clocks::refused());
+    skip_if(Need::ClockFaults.unmet());
     let (cluster, _dir) = cluster(kind, 2);
     let (healthy, faulty) = (NodeId(1), NodeId(2));
     let act = |action: &Action| cluster.act(action).unwrap_or_else(|error| panic!("{error}")).proof;
@@ -91,17 +92,15 @@ pub fn each_fault(kind: LabKind) {
 }
 
 /// Clock faults work in a process whose vDSO exports only five-byte jumps, as on some Ubuntu kernels.
-///
-/// This case does not rely on the probe, so it fails if a bug makes clock faults unavailable.
 pub fn five_byte_jumps() {
-    skip_if((!cfg!(target_arch = "x86_64")).then(|| "clock faults need x86-64".to_owned()));
+    skip_if(Need::ClockFaults.unmet());
     let mut command = Command::new("/proc/self/exe");
     command.args(["lab-exec", "--traced", "--die-with-parent", &std::process::id().to_string(), "--"]);
     command.args(["/proc/self/exe", "node", "n1", "127.0.0.1:0", "/nonexistent"]).stdout(Stdio::null());
     let mut node = command.spawn().unwrap();
     let pid = Pid::from_raw(node.id().cast_signed());
     let status = waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT);
-    skip_if(matches!(status, Ok(WaitStatus::Exited(..))).then(|| "ptrace is not permitted".to_owned()));
+    assert!(!matches!(status, Ok(WaitStatus::Exited(..))), "the traced program exited");
     skip_if(export_jumps(pid).err().map(|error| format!("the vDSO cannot be rewritten: {error}")));
 
     let page = Page::new().unwrap();

@@ -8,13 +8,14 @@ use ordeal_harness::cluster::{Action, Cluster, NodeState};
 use ordeal_harness::lab::disk::{self, DiskFault, Disks, Loss};
 use ordeal_harness::lab::{self, LabKind};
 use ordeal_harness::latch::Latch;
+use test_support::Need;
 
 use super::{cluster_on, nodes, skip_if, wait_until};
 use crate::test_node::ask;
 
 /// Starts three nodes on simulated disks, or skips the case.
 fn three_nodes() -> (Cluster, tempfile::TempDir) {
-    skip_if(disk::refused(LabKind::Kernel));
+    skip_if(Need::SimulatedDisks.unmet());
     let dir = tempfile::tempdir().expect("a directory for the cluster");
     let lab = lab::open(LabKind::Kernel, &nodes(3)).expect("the network opens");
     let cluster = cluster_on(Disks::Forgetting, lab, nodes(3), dir.path()).expect("the cluster starts");

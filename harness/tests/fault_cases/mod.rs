@@ -87,10 +87,10 @@ pub fn all() -> Vec<Case> {
 }
 
 /// Skips the case if there is a `reason` why this machine cannot run it.
-fn skip_if(reason: Option<String>) {
+pub fn skip_if(reason: Option<String>) {
     if let Some(reason) = reason {
         println!("{reason}");
-        std::process::exit(crate::runner::SKIPPED.into());
+        std::process::exit(crate::runner::SKIPPED);
     }
 }
 

@@ -11,12 +11,13 @@ use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster};
 use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
 use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, NetChoice, all_links};
+use test_support::Need;
 
 use super::{cluster, link, nodes, set, skip_if, wait_until};
 use crate::test_node::ask;
 
 fn require_nfqueue() {
-    skip_if(lab::choose(NetChoice::Kernel).expect("the outer harness has chosen").untreated);
+    skip_if(Need::PacketFaults.unmet());
 }
 
 fn treat(links: &BTreeSet<Link>, text: &str) -> Action {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use ordeal_harness::doctor::{State, doctor};
 use ordeal_harness::lab::{self, KernelLab, LabKind, NetChoice};
+use test_support::Need;
 
 use super::nodes;
 
@@ -47,12 +48,14 @@ pub fn doctor_matches_the_probes() {
     let text = report.text();
     assert!(report.can_run, "{text}");
     let works = |what: &str| report.checks.iter().any(|check| check.what == what && check.state == State::Ok);
-    let kernel = lab::choose(NetChoice::Kernel).is_ok();
-    assert_eq!(kernel, report.net == LabKind::Kernel, "{text}");
-    assert_eq!(kernel, works("cut and heal a link"), "{text}");
-    assert!(works("loopback"), "{text}");
-    assert!(works("child"), "{text}");
-    assert_eq!(works("clocks"), lab::clocks::refused().is_none(), "{text}");
-    assert_eq!(works("fuse"), lab::disk::refused(report.net).is_none(), "{text}");
-    assert_eq!(works("treat packets"), lab::choose(NetChoice::Auto).unwrap().untreated.is_none(), "{text}");
+    assert!(works("loopback") && works("child"), "{text}");
+    assert_eq!(report.net == LabKind::Kernel, works("cut and heal a link"), "{text}");
+    for (check, need) in [
+        ("cut and heal a link", Need::KernelNetwork),
+        ("clocks", Need::ClockFaults),
+        ("fuse", Need::SimulatedDisks),
+        ("treat packets", Need::PacketFaults),
+    ] {
+        assert_eq!(works(check), need.unmet().is_none(), "{check}: {:?}\n{text}", need.unmet());
+    }
 }

@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 /// Exit code of a case that this machine cannot run.
-pub const SKIPPED: u8 = 77;
+pub const SKIPPED: i32 = 77;
 
 /// The longest case takes 15 s on an idle machine; a busy one is ten times slower.
 const CASE_TIME_MAX: Duration = Duration::from_secs(150);
@@ -56,8 +56,8 @@ fn passes(name: &str, show: bool) -> bool {
                 .for_each(|line| println!("    {line}"));
             return true;
         }
-        Some(code) if code == i32::from(SKIPPED) => {
-            println!("test {name} ... skipped: {}", stdout.trim());
+        Some(SKIPPED) if !test_support::is_strict() => {
+            test_support::record(name, &stdout);
             return true;
         }
         _ if in_time => println!("test {name} ... FAILED ({}, {took} ms)", output.status),

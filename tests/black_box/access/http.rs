@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use test_support::{Need, require};
+
 use super::{Detached, has};
 use crate::shards::json;
 use crate::{ORDEAL, done, ordeal, soon};
@@ -17,7 +19,7 @@ pub(super) fn curl(url: &str, flags: &[&str]) -> (u16, String) {
 
 #[test]
 fn curl_reads_and_writes_keys() {
-    if !has("curl") {
+    if !require(&[Need::Program("curl")]) {
         return;
     }
     let cluster = Detached::up(&["--nodes", "1"]);
@@ -75,7 +77,7 @@ fn curl_reads_and_writes_keys() {
 
     let (status, metrics) = call("/metrics", &[]);
     assert!(status == 200 && metrics.contains("ordeal_keys{node=\"n1\",group=\"g1\"} 5\n"), "{metrics}");
-    if has("promtool") {
+    if require(&[Need::Program("promtool")]) {
         std::fs::write(&file, metrics).unwrap();
         let input = std::fs::File::open(&file).unwrap();
         done(Command::new("promtool").args(["check", "metrics"]).stdin(input)).exits(0);
@@ -98,8 +100,8 @@ fn curl_reads_and_writes_keys() {
 fn the_harness_finds_it_linearizable_and_stale_reads_not() {
     let system = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/http/system.toml");
     let bin = format!("bin={ORDEAL}");
-    if done(&mut ordeal(["run", "--net", "kernel", "--faults", "packets", "--dry-run"])).code != Some(0) {
-        return eprintln!("skipped: system files need the kernel network backend");
+    if !require(&[Need::PacketFaults]) {
+        return;
     }
     let store = tempfile::tempdir().unwrap();
     let run = |flags: &[&str]| {

@@ -67,15 +67,6 @@ pub(super) fn kill_all(marker: &Path) {
     }
 }
 
-/// Whether a program is installed. Says so if it is not.
-pub(super) fn has(program: &str) -> bool {
-    let is_installed = Command::new(program).arg("--help").output().is_ok();
-    if !is_installed {
-        eprintln!("skipped: {program} is not installed");
-    }
-    is_installed
-}
-
 #[test]
 fn a_detached_cluster_is_found_without_endpoints_and_keeps_its_data() {
     let cluster = Detached::up(&[]);

@@ -10,6 +10,7 @@ use ordeal_client::wire::{
     DirectoryId, FrameBuilder, FrameReader, GroupId, Hello, Kind, NodeId, Role, Welcome, decode,
 };
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+use test_support::{Need, require};
 
 use super::http::curl;
 use super::{Detached, has};
@@ -104,7 +105,7 @@ fn only_current_certificates_of_the_ca_are_accepted() {
         .exits(2)
         .explains("--key");
 
-    if has("curl") {
+    if require(&[Need::Program("curl")]) {
         let url = cluster.variable("ORDEAL_HTTP") + "/v1/kv/absent";
         for (name, status) in [("client", 404), ("expired", 0), ("foreign", 0)] {
             let (ca, cert, key) = (path("ca"), path(name), path(&format!("{name}-key")));
@@ -158,7 +159,7 @@ fn node(dir: &Path, listen: &str) -> std::process::Command {
 #[test]
 fn a_node_beyond_loopback_without_tls_warns() {
     if !std::process::Command::new("unshare").args(["-Urn", "true"]).status().is_ok_and(|it| it.success()) {
-        return eprintln!("skipped: cannot create a network namespace");
+        return test_support::skip("cannot create a network namespace");
     }
     for (listen, warns) in [("0.0.0.0:0", true), ("127.0.0.1:0", false)] {
         let dir = tempfile::tempdir().unwrap();

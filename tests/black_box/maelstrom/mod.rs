@@ -30,7 +30,7 @@ impl Fixture {
     /// Returns `None`, and says so, without Python.
     fn new() -> Option<Fixture> {
         let Some(python) = &*PYTHON else {
-            println!("skipped: no python3 here");
+            test_support::skip("no python3 here");
             return None;
         };
         let fixture = Fixture(tempfile::tempdir().unwrap());

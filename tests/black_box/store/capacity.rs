@@ -195,7 +195,7 @@ fn small_disk(at: &Path) -> Option<(Guarded, PathBuf)> {
 fn deleting_keys_frees_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let Some((_holder, disk)) = small_disk(dir.path()) else {
-        return eprintln!("skipped: mounting a small file system needs user namespaces");
+        return test_support::skip("mounting a small file system needs user namespaces");
     };
     let mut command = single(&disk.join("data"), CLUSTER);
     let (node, endpoint) = serve(&mut command);

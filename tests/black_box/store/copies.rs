@@ -91,7 +91,7 @@ fn a_copy_whose_flags_name_the_original_reaches_neither_its_nodes_nor_its_data()
         copy(&live, &copied);
         if !has_origin {
             if live.metadata().unwrap().created().is_err() {
-                return eprintln!("skipped: the file system records no creation times");
+                return test_support::skip("the file system records no creation times");
             }
             predate_origin(&copied);
         }

@@ -325,7 +325,7 @@ fn an_overlayfs_copy_up_does_not_lock_a_node_out() {
     };
     if !on_overlay("chmod -R u+r merged").stderr(Stdio::null()).status().is_ok_and(|status| status.success())
     {
-        return eprintln!("skipped: overlayfs cannot be mounted in a user namespace");
+        return test_support::skip("overlayfs cannot be mounted in a user namespace");
     }
     let (members, listen) = (three.members().join(" "), three.endpoint(2));
     for key in ["first", "second"] {
