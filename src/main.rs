@@ -1,6 +1,6 @@
 //! `ordeal`: parses the command line and dispatches to the crate that implements the command.
 
-mod manuals;
+mod completions;
 #[cfg(feature = "mutants")]
 mod mutants;
 
@@ -46,9 +46,9 @@ enum Command {
     #[cfg(feature = "mutants")]
     Mutants(mutants::MutantsArgs),
     /// Print a shell's completion script.
-    Completions(manuals::CompletionsArgs),
+    Completions(completions::CompletionsArgs),
     /// Write the man pages.
-    Man(manuals::ManArgs),
+    Man(completions::ManArgs),
     /// Enter a namespace and execute another program. The harness starts its children with it.
     #[command(hide = true)]
     LabExec(LabExecArgs),
@@ -77,8 +77,8 @@ fn main() -> ExitCode {
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Mr(args) => ordeal_mapreduce::cli::run(*args),
         Command::Node(args) => ordeal_node::cli::run(args),
-        Command::Completions(args) => manuals::completions(&args, cli()),
-        Command::Man(args) => manuals::man(&args, cli()),
+        Command::Completions(args) => completions::completions(&args, cli()),
+        Command::Man(args) => completions::man(&args, cli()),
         Command::LabExec(args) => ordeal_harness::lab::exec::run(args),
     }
 }

@@ -117,7 +117,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("shrink", &["plan", "rng"]),
     ("export", &["artifacts", "plan", "report", "shrink", "system", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
-    ("manual", &["cluster", "system", "lab", "run", "exit", "rng"]),
+    ("local_cluster", &["cluster", "system", "lab", "run", "exit", "rng"]),
     (
         "cli",
         &[
@@ -135,7 +135,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "export",
             "nightly",
             "doctor",
-            "manual",
+            "local_cluster",
             "exit",
             "rng",
             "latch",

@@ -11,7 +11,8 @@
 //!   cli ─▶ scenario           scripted tests with their own limits, instead of a plan
 //!   cli ─▶ nightly, shrink    unattended testing; schedule minimization
 //!   cli ─▶ export             a bug report with the files that reproduce it
-//!   cli ─▶ manual, doctor     manual clusters; checks of this machine
+//!   cli ─▶ local_cluster      `ordeal cluster`
+//!   cli ─▶ doctor             checks of this machine
 //! ```
 //!
 //! Most modules are re-exported from `ordeal-harness-core`, which serves every system. The adapter and the
@@ -23,7 +24,7 @@
 pub mod cli;
 pub mod doctor;
 mod export;
-pub mod manual;
+pub mod local_cluster;
 mod nightly;
 pub mod run;
 pub mod shrink;
@@ -52,6 +53,8 @@ pub use test::Test;
 #[doc(hidden)]
 pub use artifacts as store;
 #[doc(hidden)]
-pub use manual as byhand;
+pub use local_cluster as byhand;
+#[doc(hidden)]
+pub use local_cluster as manual;
 #[doc(hidden)]
 pub use rng as chance;

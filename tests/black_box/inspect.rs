@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::manual_cluster::ManualCluster;
+use super::local_cluster::ManualCluster;
 use super::{Done, done, ordeal};
 
 fn inspect(dir: &Path, words: &[&str]) -> Done {

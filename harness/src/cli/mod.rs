@@ -32,8 +32,8 @@ use clap::{Args, Subcommand};
 
 use crate::doctor::{self, DoctorArgs};
 use crate::exit::Cause;
+use crate::local_cluster::ClusterArgs;
 use crate::manual;
-use crate::manual::ClusterArgs;
 use crate::run::progress::{explain, say};
 
 /// The commands of the harness.
@@ -85,7 +85,9 @@ impl HarnessCommand {
             HarnessCommand::Check(args) => check::execute(&args),
             HarnessCommand::Convert(args) => convert::execute(&args),
             HarnessCommand::Report(args) => report::execute(&args),
-            HarnessCommand::Cluster(args) => manual::run(args).map(ExitCode::from).map_err(system::failure),
+            HarnessCommand::Cluster(args) => {
+                local_cluster::run(args).map(ExitCode::from).map_err(system::failure)
+            }
             HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
         };

@@ -10,7 +10,7 @@ use clap::Parser;
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness::byhand::{self, ClusterArgs};
+use ordeal_harness::local_cluster::{self, ClusterArgs};
 use ordeal_harness::latch::Latch;
 use ordeal_harness::plan::{FaultKind, WorkloadKind};
 use ordeal_harness::run::interrupt::Interrupt;
@@ -112,7 +112,7 @@ pub fn cluster_without_its_directory() {
     std::fs::set_permissions(&node, PermissionsExt::from_mode(0o755)).unwrap();
     let cluster = |args: &[&str]| {
         let dir = ["--dir", dir.to_str().expect("a UTF-8 path")];
-        byhand::run(
+        local_cluster::run(
             ClusterCommand::try_parse_from([&["cluster"], args, &dir].concat()).expect("valid flags").args,
         )
     };

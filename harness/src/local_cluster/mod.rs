@@ -1,4 +1,4 @@
-//! A manual cluster: `ordeal cluster up` runs it, and the other subcommands inject the same
+//! A local cluster: `ordeal cluster up` runs it, and the other subcommands inject the same
 //! verified faults as a run.
 
 mod access;

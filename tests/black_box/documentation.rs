@@ -8,7 +8,7 @@ use test_support::{Need, require};
 
 use super::access::kill_all;
 use super::example::Example;
-use super::manual_cluster::can_delay;
+use super::local_cluster::can_delay;
 use super::{Guarded, ORDEAL, done, ordeal};
 
 /// Runs the `sh` blocks of a page in one shell, in an empty directory, except the lines that `skips` selects.
