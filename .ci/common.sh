@@ -1,0 +1,21 @@
+# shellcheck shell=bash
+# The set-up that the scripts of this directory share. They source it from the repository's root.
+
+export CARGO_INCREMENTAL=0
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR=$target
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
+
+# As root on Debian, installs the tools and servers that the tests need.
+install_servers() {
+  local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
+    prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server)
+  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "${packages[@]}" &>/dev/null; then
+    apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
+    "${apt[@]}" update
+    DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "${packages[@]}" >/dev/null
+  fi
+}
