@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::retry::{Aim, RetryState, Stop};
+use crate::retry::{RetryState, Stop, Target};
 use crate::wire::{GroupId, MemberChange, NodeId, Reply, RequestBody};
 
 impl Client {
@@ -27,21 +27,21 @@ impl Client {
     /// [`ClientError::Refused`] if the change is invalid; `Unknown` if it is still in progress at the
     /// deadline.
     pub fn change_members(&mut self, group: GroupId, change: &MemberChange) -> Result<NodeId, ClientError> {
-        self.change_members_telling(group, change, || {})
+        self.change_members_with_progress(group, change, || {})
     }
 
-    /// Like `change_members`, calling `under_way` at each progress report.
-    pub(crate) fn change_members_telling(
+    /// Like `change_members`, calling `on_progress` at each progress report.
+    pub(crate) fn change_members_with_progress(
         &mut self,
         group: GroupId,
         change: &MemberChange,
-        mut under_way: impl FnMut(),
+        mut on_progress: impl FnMut(),
     ) -> Result<NodeId, ClientError> {
         let body = RequestBody::ChangeMembers { group, change: change.clone() };
-        self.administrate(group, body, |_, node, reply| {
+        self.admin_request(group, body, |_, node, reply| {
             let is_done = *reply == Reply::Members { done: true };
             if !is_done {
-                under_way();
+                on_progress();
             }
             is_done.then_some(node)
         })
@@ -52,7 +52,7 @@ impl Client {
     /// # Errors
     /// As [`Client::change_members`].
     pub fn transfer(&mut self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, ClientError> {
-        self.administrate(group, RequestBody::Transfer { group, to }, |body, node, reply| {
+        self.admin_request(group, RequestBody::Transfer { group, to }, |body, node, reply| {
             let Reply::Transferring { to } = *reply else { return None };
             *body = RequestBody::Transfer { group, to: Some(to) };
             (node == to).then_some(node)
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Polls a group's leader until `done` returns a node. `done` may modify the request.
-    fn administrate(
+    fn admin_request(
         &mut self,
         group: GroupId,
         mut body: RequestBody,
@@ -68,7 +68,7 @@ impl Client {
     ) -> Result<NodeId, ClientError> {
         let mut retry = RetryState::new(Instant::now(), self.deadline);
         let outcome = loop {
-            let (node, reply) = match self.ask_leader(&mut retry, group, &body) {
+            let (node, reply) = match self.request_from_leader(&mut retry, group, &body) {
                 Ok(answer) => answer,
                 Err(stop) => break Err(stop),
             };
@@ -88,13 +88,13 @@ impl Client {
         })
     }
 
-    fn ask_leader(
+    fn request_from_leader(
         &mut self,
         retry: &mut RetryState,
         group: GroupId,
         body: &RequestBody,
     ) -> Result<(NodeId, Reply), Stop> {
         self.caller.shard(retry, b"")?;
-        self.caller.ask(retry, Aim::Group(group), body.clone())
+        self.caller.send(retry, Target::Group(group), body.clone())
     }
 }

@@ -48,7 +48,7 @@ impl Affinity {
     ) -> Result<(), LinkError> {
         let expected = match self.found {
             Some(cluster) => cluster,
-            None => *self.found.insert(self.survey(address, welcome, timeout)?),
+            None => *self.found.insert(self.find_majority_cluster(address, welcome, timeout)?),
         };
         if welcome.cluster != expected {
             return Err(LinkError::WrongCluster { found: welcome.cluster, expected });
@@ -56,9 +56,15 @@ impl Affinity {
         Ok(())
     }
 
-    fn survey(&self, address: &str, first: &Welcome, timeout: Duration) -> Result<ClusterId, LinkError> {
+    fn find_majority_cluster(
+        &self,
+        address: &str,
+        first: &Welcome,
+        timeout: Duration,
+    ) -> Result<ClusterId, LinkError> {
         let mut answers = vec![first.clone()];
-        let mut others = greet(self.endpoints.iter().filter(|endpoint| *endpoint != address), timeout);
+        let mut others =
+            handshake_all(self.endpoints.iter().filter(|endpoint| *endpoint != address), timeout);
         let has_majority = |answers: &[Welcome]| {
             let last = answers.last().map(|welcome| welcome.cluster);
             2 * answers.iter().filter(|welcome| Some(welcome.cluster) == last).count() > self.endpoints.len()
@@ -73,10 +79,10 @@ impl Affinity {
 }
 
 /// Removes the endpoints that belong to another cluster than most, for commands that ask each one directly.
-pub(crate) fn without_strangers(mut endpoints: Vec<String>, timeout: Duration) -> Vec<String> {
+pub(crate) fn without_foreign(mut endpoints: Vec<String>, timeout: Duration) -> Vec<String> {
     let all: BTreeSet<String> = endpoints.iter().cloned().collect();
     if all.len() > 1 {
-        let answers: BTreeMap<String, Welcome> = greet(all.iter(), timeout).collect();
+        let answers: BTreeMap<String, Welcome> = handshake_all(all.iter(), timeout).collect();
         if let Ok(cluster) = choose(&answers.values().cloned().collect::<Vec<_>>(), &all) {
             endpoints
                 .retain(|endpoint| answers.get(endpoint).is_none_or(|welcome| welcome.cluster == cluster));
@@ -86,7 +92,7 @@ pub(crate) fn without_strangers(mut endpoints: Vec<String>, timeout: Duration) -
 }
 
 /// Shakes hands with all `addresses` at once, and yields the answers as they arrive within `timeout`.
-pub(crate) fn greet<'a>(
+pub(crate) fn handshake_all<'a>(
     addresses: impl Iterator<Item = &'a String>,
     timeout: Duration,
 ) -> impl Iterator<Item = (String, Welcome)> {

@@ -14,8 +14,8 @@ use crate::config::ClientConfig;
 use crate::error::{ClientError, LinkError};
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
-use crate::retry::{Aim, Next, RetryState, Stop};
-use crate::router::{Place, Router};
+use crate::retry::{Next, RetryState, Stop, Target};
+use crate::router::{Destination, Router};
 use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId, Usage};
 
 /// Maximum open connections, one per node.
@@ -53,8 +53,8 @@ impl Caller {
             if let Some(shard) = self.router.shard(key) {
                 return Ok(shard);
             }
-            let place = self.choose(retry, Aim::Anyone);
-            if self.link(retry, &place)?.is_none() {
+            let destination = self.choose(retry, Target::Any);
+            if self.link(retry, &destination)?.is_none() {
                 self.pause(retry)?;
             }
         }
@@ -76,41 +76,41 @@ impl Caller {
         time: Duration,
     ) -> Result<(NodeId, Reply), ClientError> {
         let mut retry = RetryState::new(Instant::now(), time);
-        let outcome = self.ask(&mut retry, Aim::Leader(shard), body);
+        let outcome = self.send(&mut retry, Target::Leader(shard), body);
         retry.may_be_received = false;
         outcome.map_err(|stop| retry.error(stop, Instant::now()))
     }
 
     /// Asks one node for its resource use, once. `None` if it does not answer or predates the request.
     pub(crate) fn usage(&mut self, node: NodeId, time: Duration) -> Option<Usage> {
-        match self.inquire(node, RequestBody::Usage, time)? {
+        match self.query_node(node, RequestBody::Usage, time)? {
             Reply::Usage(usage) => Some(*usage),
             _ => None,
         }
     }
 
     /// Asks one node about itself, once.
-    pub(crate) fn inquire(&mut self, node: NodeId, body: RequestBody, time: Duration) -> Option<Reply> {
+    pub(crate) fn query_node(&mut self, node: NodeId, body: RequestBody, time: Duration) -> Option<Reply> {
         let mut retry = RetryState::new(Instant::now(), time);
         let mut request = Request { id: 0, epoch: 0, body };
-        self.ask_once(&mut retry, Aim::Anyone, node, &mut request).ok().map(|(_, reply)| reply)
+        self.request_once(&mut retry, Target::Any, node, &mut request).ok().map(|(_, reply)| reply)
     }
 
     /// Retries a request until it gets a reply of the matching type.
-    pub(crate) fn ask(
+    pub(crate) fn send(
         &mut self,
         retry: &mut RetryState,
-        aim: Aim,
+        target: Target,
         body: RequestBody,
     ) -> Result<(NodeId, Reply), Stop> {
         let mut request = Request { id: 0, epoch: 0, body };
         if let (Some(node), RequestBody::Read { .. } | RequestBody::Write { .. }) =
             (self.pinned, &request.body)
         {
-            return self.ask_once(retry, aim, node, &mut request);
+            return self.request_once(retry, target, node, &mut request);
         }
         loop {
-            let next = match self.attempt(retry, aim, &mut request)? {
+            let next = match self.attempt(retry, target, &mut request)? {
                 Ok(answer) => return Ok(answer),
                 Err(next) => next,
             };
@@ -122,59 +122,62 @@ impl Caller {
     }
 
     /// The single attempt of a pinned client, which may use all of the remaining time.
-    fn ask_once(
+    fn request_once(
         &mut self,
         retry: &mut RetryState,
-        aim: Aim,
+        target: Target,
         node: NodeId,
         request: &mut Request,
     ) -> Result<(NodeId, Reply), Stop> {
-        let Some(place) = self.router.place_of(node) else {
+        let Some(destination) = self.router.destination_of(node) else {
             retry.note(node, "address unknown");
             return Err(Stop::OutOfTime);
         };
-        self.link_within(retry, &place, Duration::MAX)?.ok_or(Stop::OutOfTime)?;
+        self.connect_within(retry, &destination, Duration::MAX)?.ok_or(Stop::OutOfTime)?;
         let timeout = retry.left(Instant::now()).ok_or(Stop::OutOfTime)?;
-        self.call(retry, aim, node, request, timeout)?.map_err(|_retry| Stop::OutOfTime)
+        self.call(retry, target, node, request, timeout)?.map_err(|_retry| Stop::OutOfTime)
     }
 
     /// One attempt at one node.
     fn attempt(
         &mut self,
         retry: &mut RetryState,
-        aim: Aim,
+        target: Target,
         request: &mut Request,
     ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
-        let place = self.choose(retry, aim);
-        let Some(node) = self.link(retry, &place)? else { return Ok(Err(Next::Pause)) };
-        if aim == Aim::Anyone && retry.insists() && self.router.would_rather_than(node, Instant::now()) {
+        let destination = self.choose(retry, target);
+        let Some(node) = self.link(retry, &destination)? else { return Ok(Err(Next::Pause)) };
+        if target == Target::Any
+            && retry.keeps_preference()
+            && self.router.prefers_other_than(node, Instant::now())
+        {
             return Ok(Err(Next::Follow));
         }
-        let timeout = retry.patience(Instant::now(), self.attempt_timeout, &request.body)?;
-        self.call(retry, aim, node, request, timeout)
+        let timeout = retry.reply_timeout(Instant::now(), self.attempt_timeout, &request.body)?;
+        self.call(retry, target, node, request, timeout)
     }
 
     /// Sends `request` on the open connection to `node` and classifies the result.
     fn call(
         &mut self,
         retry: &mut RetryState,
-        aim: Aim,
+        target: Target,
         node: NodeId,
         request: &mut Request,
         timeout: Duration,
     ) -> Result<Result<(NodeId, Reply), Next>, Stop> {
-        let group = self.group(aim);
-        request.epoch = match aim {
-            Aim::Leader(shard) => self.router.epoch(shard),
-            Aim::Group(_) | Aim::Anyone => 0,
+        let group = self.group(target);
+        request.epoch = match target {
+            Target::Leader(shard) => self.router.epoch(shard),
+            Target::Group(_) | Target::Any => 0,
         };
         request.id = self.next_id;
         self.next_id += 1;
         let link = self.links.get_mut(&node).expect("linked just now");
-        let place = Place { address: link.address.clone(), node: Some(node) };
+        let destination = Destination { address: link.address.clone(), node: Some(node) };
         let error = match link.call(request, group, timeout, retry.deadline) {
             Ok(answer) => {
-                let group = (aim != Aim::Anyone).then_some(group);
+                let group = (target != Target::Any).then_some(group);
                 return match classify(&mut self.router, retry, group, &request.body, node, answer.reply) {
                     Disposition::Answer(reply) => Ok(Ok((node, reply))),
                     Disposition::Retry(next) => Ok(Err(next)),
@@ -192,63 +195,66 @@ impl Caller {
             }
         };
         self.links.remove(&node);
-        self.give_up_on(retry, &place, &error);
+        self.give_up_on(retry, &destination, &error);
         Ok(Err(Next::Pause))
     }
 
-    fn group(&self, aim: Aim) -> GroupId {
-        match aim {
-            Aim::Leader(shard) => self.router.group(shard).unwrap_or(GroupId(0)),
-            Aim::Group(group) => group,
-            Aim::Anyone => GroupId(0),
+    fn group(&self, target: Target) -> GroupId {
+        match target {
+            Target::Leader(shard) => self.router.group(shard).unwrap_or(GroupId(0)),
+            Target::Group(group) => group,
+            Target::Any => GroupId(0),
         }
     }
 
     /// Picks the leader if the request needs it. Otherwise picks the preferred or a connected node, and after
     /// a failure goes round-robin.
-    fn choose(&mut self, retry: &RetryState, aim: Aim) -> Place {
+    fn choose(&mut self, retry: &RetryState, target: Target) -> Destination {
         let now = Instant::now();
-        let untroubled = retry.is_untroubled();
-        let hidden = aim == Aim::Anyone && self.router.is_preferred_hidden(now);
-        let known = match aim {
-            Aim::Leader(_) | Aim::Group(_) => {
-                let group = self.group(aim);
+        let error_free = retry.is_error_free();
+        let undiscovered = target == Target::Any && self.router.is_preferred_undiscovered(now);
+        let known = match target {
+            Target::Leader(_) | Target::Group(_) => {
+                let group = self.group(target);
                 let leader = self.router.leader(group, now).or_else(|| self.router.member(group, now));
-                leader.or_else(|| self.router.preferred(now).filter(|_| untroubled))
+                leader.or_else(|| self.router.preferred(now).filter(|_| error_free))
             }
-            Aim::Anyone => self.router.preferred(now).filter(|_| retry.insists()),
+            Target::Any => self.router.preferred(now).filter(|_| retry.keeps_preference()),
         };
         let connected = || {
-            self.links.keys().find_map(|&node| self.router.place_of(node)).filter(|_| untroubled && !hidden)
+            self.links
+                .keys()
+                .find_map(|&node| self.router.destination_of(node))
+                .filter(|_| error_free && !undiscovered)
         };
-        known.or_else(connected).unwrap_or_else(|| self.router.next_in_turn(now))
+        known.or_else(connected).unwrap_or_else(|| self.router.next_round_robin(now))
     }
 
-    /// Ensures a connection to `place`. Returns its node, or `None` if connecting failed.
-    fn link(&mut self, retry: &mut RetryState, place: &Place) -> Result<Option<NodeId>, Stop> {
+    /// Ensures a connection to `destination`. Returns its node, or `None` if connecting failed.
+    fn link(&mut self, retry: &mut RetryState, destination: &Destination) -> Result<Option<NodeId>, Stop> {
         let attempt = retry.attempt_time(self.attempt_timeout);
-        self.link_within(retry, place, attempt)
+        self.connect_within(retry, destination, attempt)
     }
 
-    fn link_within(
+    fn connect_within(
         &mut self,
         retry: &mut RetryState,
-        place: &Place,
+        destination: &Destination,
         attempt: Duration,
     ) -> Result<Option<NodeId>, Stop> {
         let timeout = retry.left(Instant::now()).ok_or(Stop::OutOfTime)?.min(attempt);
         retry.attempt();
-        if let Some(node) = place.node.filter(|node| self.links.contains_key(node)) {
+        if let Some(node) = destination.node.filter(|node| self.links.contains_key(node)) {
             if self.links[&node].is_open() {
                 return Ok(Some(node));
             }
             self.links.remove(&node);
         }
-        let expect = Expect { cluster: self.affinity.named(), node: place.node };
-        let dialled = Link::dial(&place.address, expect, timeout).and_then(|(link, welcome)| {
+        let expect = Expect { cluster: self.affinity.named(), node: destination.node };
+        let dialled = Link::dial(&destination.address, expect, timeout).and_then(|(link, welcome)| {
             // Leave time for the request itself.
             let left = retry.left(Instant::now()).unwrap_or_default();
-            self.affinity.admit(&place.address, &welcome, timeout.min(left / 2))?;
+            self.affinity.admit(&destination.address, &welcome, timeout.min(left / 2))?;
             match self.router.shards().filter(|&shards| shards != welcome.owners.len()) {
                 None => Ok((link, welcome)),
                 Some(shards) => Err(LinkError::Protocol(format!(
@@ -260,7 +266,7 @@ impl Caller {
         match dialled {
             Ok((link, welcome)) => {
                 let node = link.node;
-                self.router.welcomed(&place.address, &welcome);
+                self.router.on_welcome(&destination.address, &welcome);
                 if self.links.len() >= LINKS_MAX {
                     self.links.pop_first();
                 }
@@ -268,20 +274,20 @@ impl Caller {
                 Ok(Some(node))
             }
             Err(error) => {
-                self.give_up_on(retry, place, &error);
-                if retry.met_only_strangers(self.router.endpoints()) {
-                    return Err(Stop::Strangers(format!("{}: {error}", place.address)));
+                self.give_up_on(retry, destination, &error);
+                if retry.are_all_foreign(self.router.endpoints()) {
+                    return Err(Stop::ForeignCluster(format!("{}: {error}", destination.address)));
                 }
                 Ok(None)
             }
         }
     }
 
-    fn give_up_on(&mut self, retry: &mut RetryState, place: &Place, error: &LinkError) {
-        retry.failed(&place.address, error, self.attempt_timeout);
-        self.router.failed(place, Instant::now());
+    fn give_up_on(&mut self, retry: &mut RetryState, destination: &Destination, error: &LinkError) {
+        retry.failed(&destination.address, error, self.attempt_timeout);
+        self.router.failed(destination, Instant::now());
         if let LinkError::WrongNode { .. } = error {
-            self.router.mistaken(&place.address);
+            self.router.forget_identity(&destination.address);
         }
     }
 

@@ -41,9 +41,9 @@ pub(crate) fn classify(
             retry.may_be_received = true;
             Disposition::Retry(Next::Pause)
         }
-        reply if answers(&reply, request) => {
+        reply if is_reply_to(&reply, request) => {
             if let Some(group) = group.filter(|_| is_for_leader(request)) {
-                router.leads(group, node);
+                router.set_leader(group, node);
             }
             Disposition::Answer(reply)
         }
@@ -61,10 +61,10 @@ fn classify_refusal(
     node: NodeId,
     reason: RefusalReason,
 ) -> Disposition {
-    let follow_if = |redirected| if redirected { Next::Follow } else { Next::Pause };
+    let follow_or_pause = |redirected| if redirected { Next::Follow } else { Next::Pause };
     match reason {
         RefusalReason::NotLeader { group, leader } => {
-            let next = follow_if(router.hinted(node, group, leader.as_ref()));
+            let next = follow_or_pause(router.hinted(node, group, leader.as_ref()));
             // A node that names another group has a different shard map.
             if addressed.is_some_and(|addressed| addressed != group) {
                 Disposition::Reconnect(next)
@@ -78,7 +78,7 @@ fn classify_refusal(
         | RefusalReason::MembersBusy
         | RefusalReason::Frozen { .. } => Disposition::Retry(Next::Pause),
         RefusalReason::Moved { shard, epoch, group } => {
-            Disposition::Retry(follow_if(router.moved(shard, Owner { group, epoch })))
+            Disposition::Retry(follow_or_pause(router.moved(shard, Owner { group, epoch })))
         }
         RefusalReason::WrongGroup { .. } | RefusalReason::Stopping => {
             router.forget_leader(addressed.unwrap_or(GroupId(0)));
@@ -99,25 +99,25 @@ fn is_for_leader(body: &RequestBody) -> bool {
 }
 
 /// Whether `reply` has the type that the request expects.
-fn answers(reply: &Reply, asked: &RequestBody) -> bool {
+fn is_reply_to(reply: &Reply, request: &RequestBody) -> bool {
     match reply {
-        Reply::Status(_) => matches!(asked, RequestBody::Status),
-        Reply::SessionOpened(_) => matches!(asked, RequestBody::OpenSession { .. }),
-        Reply::Value(_) => matches!(asked, RequestBody::Read { .. }),
+        Reply::Status(_) => matches!(request, RequestBody::Status),
+        Reply::SessionOpened(_) => matches!(request, RequestBody::OpenSession { .. }),
+        Reply::Value(_) => matches!(request, RequestBody::Read { .. }),
         Reply::Written { .. } => {
-            matches!(asked, RequestBody::Write { op, .. } if !matches!(op, WriteOp::Txn(_)))
+            matches!(request, RequestBody::Write { op, .. } if !matches!(op, WriteOp::Txn(_)))
         }
-        Reply::CasFailed { .. } => matches!(asked, RequestBody::Write { op: WriteOp::Cas { .. }, .. }),
-        Reply::Txn { .. } => matches!(asked, RequestBody::Write { op: WriteOp::Txn(_), .. }),
-        Reply::Members { .. } => matches!(asked, RequestBody::ChangeMembers { .. }),
-        Reply::Transferring { .. } => matches!(asked, RequestBody::Transfer { .. }),
+        Reply::CasFailed { .. } => matches!(request, RequestBody::Write { op: WriteOp::Cas { .. }, .. }),
+        Reply::Txn { .. } => matches!(request, RequestBody::Write { op: WriteOp::Txn(_), .. }),
+        Reply::Members { .. } => matches!(request, RequestBody::ChangeMembers { .. }),
+        Reply::Transferring { .. } => matches!(request, RequestBody::Transfer { .. }),
         Reply::Configuration(_) => {
-            matches!(asked, RequestBody::Configuration { .. } | RequestBody::Watch { .. })
+            matches!(request, RequestBody::Configuration { .. } | RequestBody::Watch { .. })
         }
-        Reply::Changes { .. } => matches!(asked, RequestBody::Changes { .. }),
-        Reply::Page(_) => matches!(asked, RequestBody::Scan(_)),
-        Reply::Usage(_) => matches!(asked, RequestBody::Usage),
-        Reply::Decided(_) => matches!(asked, RequestBody::Admin { .. }),
+        Reply::Changes { .. } => matches!(request, RequestBody::Changes { .. }),
+        Reply::Page(_) => matches!(request, RequestBody::Scan(_)),
+        Reply::Usage(_) => matches!(request, RequestBody::Usage),
+        Reply::Decided(_) => matches!(request, RequestBody::Admin { .. }),
         Reply::Refused(_) | Reply::Unknown => false,
     }
 }

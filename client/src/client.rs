@@ -16,7 +16,7 @@ use crate::config::{ClientConfig, check_address};
 use crate::error::{ClientError, LinkError};
 use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
-use crate::retry::{Aim, RetryState, Stop};
+use crate::retry::{RetryState, Stop, Target};
 use crate::wire::txn::{Txn, TxnResult};
 use crate::wire::{
     GroupId, KEY_BYTES_MAX, NodeId, NodeStatus, ReadLevel, Reply, Request, RequestBody, SessionId, ShardId,
@@ -121,7 +121,7 @@ impl Client {
     /// Any [`ClientError`]; ask it whether it [may have happened](ClientError::may_have_happened).
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<Written, ClientError> {
         check_length("value", value, VALUE_BYTES_MAX)?;
-        self.write_plainly(key, &WriteOp::Put(value.to_vec()))
+        self.write_expecting_version(key, &WriteOp::Put(value.to_vec()))
     }
 
     /// Appends bytes to a key's value; an absent key counts as empty.
@@ -130,7 +130,7 @@ impl Client {
     /// As [`Client::put`]; [`ClientError::TooLong`] also when the whole would be too long.
     pub fn append(&mut self, key: &[u8], value: &[u8]) -> Result<Written, ClientError> {
         check_length("value", value, VALUE_BYTES_MAX)?;
-        self.write_plainly(key, &WriteOp::Append(value.to_vec()))
+        self.write_expecting_version(key, &WriteOp::Append(value.to_vec()))
     }
 
     /// Removes a key, if it exists.
@@ -138,7 +138,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`].
     pub fn delete(&mut self, key: &[u8]) -> Result<Written, ClientError> {
-        self.write_plainly(key, &WriteOp::Delete)
+        self.write_expecting_version(key, &WriteOp::Delete)
     }
 
     /// Sets a key to `new` if its value is `expected`, where `None` means absent.
@@ -193,22 +193,22 @@ impl Client {
     ) -> Result<(NodeId, Reply), Stop> {
         let shard = self.caller.shard(retry, key)?;
         let router = &self.caller.router;
-        let aim = match level {
-            ReadLevel::Linearizable => Aim::Leader(shard),
+        let target = match level {
+            ReadLevel::Linearizable => Target::Leader(shard),
             // Only the group's members can serve the read.
             ReadLevel::Follower | ReadLevel::Stale
                 if router.group(shard).is_some_and(|group| {
-                    router.is_on_some(group) && !router.prefers_member_of(group, Instant::now())
+                    router.is_on_subset(group) && !router.prefers_member_of(group, Instant::now())
                 }) =>
             {
-                Aim::Leader(shard)
+                Target::Leader(shard)
             }
-            ReadLevel::Follower | ReadLevel::Stale => Aim::Anyone,
+            ReadLevel::Follower | ReadLevel::Stale => Target::Any,
         };
-        self.caller.ask(retry, aim, RequestBody::Read { key: key.to_vec(), level })
+        self.caller.send(retry, target, RequestBody::Read { key: key.to_vec(), level })
     }
 
-    fn write_plainly(&mut self, key: &[u8], op: &WriteOp) -> Result<Written, ClientError> {
+    fn write_expecting_version(&mut self, key: &[u8], op: &WriteOp) -> Result<Written, ClientError> {
         self.write(key, op).map(|(node, reply)| written(node, &reply))
     }
 
@@ -240,7 +240,7 @@ impl Client {
         // Writes are sequential, so all earlier ones are answered or abandoned.
         let settled = sequence - 1;
         let body = RequestBody::Write { session, sequence, settled, key: key.to_vec(), op: op.clone() };
-        let outcome = self.caller.ask(retry, Aim::Leader(shard), body);
+        let outcome = self.caller.send(retry, Target::Leader(shard), body);
         if mutant("sequence-reused-after-timeout") && outcome.is_err() {
             self.sessions.insert(shard, Session { id: session, sequence });
         }
@@ -254,7 +254,7 @@ impl Client {
     /// A session of the shard, and a sequence number that was never used in it.
     fn next_sequence(&mut self, retry: &mut RetryState, shard: ShardId) -> Result<(SessionId, u64), Stop> {
         if !self.sessions.contains_key(&shard) {
-            let opened = self.caller.ask(retry, Aim::Leader(shard), RequestBody::OpenSession { shard });
+            let opened = self.caller.send(retry, Target::Leader(shard), RequestBody::OpenSession { shard });
             // A lost `OpenSession` affects no key, and an unused session expires.
             retry.may_be_received = false;
             let (_, Reply::SessionOpened(id)) = opened? else {

@@ -64,18 +64,18 @@ impl ClientConfig {
 
     /// Validates the settings.
     pub(crate) fn check(&self) -> Result<(), ClientError> {
-        let wrong = |what: String| Err(ClientError::Config(what));
+        let invalid = |message: String| Err(ClientError::Config(message));
         if self.endpoints.is_empty() {
-            return wrong("no endpoints, expected at least one host:port".to_owned());
+            return invalid("no endpoints, expected at least one host:port".to_owned());
         }
         for address in self.endpoints.iter().chain(self.dial.values()) {
             check_address(address)?;
         }
         if self.deadline.is_zero() || self.attempt_timeout.is_zero() {
-            return wrong("the deadline must be greater than 0".to_owned());
+            return invalid("the deadline must be greater than 0".to_owned());
         }
         match self.prefer {
-            Some(Prefer::Endpoint(index)) if index >= self.endpoints.len() => wrong(format!(
+            Some(Prefer::Endpoint(index)) if index >= self.endpoints.len() => invalid(format!(
                 "preferred endpoint {index} is out of range: there are {} endpoints",
                 self.endpoints.len()
             )),
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn endpoints_are_hosts_with_ports() {
         assert!(check(&["127.0.0.1:7101", "localhost:1", "[::1]:7101"]));
-        for wrong in [
+        for invalid in [
             "",
             "http://localhost:2379",
             "localhost",
@@ -119,7 +119,7 @@ mod tests {
             "localhost:70000",
             "a:b",
         ] {
-            assert!(!check(&[wrong]), "`{wrong}` was accepted");
+            assert!(!check(&[invalid]), "`{invalid}` was accepted");
         }
         assert!(!check(&[]));
     }

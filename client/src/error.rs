@@ -145,7 +145,7 @@ pub enum LinkError {
 
 impl LinkError {
     /// Whether the endpoint is permanently incompatible.
-    pub(crate) fn is_of_a_stranger(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         match self {
             LinkError::WrongCluster { .. } => true,
             LinkError::Refused(refusal) => match refusal {

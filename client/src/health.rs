@@ -75,7 +75,8 @@ impl Client {
     /// removal, so this asks a shard's leader. Every member is in the controller's group.
     pub(crate) fn is_member(&mut self, node: NodeId) -> Option<bool> {
         let leader = self.get(b"health", ReadLevel::Linearizable).ok()?.node;
-        let Reply::Status(status) = self.caller.inquire(leader, RequestBody::Status, self.deadline)? else {
+        let Reply::Status(status) = self.caller.query_node(leader, RequestBody::Status, self.deadline)?
+        else {
             return None;
         };
         let members = &status.groups.iter().find(|group| group.group == CONTROLLER)?.members;

@@ -17,7 +17,7 @@ use crate::wire::{
 const READ_BYTES: usize = 16 << 10;
 
 /// The shortest socket timeout; zero would mean none.
-const SHORTEST: Duration = Duration::from_micros(1);
+const TIMEOUT_MIN: Duration = Duration::from_micros(1);
 
 /// A connection that has completed its handshake.
 #[derive(Debug)]
@@ -151,16 +151,19 @@ impl Link {
                 return Ok(message);
             }
             // Read once even after the deadline, in case this process was paused.
-            let left = left_until(deadline);
-            self.stream.socket().set_read_timeout(Some(left.unwrap_or(SHORTEST))).map_err(LinkError::Io)?;
+            let left = time_until(deadline);
+            self.stream
+                .socket()
+                .set_read_timeout(Some(left.unwrap_or(TIMEOUT_MIN)))
+                .map_err(LinkError::Io)?;
             match self.stream.read(&mut bytes) {
                 Ok(0) => return Err(LinkError::Closed),
                 Ok(count) if self.node == NodeId(0) => self.reader.feed(not_an_alert(&bytes[..count])?),
                 Ok(count) => self.reader.feed(&bytes[..count]),
-                Err(error) if is_passing(&error) && left.is_none() => {
+                Err(error) if is_transient(&error) && left.is_none() => {
                     return Err(LinkError::Timeout(timeout));
                 }
-                Err(error) if is_passing(&error) => continue,
+                Err(error) if is_transient(&error) => continue,
                 Err(error) => return Err(ended(error)),
             }
             while let Some(messages) = self.reader.next_frame()? {
@@ -175,12 +178,12 @@ impl Link {
 
     fn write(&mut self, mut bytes: &[u8], deadline: Instant, timeout: Duration) -> Result<(), LinkError> {
         while !bytes.is_empty() {
-            let left = left_until(deadline).ok_or(LinkError::Timeout(timeout))?;
+            let left = time_until(deadline).ok_or(LinkError::Timeout(timeout))?;
             self.stream.socket().set_write_timeout(Some(left)).map_err(LinkError::Io)?;
             match self.stream.write(bytes) {
                 Ok(0) => return Err(LinkError::Closed),
                 Ok(count) => bytes = &bytes[count..],
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(ended(error)),
             }
         }
@@ -192,10 +195,10 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
     let mut last = LinkError::Connect(io::Error::new(ErrorKind::NotFound, "the name has no address"));
     let mut untried = address.to_socket_addrs().map_err(LinkError::Connect)?.collect::<VecDeque<_>>();
     while let Some(resolved) = untried.pop_front() {
-        let left = left_until(deadline).ok_or(LinkError::Timeout(timeout))?;
+        let left = time_until(deadline).ok_or(LinkError::Timeout(timeout))?;
         // Share the time, so that one silent address does not use all of it.
         let parts = u32::try_from(untried.len()).unwrap_or(u32::MAX).saturating_add(1);
-        match TcpStream::connect_timeout(&resolved, (left / parts).max(SHORTEST)) {
+        match TcpStream::connect_timeout(&resolved, (left / parts).max(TIMEOUT_MIN)) {
             Ok(stream) => return Ok(stream),
             Err(error) if error.kind() == ErrorKind::TimedOut => last = LinkError::Timeout(timeout),
             Err(error) => last = LinkError::Connect(error),
@@ -235,13 +238,13 @@ pub(crate) fn check<S>(welcome: &Welcome, expect: Expect, stream: &Stream<S>) ->
 }
 
 /// Time until `deadline`, or `None` if it has passed.
-fn left_until(deadline: Instant) -> Option<Duration> {
+fn time_until(deadline: Instant) -> Option<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
-    (left >= SHORTEST).then_some(left)
+    (left >= TIMEOUT_MIN).then_some(left)
 }
 
 /// Whether the error is a socket timeout or an interruption.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }
 
@@ -275,8 +278,8 @@ mod tests {
             reader: FrameReader::new(),
             inbox: VecDeque::new(),
         };
-        let (over, timeout) = (Instant::now(), Duration::from_millis(1));
-        assert_eq!(link.next_message(over, timeout, over).unwrap().kind, Kind::Pong);
-        assert!(matches!(link.next_message(over, timeout, over), Err(LinkError::Timeout(_))));
+        let (expired, timeout) = (Instant::now(), Duration::from_millis(1));
+        assert_eq!(link.next_message(expired, timeout, expired).unwrap().kind, Kind::Pong);
+        assert!(matches!(link.next_message(expired, timeout, expired), Err(LinkError::Timeout(_))));
     }
 }

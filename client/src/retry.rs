@@ -28,13 +28,13 @@ const ATTEMPT_SHARE_MIN: u32 = 4;
 
 /// The target of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Aim {
+pub(crate) enum Target {
     /// The leader of the shard's group.
     Leader(ShardId),
     /// The leader of this group.
     Group(GroupId),
     /// The preferred node, else any.
-    Anyone,
+    Any,
 }
 
 /// Why an operation ended without an answer.
@@ -47,7 +47,7 @@ pub(crate) enum Stop {
     /// Refused, and a retry would be refused again.
     Refused { node: NodeId, reason: RefusalReason },
     /// No endpoint belongs to this cluster.
-    Strangers(String),
+    ForeignCluster(String),
 }
 
 /// How to continue after an unsuccessful attempt.
@@ -66,13 +66,13 @@ pub(crate) struct RetryState {
     pub(crate) deadline: Instant,
     attempts: u32,
     /// Attempts that were not answered in time.
-    silences: u32,
+    timeouts: u32,
     pauses: u32,
     /// Hints followed since the last pause.
     hops: u32,
     last: Option<String>,
     /// Endpoints that turned out to be of another cluster or protocol.
-    strangers: BTreeSet<String>,
+    foreign: BTreeSet<String>,
     /// Whether an attempt without a definite reply may have been received.
     pub(crate) may_be_received: bool,
 }
@@ -83,11 +83,11 @@ impl RetryState {
             started: now,
             deadline: now + time,
             attempts: 0,
-            silences: 0,
+            timeouts: 0,
             pauses: 0,
             hops: 0,
             last: None,
-            strangers: BTreeSet::new(),
+            foreign: BTreeSet::new(),
             may_be_received: false,
         }
     }
@@ -99,12 +99,12 @@ impl RetryState {
     }
 
     /// Whether nothing went wrong yet.
-    pub(crate) fn is_untroubled(&self) -> bool {
+    pub(crate) fn is_error_free(&self) -> bool {
         self.last.is_none()
     }
 
     /// Whether the preferred node may still be able to help.
-    pub(crate) fn insists(&self) -> bool {
+    pub(crate) fn keeps_preference(&self) -> bool {
         self.attempts <= PREFERRED_ATTEMPTS
     }
 
@@ -116,12 +116,12 @@ impl RetryState {
     /// The next attempt's timeout. It starts short, because message loss calls for many attempts rather than
     /// long ones.
     pub(crate) fn attempt_time(&self, attempt_timeout: Duration) -> Duration {
-        let doubled = ATTEMPT_FIRST_TENTHS.saturating_mul(1 << self.silences.min(10));
+        let doubled = ATTEMPT_FIRST_TENTHS.saturating_mul(1 << self.timeouts.min(10));
         (attempt_timeout.saturating_mul(doubled) / 10).min(attempt_timeout)
     }
 
     /// How long to wait for the reply to `body`. Fails if too little time is left to retry a write.
-    pub(crate) fn patience(
+    pub(crate) fn reply_timeout(
         &self,
         now: Instant,
         attempt_timeout: Duration,
@@ -139,9 +139,9 @@ impl RetryState {
 
     /// Whether one more hint may be followed at once.
     pub(crate) fn hop(&mut self) -> bool {
-        let may = self.hops < HOPS_MAX;
-        self.hops += u32::from(may);
-        may
+        let is_allowed = self.hops < HOPS_MAX;
+        self.hops += u32::from(is_allowed);
+        is_allowed
     }
 
     /// The next exponential backoff interval, with jitter. Fails if it would pass the deadline.
@@ -161,11 +161,11 @@ impl RetryState {
 
     /// Records a connection failure.
     pub(crate) fn failed(&mut self, address: &str, error: &LinkError, attempt_timeout: Duration) {
-        if error.is_of_a_stranger() {
-            self.strangers.insert(address.to_owned());
+        if error.is_foreign() {
+            self.foreign.insert(address.to_owned());
         }
         tracing::debug!(address, %error, attempt = self.attempts, "attempt failed");
-        self.silences += u32::from(matches!(error, LinkError::Timeout(_)));
+        self.timeouts += u32::from(matches!(error, LinkError::Timeout(_)));
         // A timeout shortened by the deadline is less informative than the previous error.
         let short = attempt_timeout / ATTEMPT_SHARE_MIN;
         if self.last.is_none() || !matches!(error, LinkError::Timeout(time) if *time < short) {
@@ -174,8 +174,8 @@ impl RetryState {
     }
 
     /// Whether every endpoint belongs to another cluster or protocol.
-    pub(crate) fn met_only_strangers<'a>(&self, mut endpoints: impl Iterator<Item = &'a String>) -> bool {
-        endpoints.all(|address| self.strangers.contains(address))
+    pub(crate) fn are_all_foreign<'a>(&self, mut endpoints: impl Iterator<Item = &'a String>) -> bool {
+        endpoints.all(|address| self.foreign.contains(address))
     }
 
     /// Adds the attempts that another operation made on this one's behalf.
@@ -192,7 +192,7 @@ impl RetryState {
             Stop::SessionLost { node, reason } | Stop::Refused { node, reason } => {
                 Some(format!("{node}: {reason}"))
             }
-            Stop::OutOfTime | Stop::Strangers(_) => None,
+            Stop::OutOfTime | Stop::ForeignCluster(_) => None,
         };
         let after = now.saturating_duration_since(self.started);
         let tries = Tries { attempts: self.attempts, after, last: refusal.or(self.last) };
@@ -201,7 +201,7 @@ impl RetryState {
         }
         match stop {
             Stop::OutOfTime => ClientError::Unavailable(tries),
-            Stop::Strangers(last) => ClientError::Strangers(last),
+            Stop::ForeignCluster(last) => ClientError::Strangers(last),
             Stop::SessionLost { node, reason } => ClientError::Refused { node, reason },
             Stop::Refused { node, reason } => match reason {
                 RefusalReason::TooLong { what, bytes, limit } => ClientError::TooLong { what, bytes, limit },

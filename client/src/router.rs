@@ -18,7 +18,7 @@ const MEMBERS_MAX: usize = 1_024;
 
 /// An address and the node expected there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Destination {
     pub(crate) address: String,
     pub(crate) node: Option<NodeId>,
 }
@@ -45,13 +45,13 @@ pub(crate) struct Router {
     groups: BTreeMap<GroupId, Vec<NodeId>>,
     leaders: BTreeMap<GroupId, NodeId>,
     /// The node that last replied `NotLeader` for each group.
-    passed: BTreeMap<GroupId, NodeId>,
+    last_not_leader: BTreeMap<GroupId, NodeId>,
     /// End of each failed address's cooldown.
-    resting: BTreeMap<String, Instant>,
-    rest: Duration,
+    cooldowns: BTreeMap<String, Instant>,
+    cooldown: Duration,
     /// Whether some endpoint differs from its node's advertised address.
     forwarded: bool,
-    /// Round-robin position in [`Router::places`].
+    /// Round-robin position in [`Router::destinations`].
     cursor: usize,
 }
 
@@ -70,9 +70,9 @@ impl Router {
             owners: Vec::new(),
             groups: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            passed: BTreeMap::new(),
-            resting: BTreeMap::new(),
-            rest: config.attempt_timeout,
+            last_not_leader: BTreeMap::new(),
+            cooldowns: BTreeMap::new(),
+            cooldown: config.attempt_timeout,
             forwarded: false,
             cursor,
         }
@@ -118,29 +118,29 @@ impl Router {
         (!self.owners.is_empty()).then_some(self.owners.len())
     }
 
-    /// The place that is preferred, when it is known and has not failed lately.
-    pub(crate) fn preferred(&self, now: Instant) -> Option<Place> {
-        let place = match self.prefer? {
-            Prefer::Node(node) => self.place_of(node),
-            Prefer::Endpoint(index) => self.endpoints.get(index).map(Endpoint::place),
+    /// The preferred destination, when it is known and has not failed lately.
+    pub(crate) fn preferred(&self, now: Instant) -> Option<Destination> {
+        let destination = match self.prefer? {
+            Prefer::Node(node) => self.destination_of(node),
+            Prefer::Endpoint(index) => self.endpoints.get(index).map(Endpoint::destination),
         }?;
-        (!self.is_resting(&place.address, now)).then_some(place)
+        (!self.is_in_cooldown(&destination.address, now)).then_some(destination)
     }
 
     /// Whether a node other than `node` is preferred and is known or may still be found. The handshake with
     /// `node` may just have revealed it.
-    pub(crate) fn would_rather_than(&self, node: NodeId, now: Instant) -> bool {
-        let known = self.preferred(now).and_then(|place| place.node);
-        known.map_or_else(|| self.is_preferred_hidden(now), |preferred| preferred != node)
+    pub(crate) fn prefers_other_than(&self, node: NodeId, now: Instant) -> bool {
+        let known = self.preferred(now).and_then(|destination| destination.node);
+        known.map_or_else(|| self.is_preferred_undiscovered(now), |preferred| preferred != node)
     }
 
     /// Whether the preferred node is still to be found: it may be at an endpoint that has not introduced
     /// itself.
-    pub(crate) fn is_preferred_hidden(&self, now: Instant) -> bool {
+    pub(crate) fn is_preferred_undiscovered(&self, now: Instant) -> bool {
         let Some(Prefer::Node(node)) = self.prefer else { return false };
         let unknown =
-            |endpoint: &Endpoint| endpoint.node.is_none() && !self.is_resting(&endpoint.address, now);
-        self.place_of(node).is_none() && self.endpoints.iter().any(unknown)
+            |endpoint: &Endpoint| endpoint.node.is_none() && !self.is_in_cooldown(&endpoint.address, now);
+        self.destination_of(node).is_none() && self.endpoints.iter().any(unknown)
     }
 
     /// The presumed leader.
@@ -149,61 +149,63 @@ impl Router {
     }
 
     /// The presumed leader's address, unless it is in cooldown.
-    pub(crate) fn leader(&self, group: GroupId, now: Instant) -> Option<Place> {
-        let place = self.place_of(*self.leaders.get(&group)?)?;
-        (!self.is_resting(&place.address, now)).then_some(place)
+    pub(crate) fn leader(&self, group: GroupId, now: Instant) -> Option<Destination> {
+        let destination = self.destination_of(*self.leaders.get(&group)?)?;
+        (!self.is_in_cooldown(&destination.address, now)).then_some(destination)
     }
 
     /// Whether a group has members on some nodes only.
-    pub(crate) fn is_on_some(&self, group: GroupId) -> bool {
+    pub(crate) fn is_on_subset(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(|members| members.len() < self.members.len())
     }
 
     /// Whether the preferred node is known to be a member of this group, and has not failed lately.
     pub(crate) fn prefers_member_of(&self, group: GroupId, now: Instant) -> bool {
-        let preferred = self.preferred(now).and_then(|place| place.node);
+        let preferred = self.preferred(now).and_then(|destination| destination.node);
         preferred.is_some_and(|node| self.groups.get(&group).is_some_and(|members| members.contains(&node)))
     }
 
     /// For a group that is not on every node, the member after the one that last replied `NotLeader`, which
     /// may be partitioned.
-    pub(crate) fn member(&self, group: GroupId, now: Instant) -> Option<Place> {
-        let members = self.groups.get(&group).filter(|_| self.is_on_some(group))?;
-        let passed = self.passed.get(&group);
-        let next = members.iter().position(|node| Some(node) == passed).map_or(0, |at| at + 1);
-        let (before, behind) = members.split_at(next);
-        let mut places = behind.iter().chain(before).filter_map(|&node| self.place_of(node));
-        places.find(|place| !self.is_resting(&place.address, now))
+    pub(crate) fn member(&self, group: GroupId, now: Instant) -> Option<Destination> {
+        let members = self.groups.get(&group).filter(|_| self.is_on_subset(group))?;
+        let last_not_leader = self.last_not_leader.get(&group);
+        let next = members.iter().position(|node| Some(node) == last_not_leader).map_or(0, |at| at + 1);
+        let (before, after) = members.split_at(next);
+        let mut destinations = after.iter().chain(before).filter_map(|&node| self.destination_of(node));
+        destinations.find(|destination| !self.is_in_cooldown(&destination.address, now))
     }
 
     /// The next address in round-robin order that is not in cooldown, or else the one whose cooldown ends
     /// first.
-    pub(crate) fn next_in_turn(&mut self, now: Instant) -> Place {
-        let places = self.places();
-        let count = places.len();
+    pub(crate) fn next_round_robin(&mut self, now: Instant) -> Destination {
+        let destinations = self.destinations();
+        let count = destinations.len();
         let start = self.cursor;
-        let awake = (0..count)
+        let available = (0..count)
             .map(|step| (start + step) % count)
-            .find(|&at| !self.is_resting(&places[at].address, now));
-        let at = awake.unwrap_or_else(|| {
-            (0..count).min_by_key(|&at| self.resting.get(&places[at].address)).expect("at least one endpoint")
+            .find(|&at| !self.is_in_cooldown(&destinations[at].address, now));
+        let at = available.unwrap_or_else(|| {
+            (0..count)
+                .min_by_key(|&at| self.cooldowns.get(&destinations[at].address))
+                .expect("at least one endpoint")
         });
         self.cursor = (at + 1) % count;
-        places[at].clone()
+        destinations[at].clone()
     }
 
     /// Updates the table from a handshake.
-    pub(crate) fn welcomed(&mut self, address: &str, welcome: &Welcome) {
-        self.resting.remove(address);
+    pub(crate) fn on_welcome(&mut self, address: &str, welcome: &Welcome) {
+        self.cooldowns.remove(address);
         for (node, address) in &welcome.members {
-            self.has_moved(*node, address);
+            self.update_address(*node, address);
         }
         self.members = welcome.members.iter().take(MEMBERS_MAX).cloned().collect();
         if self.owners.is_empty() {
             self.owners.clone_from(&welcome.owners);
         }
-        for (known, told) in self.owners.iter_mut().zip(&welcome.owners) {
-            *known = known.max_epoch(*told);
+        for (known, reported) in self.owners.iter_mut().zip(&welcome.owners) {
+            *known = known.max_epoch(*reported);
         }
         self.groups = welcome.groups.iter().take(MEMBERS_MAX).cloned().collect();
         let advertised = self.members.get(&welcome.node);
@@ -223,24 +225,24 @@ impl Router {
     }
 
     /// Starts an address's cooldown and forgets its node's leaderships.
-    pub(crate) fn failed(&mut self, place: &Place, now: Instant) {
-        self.resting.retain(|_, until| *until > now);
-        self.resting.insert(place.address.clone(), now + self.rest);
-        self.leaders.retain(|_, leader| Some(*leader) != place.node);
-        for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == place.address) {
+    pub(crate) fn failed(&mut self, destination: &Destination, now: Instant) {
+        self.cooldowns.retain(|_, until| *until > now);
+        self.cooldowns.insert(destination.address.clone(), now + self.cooldown);
+        self.leaders.retain(|_, leader| Some(*leader) != destination.node);
+        for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == destination.address) {
             endpoint.is_silent = true;
         }
     }
 
     /// Forgets an endpoint's identity after a different node answered there.
-    pub(crate) fn mistaken(&mut self, address: &str) {
+    pub(crate) fn forget_identity(&mut self, address: &str) {
         for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == address) {
             endpoint.node = None;
         }
     }
 
     /// Records a group's leader.
-    pub(crate) fn leads(&mut self, group: GroupId, node: NodeId) {
+    pub(crate) fn set_leader(&mut self, group: GroupId, node: NodeId) {
         self.leaders.insert(group, node);
     }
 
@@ -249,16 +251,16 @@ impl Router {
         if self.leaders.get(&group) == Some(&from) {
             self.leaders.remove(&group);
         }
-        self.passed.insert(group, from);
+        self.last_not_leader.insert(group, from);
         let Some((leader, address)) = hint.filter(|(leader, _)| *leader != from) else { return false };
-        self.has_moved(*leader, address);
+        self.update_address(*leader, address);
         if self.members.len() < MEMBERS_MAX || self.members.contains_key(leader) {
             self.members.insert(*leader, address.clone());
         }
         self.leaders.insert(group, *leader);
         // If the address is unknown, it is among the unidentified endpoints, so still retry at once.
-        if let Some(place) = self.place_of(*leader) {
-            self.resting.remove(&place.address);
+        if let Some(destination) = self.destination_of(*leader) {
+            self.cooldowns.remove(&destination.address);
         }
         true
     }
@@ -269,29 +271,32 @@ impl Router {
     }
 
     /// Where to dial this node, as far as is known.
-    pub(crate) fn place_of(&self, node: NodeId) -> Option<Place> {
+    pub(crate) fn destination_of(&self, node: NodeId) -> Option<Destination> {
         let endpoint = || self.endpoints.iter().find(|endpoint| endpoint.node == Some(node));
         let address = if let Some(address) = self.dial.get(&node) {
             address
         } else if let Some(endpoint) = endpoint() {
             &endpoint.address
-        } else if self.forwarded && self.endpoints.iter().any(Endpoint::may_introduce_itself) {
+        } else if self.forwarded && self.endpoints.iter().any(Endpoint::may_identify_itself) {
             return None;
         } else {
             self.members.get(&node)?
         };
-        Some(Place { address: address.clone(), node: Some(node) })
+        Some(Destination { address: address.clone(), node: Some(node) })
     }
 
     /// All endpoints in order, then the remaining members.
-    fn places(&self) -> Vec<Place> {
-        let mut places: Vec<Place> = self.endpoints.iter().map(Endpoint::place).collect();
-        for place in self.members.keys().filter_map(|&node| self.place_of(node)) {
-            if places.iter().all(|known| known.address != place.address && known.node != place.node) {
-                places.push(place);
+    fn destinations(&self) -> Vec<Destination> {
+        let mut destinations: Vec<Destination> = self.endpoints.iter().map(Endpoint::destination).collect();
+        for destination in self.members.keys().filter_map(|&node| self.destination_of(node)) {
+            if destinations
+                .iter()
+                .all(|known| known.address != destination.address && known.node != destination.node)
+            {
+                destinations.push(destination);
             }
         }
-        places
+        destinations
     }
 
     /// Identifies endpoints that equal a member's advertised address.
@@ -309,25 +314,25 @@ impl Router {
     }
 
     /// If the node's address changed, dissociates it from its old endpoint.
-    fn has_moved(&mut self, node: NodeId, to: &str) {
+    fn update_address(&mut self, node: NodeId, to: &str) {
         let Some(before) = self.members.get(&node).filter(|before| *before != to) else { return };
         for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.address == *before) {
-            endpoint.node = endpoint.node.filter(|&there| there != node);
+            endpoint.node = endpoint.node.filter(|&other| other != node);
         }
     }
 
-    fn is_resting(&self, address: &str, now: Instant) -> bool {
-        self.resting.get(address).is_some_and(|&until| until > now)
+    fn is_in_cooldown(&self, address: &str, now: Instant) -> bool {
+        self.cooldowns.get(address).is_some_and(|&until| until > now)
     }
 }
 
 impl Endpoint {
     /// An unidentified endpoint accepts any node.
-    fn place(&self) -> Place {
-        Place { address: self.address.clone(), node: self.node }
+    fn destination(&self) -> Destination {
+        Destination { address: self.address.clone(), node: self.node }
     }
 
-    fn may_introduce_itself(&self) -> bool {
+    fn may_identify_itself(&self) -> bool {
         self.node.is_none() && !self.is_silent
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Client, status};
 use crate::error::ClientError;
-use crate::retry::{Aim, RetryState, Stop, WATCH_TIME};
+use crate::retry::{RetryState, Stop, Target, WATCH_TIME};
 use crate::wire::{
     AdminChange, CommandId, Configuration, Decision, GroupId, GroupStatus, Members, NodeId, NodeStatus,
     Reply, RequestBody, RoleName,
@@ -23,7 +23,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// A message if no node knows the group or a member is unreachable.
 pub fn members_of(nodes: &[String], group: GroupId) -> Result<Members, String> {
-    let answered = answers_of(nodes);
+    let answered = statuses_of(nodes);
     let members = known_members(&answered, group);
     if members.is_empty() {
         return Err(format!("no node that answers has a member of {group}"));
@@ -43,12 +43,12 @@ pub fn creation(
     nodes: &[String],
     groups: &BTreeMap<GroupId, BTreeSet<NodeId>>,
 ) -> Result<AdminChange, String> {
-    let answered = answers_of(nodes);
+    let answered = statuses_of(nodes);
     let cluster = known_members(&answered, CONTROLLER);
-    let mut made = BTreeMap::new();
+    let mut created = BTreeMap::new();
     let mut directories = BTreeMap::new();
     for (&group, named) in groups {
-        let members: &mut Members = made.entry(group).or_default();
+        let members: &mut Members = created.entry(group).or_default();
         for &node in named {
             let address =
                 cluster.get(&node).ok_or_else(|| format!("{node} is not a member of the cluster"))?;
@@ -59,25 +59,28 @@ pub fn creation(
             members.insert(node, address.clone());
         }
     }
-    Ok(AdminChange::Create { groups: made, directories })
+    Ok(AdminChange::Create { groups: created, directories })
 }
 
-fn answers_of(nodes: &[String]) -> Vec<NodeStatus> {
+fn statuses_of(nodes: &[String]) -> Vec<NodeStatus> {
     thread::scope(|scope| {
-        let ask = |node: &String| {
+        let send = |node: &String| {
             let node = node.clone();
             scope.spawn(move || status(&node, STATUS_TIMEOUT))
         };
-        let threads: Vec<_> = nodes.iter().map(ask).collect();
+        let threads: Vec<_> = nodes.iter().map(send).collect();
         threads.into_iter().filter_map(|thread| thread.join().ok()?.ok()).collect()
     })
 }
 
 /// A group's members according to its most up-to-date replica; empty if there is none.
 fn known_members(answered: &[NodeStatus], group: GroupId) -> Members {
-    let of_group = answered.iter().flat_map(|node| &node.groups).filter(|of| of.group == group);
-    let knows = |of: &&GroupStatus| (of.role == RoleName::Leader, of.term, of.commit);
-    of_group.max_by_key(knows).map(|of| of.members.iter().cloned().collect()).unwrap_or_default()
+    let of_group = answered.iter().flat_map(|node| &node.groups).filter(|replica| replica.group == group);
+    let freshness = |replica: &&GroupStatus| (replica.role == RoleName::Leader, replica.term, replica.commit);
+    of_group
+        .max_by_key(freshness)
+        .map(|replica| replica.members.iter().cloned().collect())
+        .unwrap_or_default()
 }
 
 impl Client {
@@ -86,7 +89,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`] if this configuration does not exist yet.
     pub fn configuration(&mut self, number: Option<u64>) -> Result<Configuration, ClientError> {
-        self.ask_for_configuration(RequestBody::Configuration { number })
+        self.request_configuration(RequestBody::Configuration { number })
     }
 
     /// Waits up to a second for a configuration newer than `after`, and otherwise returns the latest.
@@ -94,9 +97,13 @@ impl Client {
     /// # Errors
     /// If no node answers.
     pub fn watch(&mut self, after: u64) -> Result<Configuration, ClientError> {
-        let told = self.ask_for_configuration(RequestBody::Watch { after })?;
+        let configuration = self.request_configuration(RequestBody::Watch { after })?;
         // The node may be partitioned or removed, so confirm with a linearizable query.
-        if told.number > after { Ok(told) } else { self.configuration(None).or(Ok(told)) }
+        if configuration.number > after {
+            Ok(configuration)
+        } else {
+            self.configuration(None).or(Ok(configuration))
+        }
     }
 
     /// Changes the shard assignment, unless an administrator has changed it since `base`. Idempotent per id.
@@ -104,32 +111,43 @@ impl Client {
     ///
     /// # Errors
     /// After [`ClientError::Unknown`], retry with the same id to learn the outcome.
-    pub fn reshape(
+    pub fn reconfigure(
         &mut self,
         id: CommandId,
         base: u64,
         change: &AdminChange,
     ) -> Result<Decision, ClientError> {
         let body = RequestBody::Admin { id, base, change: change.clone() };
-        match self.ask_whom(Aim::Group(CONTROLLER), body)? {
+        match self.request_from(Target::Group(CONTROLLER), body)? {
             (_, Reply::Decided(decision)) => Ok(decision),
             (node, reply) => panic!("{node} answered {reply:?}, which does not match the request"),
         }
     }
 
-    fn ask_for_configuration(&mut self, body: RequestBody) -> Result<Configuration, ClientError> {
-        match self.ask_whom(Aim::Anyone, body)? {
+    /// The name in earlier releases.
+    #[doc(hidden)]
+    pub fn reshape(
+        &mut self,
+        id: CommandId,
+        base: u64,
+        change: &AdminChange,
+    ) -> Result<Decision, ClientError> {
+        self.reconfigure(id, base, change)
+    }
+
+    fn request_configuration(&mut self, body: RequestBody) -> Result<Configuration, ClientError> {
+        match self.request_from(Target::Any, body)? {
             (_, Reply::Configuration(configuration)) => Ok(*configuration),
             (node, reply) => panic!("{node} answered {reply:?}, which does not match the request"),
         }
     }
 
-    fn ask_whom(&mut self, aim: Aim, body: RequestBody) -> Result<(NodeId, Reply), ClientError> {
+    fn request_from(&mut self, target: Target, body: RequestBody) -> Result<(NodeId, Reply), ClientError> {
         // Allow for the long poll.
         let more = if matches!(body, RequestBody::Watch { .. }) { WATCH_TIME } else { Duration::ZERO };
         let mut retry = RetryState::new(Instant::now(), self.deadline + more);
         let changes = matches!(body, RequestBody::Admin { .. });
-        self.caller.ask(&mut retry, aim, body).map_err(|stop| {
+        self.caller.send(&mut retry, target, body).map_err(|stop| {
             // A query has no effect, and a refusal is definite despite earlier attempts.
             retry.may_be_received &= changes && !matches!(stop, Stop::Refused { .. });
             retry.error(stop, Instant::now())

@@ -39,24 +39,24 @@ pub enum WatchPosition {
 /// while let Some(event) = watch.next(Duration::from_secs(60))? {
 ///     println!("{:?} is {:?} since {}", event.change.key, event.change.value, event.change.mark);
 /// }
-/// println!("nothing for a minute; resume from {}", watch.behind());
+/// println!("nothing for a minute; resume from {}", watch.position());
 /// # Ok::<(), ordeal_client::ClientError>(())
 /// ```
 #[derive(Debug)]
 pub struct Watch {
     pipeline: Pipeline,
     cluster: ClusterId,
-    of: Interest,
+    interest: Interest,
     shards: BTreeMap<ShardId, Followed>,
     /// Undelivered events, from at most one reply per shard.
-    inbox: VecDeque<(ShardId, News)>,
+    inbox: VecDeque<(ShardId, Update)>,
     /// Shards waiting to be polled.
     waiting: VecDeque<ShardId>,
 }
 
 /// Concurrent polls, just under a node's per-client limit. With more shards, changes may arrive a few seconds
 /// late.
-const ASKED_MAX: usize = 900;
+const IN_FLIGHT_MAX: usize = 900;
 
 /// A change and its shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,19 +71,19 @@ pub struct WatchEvent {
 #[derive(Debug, Default)]
 struct Followed {
     /// The last delivered position; `None` until the current position is known.
-    behind: Option<Mark>,
+    position: Option<Mark>,
 }
 
 #[derive(Debug)]
-enum News {
+enum Update {
     Change(Change),
     /// The end of a reply: advance to this mark and poll again.
-    Upto(Mark, Turn),
+    Upto(Mark, Priority),
 }
 
 /// A shard's polling priority when not all can be polled at once.
 #[derive(Debug, Clone, Copy)]
-enum Turn {
+enum Priority {
     /// First, because an active shard's history expires sooner.
     First,
     Last,
@@ -98,32 +98,33 @@ impl Watch {
     /// unreachable.
     pub fn open(
         config: ClientConfig,
-        of: Interest,
-        behind: Option<&WatchPosition>,
+        interest: Interest,
+        position: Option<&WatchPosition>,
     ) -> Result<Watch, ClientError> {
-        check_length("key or prefix", of.bytes(), KEY_BYTES_MAX)?;
+        check_length("key or prefix", interest.bytes(), KEY_BYTES_MAX)?;
         config.check()?;
         let mut caller = Caller::new(config.clone());
         let (cluster, count) = caller.cluster(config.deadline)?;
-        let shards = of.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]);
-        let marks = marks(&shards, behind)?;
+        let shards =
+            interest.shard(count).map_or_else(|| (0..count).map(ShardId).collect(), |shard| vec![shard]);
+        let marks = marks(&shards, position)?;
         // Allow for the long poll.
         let mut pipeline =
             Pipeline::new(ClientConfig { deadline: config.deadline + WATCH_TIME, ..config }, 1)?;
         pipeline.affinity = caller.affinity.clone();
         drop(caller);
-        let followed = |&shard: &ShardId| (shard, Followed { behind: marks.get(&shard).copied() });
+        let followed = |&shard: &ShardId| (shard, Followed { position: marks.get(&shard).copied() });
         let mut watch = Watch {
             pipeline,
             cluster,
-            of,
+            interest,
             shards: shards.iter().map(followed).collect(),
             inbox: VecDeque::new(),
             waiting: VecDeque::new(),
         };
-        shards.into_iter().for_each(|shard| watch.ask(shard, Turn::Last));
-        while watch.shards.values().any(|followed| followed.behind.is_none()) {
-            watch.turn(WATCH_TIME)?;
+        shards.into_iter().for_each(|shard| watch.enqueue(shard, Priority::Last));
+        while watch.shards.values().any(|followed| followed.position.is_none()) {
+            watch.priority(WATCH_TIME)?;
         }
         Ok(watch)
     }
@@ -135,11 +136,11 @@ impl Watch {
     /// one, in which the position has no meaning.
     pub fn resume(
         config: ClientConfig,
-        of: Interest,
+        interest: Interest,
         cluster: ClusterId,
         position: &WatchPosition,
     ) -> Result<Watch, ClientError> {
-        let watch = Watch::open(config, of, Some(position))?;
+        let watch = Watch::open(config, interest, Some(position))?;
         if watch.cluster == cluster {
             return Ok(watch);
         }
@@ -162,17 +163,17 @@ impl Watch {
     pub fn next(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         let until = Instant::now() + timeout;
         loop {
-            while let Some((shard, news)) = self.inbox.pop_front() {
-                match news {
-                    News::Change(change) => {
-                        self.follow(shard).behind = Some(change.mark);
+            while let Some((shard, update)) = self.inbox.pop_front() {
+                match update {
+                    Update::Change(change) => {
+                        self.follow(shard).position = Some(change.mark);
                         return Ok(Some(WatchEvent { shard, change }));
                     }
-                    News::Upto(upto, turn) => self.go_on(shard, upto, turn),
+                    Update::Upto(upto, priority) => self.advance(shard, upto, priority),
                 }
             }
             let left = until.saturating_duration_since(Instant::now());
-            self.turn(left)?;
+            self.priority(left)?;
             if left.is_zero() && self.inbox.is_empty() {
                 return Ok(None);
             }
@@ -181,8 +182,9 @@ impl Watch {
 
     /// The position after all delivered changes, from which another watch can resume.
     #[must_use]
-    pub fn behind(&self) -> WatchPosition {
-        let marks = self.shards.iter().map(|(&shard, followed)| (shard, followed.behind.unwrap_or_default()));
+    pub fn position(&self) -> WatchPosition {
+        let marks =
+            self.shards.iter().map(|(&shard, followed)| (shard, followed.position.unwrap_or_default()));
         let marks: BTreeMap<ShardId, Mark> = marks.collect();
         match marks.first_key_value() {
             Some((_, &mark)) if marks.len() == 1 => WatchPosition::Mark(mark),
@@ -190,9 +192,16 @@ impl Watch {
         }
     }
 
+    /// The name in earlier releases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn behind(&self) -> WatchPosition {
+        self.position()
+    }
+
     /// That position with one shard's mark replaced.
-    pub(crate) fn behind_but(&self, shard: ShardId, mark: Mark) -> WatchPosition {
-        match self.behind() {
+    pub(crate) fn position_with(&self, shard: ShardId, mark: Mark) -> WatchPosition {
+        match self.position() {
             WatchPosition::Mark(_) => WatchPosition::Mark(mark),
             WatchPosition::Shards(mut marks) => {
                 marks.insert(shard, mark);
@@ -211,29 +220,29 @@ impl Watch {
         self.shards.get_mut(&shard).expect("replies are for watched shards")
     }
 
-    fn go_on(&mut self, shard: ShardId, upto: Mark, turn: Turn) {
+    fn advance(&mut self, shard: ShardId, upto: Mark, priority: Priority) {
         let followed = self.follow(shard);
-        followed.behind = followed.behind.max(Some(upto));
-        self.ask(shard, turn);
+        followed.position = followed.position.max(Some(upto));
+        self.enqueue(shard, priority);
     }
 
-    fn ask(&mut self, shard: ShardId, turn: Turn) {
-        match turn {
-            Turn::First => self.waiting.push_front(shard),
-            Turn::Last => self.waiting.push_back(shard),
+    fn enqueue(&mut self, shard: ShardId, priority: Priority) {
+        match priority {
+            Priority::First => self.waiting.push_front(shard),
+            Priority::Last => self.waiting.push_back(shard),
         }
-        while self.pipeline.under_way() < ASKED_MAX
+        while self.pipeline.in_flight() < IN_FLIGHT_MAX
             && let Some(shard) = self.waiting.pop_front()
         {
-            let behind = self.follow(shard).behind;
-            let operation = Operation::Watch { shard, of: self.of.clone(), behind };
+            let position = self.follow(shard).position;
+            let operation = Operation::Watch { shard, of: self.interest.clone(), behind: position };
             let taken = self.pipeline.submit(u64::from(shard.0), operation);
-            assert!(taken.is_ok(), "{ASKED_MAX} operations are far below the limit");
+            assert!(taken.is_ok(), "{IN_FLIGHT_MAX} operations are far below the limit");
         }
     }
 
     /// Waits for replies and queues their events.
-    fn turn(&mut self, timeout: Duration) -> Result<(), ClientError> {
+    fn priority(&mut self, timeout: Duration) -> Result<(), ClientError> {
         let failed = |error| ClientError::Config(format!("event queue: {error}"));
         self.pipeline.turn(timeout).map_err(failed)?;
         while let Some(Done { operation, outcome, .. }) = self.pipeline.done() {
@@ -243,17 +252,17 @@ impl Watch {
             match outcome {
                 // The first reply only gives the current position.
                 Ok((_, Reply::Changes { upto, .. })) if behind.is_none() => {
-                    self.go_on(shard, upto, Turn::Last);
+                    self.advance(shard, upto, Priority::Last);
                 }
                 Ok((_, Reply::Changes { changes, upto })) => {
-                    let turn = if changes.is_empty() { Turn::Last } else { Turn::First };
-                    self.inbox.extend(changes.into_iter().map(|change| (shard, News::Change(change))));
-                    self.inbox.push_back((shard, News::Upto(upto, turn)));
+                    let priority = if changes.is_empty() { Priority::Last } else { Priority::First };
+                    self.inbox.extend(changes.into_iter().map(|change| (shard, Update::Change(change))));
+                    self.inbox.push_back((shard, Update::Upto(upto, priority)));
                 }
                 Ok(_) => unreachable!("the reply's type matches the request"),
                 Err(error) => {
                     if !is_final(&error) {
-                        self.ask(shard, Turn::First);
+                        self.enqueue(shard, Priority::First);
                     }
                     return Err(error);
                 }
@@ -275,8 +284,11 @@ fn is_final(error: &ClientError) -> bool {
 }
 
 /// Each shard's starting mark; empty to start from now.
-fn marks(shards: &[ShardId], behind: Option<&WatchPosition>) -> Result<BTreeMap<ShardId, Mark>, ClientError> {
-    match behind {
+fn marks(
+    shards: &[ShardId],
+    position: Option<&WatchPosition>,
+) -> Result<BTreeMap<ShardId, Mark>, ClientError> {
+    match position {
         None => Ok(BTreeMap::new()),
         Some(WatchPosition::Mark(mark)) if shards.len() == 1 || *mark == Mark::BEGINNING => {
             Ok(shards.iter().map(|&shard| (shard, *mark)).collect())
@@ -316,10 +328,10 @@ impl FromStr for WatchPosition {
         if !text.contains('=') {
             return text.parse().map(WatchPosition::Mark);
         }
-        let wrong = |part: &str| MarkError(part.to_owned());
+        let invalid = |part: &str| MarkError(part.to_owned());
         let one = |part: &str| {
-            let (shard, mark) = part.split_once('=').ok_or_else(|| wrong(part))?;
-            Ok((shard.parse().map_err(|_| wrong(part))?, mark.parse()?))
+            let (shard, mark) = part.split_once('=').ok_or_else(|| invalid(part))?;
+            Ok((shard.parse().map_err(|_| invalid(part))?, mark.parse()?))
         };
         text.split(',').map(one).collect::<Result<_, _>>().map(WatchPosition::Shards)
     }
@@ -334,17 +346,18 @@ mod tests {
         for text in ["1.42", "0.0", "s0=1.42,s7=2.9+3"] {
             assert_eq!(text.parse::<WatchPosition>().expect("a valid position").to_string(), text);
         }
-        for wrong in ["", "x", "s0=", "s0=1.2,", "0=1.2", "s0=1.2,1.3"] {
-            assert!(wrong.parse::<WatchPosition>().is_err(), "{wrong}");
+        for invalid in ["", "x", "s0=", "s0=1.2,", "0=1.2", "s0=1.2,1.3"] {
+            assert!(invalid.parse::<WatchPosition>().is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn a_position_must_match_the_watched_shards() {
-        let behind = |text: &str| text.parse::<WatchPosition>().expect("a valid position");
+        let position = |text: &str| text.parse::<WatchPosition>().expect("a valid position");
         let (one, two) = ([ShardId(3)], [ShardId(0), ShardId(1)]);
-        let begin =
-            |shards: &[ShardId], text: &str| marks(shards, Some(&behind(text))).map(|marks| marks.len()).ok();
+        let begin = |shards: &[ShardId], text: &str| {
+            marks(shards, Some(&position(text))).map(|marks| marks.len()).ok()
+        };
         assert_eq!(marks(&two, None).expect("now").len(), 0);
         assert_eq!((begin(&one, "1.4"), begin(&two, "1.4"), begin(&two, "0.0")), (Some(1), None, Some(2)));
         assert_eq!(

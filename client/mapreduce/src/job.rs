@@ -267,7 +267,7 @@ impl Output {
                 .find(|file| !file.is_current())
                 .map(|file| file.path.clone().into());
         }
-        // Without fingerprints, only the times tell.
+        // Without fingerprints, only modification times are compared.
         let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
         let found = job
             .spec
@@ -301,17 +301,18 @@ impl Output {
 }
 
 /// Decodes a manifest or a state record, refusing later versions and unknown or missing fields.
-pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T> {
+pub(crate) fn decode<T: DeserializeOwned>(subject: &'static str, bytes: &[u8]) -> Result<T> {
     #[derive(Deserialize)]
     struct Versioned {
         format: u32,
     }
-    let invalid = |error: serde_json::Error| Error::Format { what, reason: error.to_string() };
+    let invalid = |error: serde_json::Error| Error::Format { what: subject, reason: error.to_string() };
     match serde_json::from_slice::<Versioned>(bytes).map_err(invalid)?.format {
         1..=FORMAT => serde_json::from_slice(bytes).map_err(invalid),
-        other => {
-            Err(Error::Format { what, reason: format!("it has format {other}, expected at most {FORMAT}") })
-        }
+        other => Err(Error::Format {
+            what: subject,
+            reason: format!("it has format {other}, expected at most {FORMAT}"),
+        }),
     }
 }
 

@@ -35,8 +35,9 @@ pub(crate) struct State {
     /// The attempts that hold a lease.
     pub running: Vec<Attempt>,
     /// The uncommitted tasks that have had an unsuccessful attempt.
-    retries: BTreeMap<u32, Setbacks>,
-    pub setbacks: Setbacks,
+    retries: BTreeMap<u32, RetryCounts>,
+    #[serde(rename = "setbacks")]
+    pub retry_totals: RetryCounts,
     pub backups: u32,
     /// The sums over the committed attempts.
     #[serde(default, skip_serializing_if = "Counters::is_empty")]
@@ -66,7 +67,7 @@ pub(crate) struct Attempt {
 /// Counts of unsuccessful attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Setbacks {
+pub(crate) struct RetryCounts {
     pub failed: u32,
     /// Attempts whose lease expired.
     pub lost: u32,
@@ -92,8 +93,9 @@ impl State {
             self.next_task += 1;
             self.next_task - 1
         } else {
-            let needs_backup =
-                |of: &&Attempt| of.is_straggler && self.attempts_of(of.task) == 1 && self.may_retry(of.task);
+            let needs_backup = |attempt: &&Attempt| {
+                attempt.is_straggler && self.attempts_of(attempt.task) == 1 && self.may_retry(attempt.task)
+            };
             let task = self.running.iter().find(needs_backup)?.task;
             self.backups += 1;
             task
@@ -124,13 +126,13 @@ impl State {
 
     /// Records that an attempt failed.
     pub fn fail(&mut self, attempt: &Attempt, reason: &str) {
-        self.revoke(attempt, reason, |setbacks| setbacks.failed += 1);
+        self.revoke(attempt, reason, |counts| counts.failed += 1);
     }
 
     /// Revokes the lease of an attempt whose worker is silent.
     pub fn expire(&mut self, attempt: &Attempt, task_name: &str) {
         let reason = format!("{task_name}: the worker stopped renewing its lease");
-        self.revoke(attempt, &reason, |setbacks| setbacks.lost += 1);
+        self.revoke(attempt, &reason, |counts| counts.lost += 1);
     }
 
     /// Revokes all leases without counting them against their tasks.
@@ -168,13 +170,13 @@ impl State {
         }
     }
 
-    fn revoke(&mut self, attempt: &Attempt, reason: &str, count: fn(&mut Setbacks)) {
+    fn revoke(&mut self, attempt: &Attempt, reason: &str, count: fn(&mut RetryCounts)) {
         let Some(index) = self.running.iter().position(|held| held.id == attempt.id) else { return };
         self.running.remove(index);
-        count(&mut self.setbacks);
+        count(&mut self.retry_totals);
         count(self.retries.entry(attempt.task).or_default());
         if !self.may_retry(attempt.task) && self.attempts_of(attempt.task) == 0 {
-            let Setbacks { failed, lost } = self.retries[&attempt.task];
+            let RetryCounts { failed, lost } = self.retries[&attempt.task];
             self.outcome = Some(Outcome::Failed(format!("attempt {} of {reason}", failed + lost)));
             self.running.clear();
         }
@@ -185,7 +187,7 @@ impl State {
     }
 
     fn may_retry(&self, task: u32) -> bool {
-        let Setbacks { failed, lost } = self.retries.get(&task).copied().unwrap_or_default();
+        let RetryCounts { failed, lost } = self.retries.get(&task).copied().unwrap_or_default();
         failed < self.failures_max && lost < self.failures_max * LOSSES_PER_FAILURE
     }
 }
@@ -204,8 +206,11 @@ impl fmt::Display for State {
         if !self.running.is_empty() {
             write!(f, ", {} running", self.running.len())?;
         }
-        let counts =
-            [(self.setbacks.failed, "failed"), (self.setbacks.lost, "lost"), (self.backups, "backup")];
+        let counts = [
+            (self.retry_totals.failed, "failed"),
+            (self.retry_totals.lost, "lost"),
+            (self.backups, "backup"),
+        ];
         counts.iter().filter(|(count, _)| *count > 0).try_for_each(|(count, kind)| {
             write!(f, ", {count} {kind} attempt{}", if *count == 1 { "" } else { "s" })
         })

@@ -25,12 +25,12 @@ pub(super) fn as_text(configuration: &Configuration) -> String {
 /// Formats shards as ranges: `s0-s3 s7`.
 fn ranges(shards: &[u32]) -> String {
     let runs = shards.chunk_by(|one, next| one + 1 == *next);
-    let words = runs.map(|run| match run {
+    let parts = runs.map(|run| match run {
         [one] => format!("s{one}"),
         [first, .., last] => format!("s{first}-s{last}"),
         [] => String::new(),
     });
-    words.collect::<Vec<_>>().join(" ")
+    parts.collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a configuration as JSON.

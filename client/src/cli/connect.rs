@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::affinity::greet;
+use crate::affinity::handshake_all;
 use crate::local::LocalCluster;
 use crate::tls::ClientTlsArgs;
 
@@ -54,8 +54,9 @@ pub fn check_against_directory(saved: &[String]) -> Result<(), (String, String)>
         return Ok(());
     }
     // The same nodes may have other names.
-    let cluster =
-        |endpoints: &[String]| greet(endpoints.iter(), HANDSHAKE_TIMEOUT).next().map(|(_, it)| it.cluster);
+    let cluster = |endpoints: &[String]| {
+        handshake_all(endpoints.iter(), HANDSHAKE_TIMEOUT).next().map(|(_, it)| it.cluster)
+    };
     if cluster(saved).is_none_or(|saved| Some(saved) == cluster(&local.endpoints)) {
         return Ok(());
     }

@@ -37,5 +37,5 @@ pub(crate) fn health(client: &mut Client, printer: &mut Printer<'_>) -> Exit {
     text.extend(unavailable.first_key_value().map(|(shard, reason)| format!("{shard}: {reason}\n")));
     text.extend(alarms.iter().map(|(node, alarm)| format!("{node}: alarm: {alarm}\n")));
     printer.result(text.as_bytes(), exit);
-    if health.is_healthy() { exit } else { printer.say(&format!("hint: {HINT}"), exit) }
+    if health.is_healthy() { exit } else { printer.diagnostic(&format!("hint: {HINT}"), exit) }
 }

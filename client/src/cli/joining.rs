@@ -41,28 +41,30 @@ impl FromStr for Joining {
 }
 
 /// The groups to create, with their nodes.
-type Made = BTreeMap<GroupId, BTreeSet<NodeId>>;
+type NewGroups = BTreeMap<GroupId, BTreeSet<NodeId>>;
 
 /// Separates new from rejoining groups.
 ///
 /// # Errors
 /// A message and a hint, if a group is repeated or both kinds are given.
-pub(super) fn sort(groups: &[Joining]) -> Result<(Made, BTreeSet<GroupId>), (String, &'static str)> {
-    let (mut made, mut back) = (Made::new(), BTreeSet::new());
+pub(super) fn split_new_and_rejoining(
+    groups: &[Joining],
+) -> Result<(NewGroups, BTreeSet<GroupId>), (String, &'static str)> {
+    let (mut created, mut rejoining) = (NewGroups::new(), BTreeSet::new());
     for Joining { group, nodes } in groups {
-        if made.contains_key(group) || back.contains(group) {
+        if created.contains_key(group) || rejoining.contains(group) {
             return Err((format!("{group} is named twice"), "name each group once"));
         }
         match nodes {
-            Some(nodes) => drop(made.insert(*group, nodes.clone())),
-            None => drop(back.insert(*group)),
+            Some(nodes) => drop(created.insert(*group, nodes.clone())),
+            None => drop(rejoining.insert(*group)),
         }
     }
-    match (made.first_key_value(), back.first()) {
+    match (created.first_key_value(), rejoining.first()) {
         (Some((new, _)), Some(old)) => {
             Err((format!("cannot create {new} and rejoin {old} at once"), "give two commands"))
         }
-        _ => Ok((made, back)),
+        _ => Ok((created, rejoining)),
     }
 }
 
@@ -72,17 +74,17 @@ mod tests {
 
     #[test]
     fn a_joining_group_is_parsed_with_or_without_nodes() {
-        let of = |text: &str| text.parse::<Joining>();
+        let parse = |text: &str| text.parse::<Joining>();
         let nodes = Some(BTreeSet::from([4, 5, 6].map(NodeId)));
-        assert_eq!(of("g3=n6,n4,n5"), Ok(Joining { group: GroupId(3), nodes }));
-        assert_eq!(of("g3"), Ok(Joining { group: GroupId(3), nodes: None }));
-        assert_eq!(of("g3="), Err("no nodes are named for g3: `g3=n4,n5,n6`".to_owned()));
-        assert_eq!(of("g3=n4,n5,n4"), Err("n4 is named twice for g3".to_owned()));
+        assert_eq!(parse("g3=n6,n4,n5"), Ok(Joining { group: GroupId(3), nodes }));
+        assert_eq!(parse("g3"), Ok(Joining { group: GroupId(3), nodes: None }));
+        assert_eq!(parse("g3="), Err("no nodes are named for g3: `g3=n4,n5,n6`".to_owned()));
+        assert_eq!(parse("g3=n4,n5,n4"), Err("n4 is named twice for g3".to_owned()));
         let many: Vec<String> = (1..=16).map(|node| format!("n{node}")).collect();
-        let words = "16 nodes are named for g3, the limit is 15".to_owned();
-        assert_eq!(of(&format!("g3={}", many.join(","))), Err(words));
-        for wrong in ["", "g", "3=n4", "g3=4", "g3=n4,", "g3=n4;n5"] {
-            assert!(of(wrong).is_err(), "{wrong}");
+        let message = "16 nodes are named for g3, the limit is 15".to_owned();
+        assert_eq!(parse(&format!("g3={}", many.join(","))), Err(message));
+        for invalid in ["", "g", "3=n4", "g3=4", "g3=n4,", "g3=n4;n5"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -77,11 +77,11 @@ fn as_text(entry: &KeyValue, values: bool) -> String {
 fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            if letter.is_control() || letter == '\\' {
-                text.extend(letter.escape_default());
+        for character in chunk.valid().chars() {
+            if character.is_control() || character == '\\' {
+                text.extend(character.escape_default());
             } else {
-                text.push(letter);
+                text.push(character);
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::outcome::{Printer, line_without_key, outcome_of};
-use super::status::{addresses, ask_all, names};
+use super::status::{addresses, names, query_statuses};
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::Client;
 use crate::config::{ClientConfig, Prefer};
@@ -22,10 +22,10 @@ use crate::wire::{GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RoleNa
 pub(super) const CHANGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Delay before a progress message.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// The hint after an unknown outcome.
-const AGAIN: &str = "it is safe to repeat the command, which reports when the change is done";
+const RETRY_HINT: &str = "it is safe to repeat the command, which reports when the change is done";
 
 /// `ordeal kv member`.
 #[derive(Debug, Clone, Args)]
@@ -109,25 +109,25 @@ pub(super) fn member(
         }
         MemberCommand::Remove { node } => ("member remove", MemberChange::Remove { node: *node }),
     };
-    let (became, hint) = match &change {
-        MemberChange::Add { node, .. } => (format!("{node} is a voter"), hint_for_newcomer(*node)),
-        MemberChange::AddLearner { node, .. } => (format!("{node} is a learner"), AGAIN.to_owned()),
-        MemberChange::Remove { node } => (format!("{node} is not a member"), AGAIN.to_owned()),
+    let (goal, hint) = match &change {
+        MemberChange::Add { node, .. } => (format!("{node} is a voter"), hint_for_new_member(*node)),
+        MemberChange::AddLearner { node, .. } => (format!("{node} is a learner"), RETRY_HINT.to_owned()),
+        MemberChange::Remove { node } => (format!("{node} is not a member"), RETRY_HINT.to_owned()),
     };
     for_groups(endpoints, timeout, None, command, &hint, printer, |client, group, printer| {
-        let (begun, mut is_told) = (Instant::now(), false);
-        let under_way = || {
-            if !is_told && begun.elapsed() >= SILENCE_MAX {
-                is_told = true;
-                printer.say(&format!("{group}: waiting until {became}"), Exit::Done);
+        let (started, mut is_reported) = (Instant::now(), false);
+        let on_progress = || {
+            if !is_reported && started.elapsed() >= PROGRESS_DELAY {
+                is_reported = true;
+                printer.diagnostic(&format!("{group}: waiting until {goal}"), Exit::Done);
             }
         };
-        client.change_members_telling(group, &change, under_way).map(|_| became.clone())
+        client.change_members_with_progress(group, &change, on_progress).map(|_| goal.clone())
     })
 }
 
 /// An unreachable or rejected node never catches up, and only its own log says why.
-fn hint_for_newcomer(node: NodeId) -> String {
+fn hint_for_new_member(node: NodeId) -> String {
     format!(
         "check in its log that {node} runs with this cluster's id and is reachable, then repeat the \
          command; to undo it: ordeal kv member remove {node}"
@@ -140,7 +140,7 @@ pub(super) fn transfer(
     args: &TransferArgs,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    for_groups(endpoints, timeout, args.group, "transfer", AGAIN, printer, |client, group, _| {
+    for_groups(endpoints, timeout, args.group, "transfer", RETRY_HINT, printer, |client, group, _| {
         client.transfer(group, args.to).map(|leader| format!("{leader} leads"))
     })
 }
@@ -153,7 +153,7 @@ fn for_groups(
     command: &str,
     hint: &str,
     printer: &mut Printer<'_>,
-    act: impl Fn(&mut Client, GroupId, &mut Printer<'_>) -> Result<String, ClientError>,
+    action: impl Fn(&mut Client, GroupId, &mut Printer<'_>) -> Result<String, ClientError>,
 ) -> Exit {
     let config = ClientConfig {
         deadline: timeout.unwrap_or(CHANGE_TIMEOUT_DEFAULT),
@@ -182,46 +182,48 @@ fn for_groups(
     }
     let mut done: Vec<String> = Vec::new();
     for group in groups {
-        match act(&mut client, group, printer) {
+        match action(&mut client, group, printer) {
             Err(error) => {
                 let exit = failed(command, Some(group), &error, hint, printer);
                 if !done.is_empty() {
-                    printer.say(&format!("the change is already complete in {}", done.join(" ")), exit);
+                    printer
+                        .diagnostic(&format!("the change is already complete in {}", done.join(" ")), exit);
                 }
                 return exit;
             }
-            Ok(what) => tell(command, group, &what, printer),
+            Ok(message) => print_done(command, group, &message, printer),
         }
         done.push(group.to_string());
     }
     for (group, mut client) in left {
-        match act(&mut client, group, printer) {
-            Ok(what) => tell(command, group, &what, printer),
+        match action(&mut client, group, printer) {
+            Ok(message) => print_done(command, group, &message, printer),
             // Only a warning: this group is not needed unless it rejoins.
             Err(error) => {
-                let what = format!("warning: {group} has left the cluster and was not changed: {error}");
-                printer.say(&what, Exit::Done);
+                let message = format!("warning: {group} has left the cluster and was not changed: {error}");
+                printer.diagnostic(&message, Exit::Done);
             }
         }
     }
     Exit::Done
 }
 
-fn tell(command: &str, group: GroupId, what: &str, printer: &mut Printer<'_>) {
+fn print_done(command: &str, group: GroupId, message: &str, printer: &mut Printer<'_>) {
     if printer.json {
         let mut line = line_without_key(command, "done");
         line.insert("group".into(), json!(group.to_string()));
-        line.insert("what".into(), json!(what));
+        line.insert("what".into(), json!(message));
         printer.line(&line, Exit::Done);
     } else {
-        printer.result(format!("{group}: {what}\n").as_bytes(), Exit::Done);
+        printer.result(format!("{group}: {message}\n").as_bytes(), Exit::Done);
     }
 }
 
 /// The groups not in `known`, each with a client for its members.
 fn others(config: &ClientConfig, known: &[GroupId]) -> BTreeMap<GroupId, Client> {
     let mut members: BTreeMap<GroupId, BTreeSet<String>> = BTreeMap::new();
-    for group in everybody(&config.endpoints, STATUS_TIMEOUT_DEFAULT).into_iter().flat_map(|node| node.groups)
+    for group in
+        cluster_statuses(&config.endpoints, STATUS_TIMEOUT_DEFAULT).into_iter().flat_map(|node| node.groups)
     {
         let addresses = group.members.into_iter().map(|(_, address)| address);
         members.entry(group.group).or_default().extend(addresses);
@@ -248,7 +250,7 @@ fn failed(
         line.insert("error".into(), json!(error.to_string()));
         printer.line(&line, exit);
     }
-    let place = group.map_or_else(String::new, |group| format!(" {group}"));
+    let suffix = group.map_or_else(String::new, |group| format!(" {group}"));
     let hint = match error {
         ClientError::Unknown(_) => hint_if_unknown,
         ClientError::Config(_) => "an endpoint is host:port, like 127.0.0.1:7101",
@@ -259,30 +261,30 @@ fn failed(
         | ClientError::Unavailable(_)
         | ClientError::Node { .. } => "`ordeal kv status` with the same endpoints shows which nodes answer",
     };
-    printer.say(&format!("error: {command}{place}: {error}\nhint: {hint}"), exit)
+    printer.diagnostic(&format!("error: {command}{suffix}: {error}\nhint: {hint}"), exit)
 }
 
 /// The status of all reachable nodes, including those that the endpoints name.
-fn everybody(endpoints: &[String], timeout: Duration) -> Vec<NodeStatus> {
-    let asked = ask_all(endpoints, timeout);
-    let mut nodes: Vec<_> = asked.iter().filter_map(|(_, answer)| answer.as_ref().ok()).cloned().collect();
+fn cluster_statuses(endpoints: &[String], timeout: Duration) -> Vec<NodeStatus> {
+    let statuses = query_statuses(endpoints, timeout);
+    let mut nodes: Vec<_> = statuses.iter().filter_map(|(_, answer)| answer.as_ref().ok()).cloned().collect();
     // The leader may not be among the endpoints.
-    let told = nodes.iter().flat_map(|node| &node.groups).flat_map(|group| &group.members);
-    let mut others: Vec<String> = told.map(|(_, address)| address.clone()).collect();
+    let members = nodes.iter().flat_map(|node| &node.groups).flat_map(|group| &group.members);
+    let mut others: Vec<String> = members.map(|(_, address)| address.clone()).collect();
     others.sort_unstable();
     others.dedup();
     others.retain(|address| !endpoints.contains(address));
-    nodes.extend(ask_all(&others, timeout).into_iter().filter_map(|(_, answer)| answer.ok()));
+    nodes.extend(query_statuses(&others, timeout).into_iter().filter_map(|(_, answer)| answer.ok()));
     nodes
 }
 
 /// Prints each group as seen by its leader, or else by its most up-to-date replica.
 fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> Exit {
     let mut groups: Vec<GroupStatus> = Vec::new();
-    for group in everybody(endpoints, timeout).into_iter().flat_map(|node| node.groups) {
-        let knows = |group: &GroupStatus| (group.term, group.role == RoleName::Leader, group.commit);
+    for group in cluster_statuses(endpoints, timeout).into_iter().flat_map(|node| node.groups) {
+        let freshness = |group: &GroupStatus| (group.term, group.role == RoleName::Leader, group.commit);
         match groups.iter_mut().find(|known| known.group == group.group) {
-            Some(known) if knows(known) < knows(&group) => *known = group,
+            Some(known) if freshness(known) < freshness(&group) => *known = group,
             Some(_) => {}
             None => groups.push(group),
         }
@@ -295,7 +297,8 @@ fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> E
             printer.line(&line, Exit::NotDone);
         }
         let hint = "is the cluster up? `ordeal cluster up` starts one";
-        return printer.say(&format!("error: member list: no node answers\nhint: {hint}"), Exit::NotDone);
+        return printer
+            .diagnostic(&format!("error: member list: no node answers\nhint: {hint}"), Exit::NotDone);
     }
     if printer.json {
         for group in &groups {
@@ -317,14 +320,14 @@ fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> E
 fn rows(group: &GroupStatus) -> impl Iterator<Item = String> {
     group.members.iter().map(|(node, address)| {
         let (voter, old) = (group.voters.contains(node), group.outgoing.contains(node));
-        let what = match (voter, old) {
+        let message = match (voter, old) {
             (true, true) => "voter",
             (true, false) if !group.outgoing.is_empty() => "voter, coming",
             (true, false) => "voter",
             (false, true) => "voter, going",
             (false, false) => "learner",
         };
-        let leads = if group.leader == Some(*node) { "  leader" } else { "" };
-        format!("{}  {node}  {address}  {what}{leads}\n", group.group)
+        let leader_mark = if group.leader == Some(*node) { "  leader" } else { "" };
+        format!("{}  {node}  {address}  {message}{leader_mark}\n", group.group)
     })
 }

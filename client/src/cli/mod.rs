@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
-use crate::affinity::without_strangers;
+use crate::affinity::without_foreign;
 use crate::client::Client;
 use crate::config::{ATTEMPT_TIMEOUT_DEFAULT, ClientConfig, DEADLINE_DEFAULT, Prefer};
 use crate::wire::{ReadLevel, VALUE_BYTES_MAX};
@@ -215,7 +215,7 @@ impl From<Exit> for ExitCode {
 /// Runs a command on the process's own standard streams.
 #[must_use]
 pub fn run(args: KvArgs) -> ExitCode {
-    let terminals = Terminals { on_out: io::stdout().is_terminal(), on_err: io::stderr().is_terminal() };
+    let terminals = Terminals { stdout: io::stdout().is_terminal(), stderr: io::stderr().is_terminal() };
     execute_with(args, terminals, &mut io::stdin(), &mut io::stdout(), &mut io::stderr()).into()
 }
 
@@ -227,8 +227,8 @@ pub fn execute(args: KvArgs, input: &mut dyn Read, out: &mut dyn Write, err: &mu
 /// Which streams are terminals.
 #[derive(Debug, Clone, Copy, Default)]
 struct Terminals {
-    on_out: bool,
-    on_err: bool,
+    stdout: bool,
+    stderr: bool,
 }
 
 /// Runs a command, showing progress on a terminal.
@@ -253,27 +253,27 @@ fn perform(args: KvArgs, terminals: Terminals, input: &mut dyn Read, printer: &m
     printer.name_cluster(&endpoints);
     let endpoints = match args.command {
         KvCommand::Member(_) | KvCommand::Transfer(_) | KvCommand::Groups(_) => {
-            without_strangers(endpoints, ATTEMPT_TIMEOUT_DEFAULT)
+            without_foreign(endpoints, ATTEMPT_TIMEOUT_DEFAULT)
         }
         _ => endpoints,
     };
     match args.command {
         KvCommand::Status(status) => {
             let timeout = args.timeout.unwrap_or(STATUS_TIMEOUT_DEFAULT);
-            return status::status(&endpoints, timeout, &status, terminals.on_out, printer);
+            return status::status(&endpoints, timeout, &status, terminals.stdout, printer);
         }
         KvCommand::Bench(args) => {
-            return bench::bench(endpoints, deadline, &args, terminals.on_err, printer);
+            return bench::bench(endpoints, deadline, &args, terminals.stderr, printer);
         }
         KvCommand::Member(command) => return member::member(endpoints, args.timeout, &command, printer),
         KvCommand::Transfer(command) => {
             return member::transfer(endpoints, args.timeout, &command, printer);
         }
         KvCommand::Shards(command) => {
-            return shards::shards(endpoints, args.timeout, &command, terminals.on_err, printer);
+            return shards::shards(endpoints, args.timeout, &command, terminals.stderr, printer);
         }
         KvCommand::Groups(command) => {
-            return shards::groups(endpoints, args.timeout, &command, terminals.on_err, printer);
+            return shards::groups(endpoints, args.timeout, &command, terminals.stderr, printer);
         }
         _ => {}
     }
@@ -344,7 +344,7 @@ fn operate(
         },
         KvCommand::Txn(args) => txn::txn(&mut client, args, printer),
         KvCommand::List(args) => list::list(&mut client, args, printer),
-        KvCommand::Backup { file } => backup::backup(&mut client, &file, terminals.on_out, printer),
+        KvCommand::Backup { file } => backup::backup(&mut client, &file, terminals.stdout, printer),
         KvCommand::Health => health::health(&mut client, printer),
         KvCommand::Status(_)
         | KvCommand::Bench(_)
@@ -403,8 +403,8 @@ mod tests {
         assert_eq!(ms("500ms"), Some(500));
         assert_eq!(ms("5s"), Some(5_000));
         assert_eq!(ms("2m"), Some(120_000));
-        for wrong in ["5", "s", "0s", "-1s", "61m", "99999999999999999999s", "18446744073709551615m"] {
-            assert_eq!(ms(wrong), None, "{wrong}");
+        for invalid in ["5", "s", "0s", "-1s", "61m", "99999999999999999999s", "18446744073709551615m"] {
+            assert_eq!(ms(invalid), None, "{invalid}");
         }
     }
 }

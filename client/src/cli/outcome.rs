@@ -59,7 +59,7 @@ impl<'a> Printer<'a> {
                 }
                 self.result(&value, exit)
             }
-            None => self.say(&format!("key {} is absent", quoted(key)), exit),
+            None => self.diagnostic(&format!("key {} is absent", quoted(key)), exit),
         }
     }
 
@@ -105,18 +105,18 @@ impl<'a> Printer<'a> {
             line.insert("node".into(), json!(node.to_string()));
             return self.line(&line, Exit::Not);
         }
-        let words = match found {
+        let message = match found {
             Some((value, version)) => {
                 format!("not done: key {} is {} at version {version}", quoted(key), quoted(&value))
             }
             None => format!("not done: key {} is absent", quoted(key)),
         };
-        self.say(&words, Exit::Not)
+        self.diagnostic(&message, Exit::Not)
     }
 
     /// Reports a usage error.
-    pub(super) fn usage(&mut self, what: &str, hint: &str) -> Exit {
-        self.say(&format!("error: {what}\nhint: {hint}"), Exit::Usage)
+    pub(super) fn usage(&mut self, message: &str, hint: &str) -> Exit {
+        self.diagnostic(&format!("error: {message}\nhint: {hint}"), Exit::Usage)
     }
 
     /// Standard input could not be read.
@@ -147,7 +147,7 @@ impl<'a> Printer<'a> {
             Err(error) => {
                 (self.is_closed, self.is_lost) = (true, true);
                 let hint = "hint: check for a full disk";
-                self.say(&format!("error: standard output: {error}\n{hint}"), Exit::Unknown)
+                self.diagnostic(&format!("error: standard output: {error}\n{hint}"), Exit::Unknown)
             }
         }
     }
@@ -168,16 +168,16 @@ impl<'a> Printer<'a> {
     }
 
     /// Replaces the progress line on a terminal.
-    pub(super) fn progress(&mut self, words: &str) {
-        drop(write!(self.err, "\r\x1b[K{words}").and_then(|()| self.err.flush()));
+    pub(super) fn progress(&mut self, message: &str) {
+        drop(write!(self.err, "\r\x1b[K{message}").and_then(|()| self.err.flush()));
     }
 
     /// Writes a message to stderr, ignoring errors.
-    pub(super) fn say(&mut self, words: &str, exit: Exit) -> Exit {
-        let hint = words.rsplit_once("hint: ").map_or("", |(_, hint)| hint);
+    pub(super) fn diagnostic(&mut self, message: &str, exit: Exit) -> Exit {
+        let hint = message.rsplit_once("hint: ").map_or("", |(_, hint)| hint);
         let ends_with_command = hint.contains(": ordeal kv ") && !hint.ends_with("--help");
         let flag = if ends_with_command { self.cluster_flag.as_str() } else { "" };
-        drop(writeln!(self.err, "{words}{flag}"));
+        drop(writeln!(self.err, "{message}{flag}"));
         exit
     }
 
@@ -208,7 +208,7 @@ impl<'a> Printer<'a> {
             | ClientError::Txn(_)
             | ClientError::Node { .. } => "",
         };
-        self.say(&format!("error: {command} {}: {error}{hint}", quoted(key)), exit)
+        self.diagnostic(&format!("error: {command} {}: {error}{hint}", quoted(key)), exit)
     }
 
     /// Reports the failure of a command that has no key.
@@ -218,7 +218,7 @@ impl<'a> Printer<'a> {
             line.insert("error".into(), json!(error));
             self.line(&line, Exit::NotDone);
         }
-        self.say(&format!("error: {command}: {error}\nhint: {hint}"), Exit::NotDone)
+        self.diagnostic(&format!("error: {command}: {error}\nhint: {hint}"), Exit::NotDone)
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::bar::bar;
 use super::configuration::{as_json, as_text, members_as_json};
-use super::joining::{Joining, sort};
+use super::joining::{Joining, split_new_and_rejoining};
 use super::outcome::{Printer, line_without_key, outcome_of};
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::{Client, welcome};
@@ -23,10 +23,10 @@ use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, Node
 const MOVES_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// The progress bar's refresh interval.
-const BAR_PAUSE: Duration = Duration::from_millis(100);
+const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The hint when migrations outlast the command.
-const GO_ON: &str = "the migrations continue in the background: ordeal kv shards show";
+const BACKGROUND_HINT: &str = "the migrations continue in the background: ordeal kv shards show";
 
 /// `ordeal kv shards`.
 #[derive(Debug, Clone, Args)]
@@ -141,7 +141,7 @@ struct AdminContext<'a, 'p> {
     command: &'static str,
     client: Client,
     /// Time for one request.
-    patience: Duration,
+    request_timeout: Duration,
     endpoints: Vec<String>,
     until: Instant,
     watched: bool,
@@ -209,16 +209,18 @@ impl<'a, 'p> AdminContext<'a, 'p> {
         watched: bool,
         printer: &'a mut Printer<'p>,
     ) -> Result<Self, Exit> {
-        let patience = timeout.unwrap_or(DEADLINE_DEFAULT);
+        let request_timeout = timeout.unwrap_or(DEADLINE_DEFAULT);
         let config = ClientConfig {
-            deadline: patience,
+            deadline: request_timeout,
             seed: u64::from(std::process::id()),
             prefer: Some(Prefer::Endpoint(0)),
             ..ClientConfig::new(endpoints.clone())
         };
         let until = Instant::now() + timeout.unwrap_or(MOVES_TIMEOUT_DEFAULT);
         match Client::new(config) {
-            Ok(client) => Ok(AdminContext { command, client, patience, endpoints, until, watched, printer }),
+            Ok(client) => {
+                Ok(AdminContext { command, client, request_timeout, endpoints, until, watched, printer })
+            }
             Err(error) => {
                 Err(printer.usage(&error.to_string(), "an endpoint is host:port, like 127.0.0.1:7101"))
             }
@@ -280,7 +282,7 @@ impl<'a, 'p> AdminContext<'a, 'p> {
     /// The client, with its deadline capped at the command's.
     fn client(&mut self) -> &mut Client {
         let left = self.until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        self.client.set_deadline(self.patience.min(left));
+        self.client.set_deadline(self.request_timeout.min(left));
         &mut self.client
     }
 
@@ -291,17 +293,17 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             Err(error) => return self.failed(&error),
         };
         let id = CommandId::new();
-        let number = match self.client().reshape(id, before.number, change) {
+        let number = match self.client().reconfigure(id, before.number, change) {
             Ok(Decision::Done { number }) => number,
             Ok(Decision::Conflict { current }) => {
-                let what = format!(
+                let message = format!(
                     "the shard map was changed concurrently: configuration {current} is newer than {}",
                     before.number
                 );
-                return self.not_done(&what, "check `ordeal kv shards show`, then repeat the command");
+                return self.not_done(&message, "check `ordeal kv shards show`, then repeat the command");
             }
-            Ok(Decision::Refused(objection)) => {
-                return self.not_done(&objection.to_string(), &hint(&objection));
+            Ok(Decision::Refused(reason)) => {
+                return self.not_done(&reason.to_string(), &hint(&reason));
             }
             Err(error) => return self.failed(&error),
         };
@@ -314,29 +316,29 @@ impl<'a, 'p> AdminContext<'a, 'p> {
     fn wait(&mut self, number: u64, change: &AdminChange) -> Exit {
         let mut now = match self.client().configuration(Some(number)) {
             Ok(configuration) => configuration,
-            Err(error) => return self.out_of_sight(number, &error),
+            Err(error) => return self.progress_unknown(number, &error),
         };
-        let concerned: BTreeSet<ShardId> = match change {
+        let affected: BTreeSet<ShardId> = match change {
             AdminChange::Move { shard, .. } | AdminChange::CancelMove { shard } => BTreeSet::from([*shard]),
             AdminChange::Join(_) | AdminChange::Leave(_) | AdminChange::Create { .. } => {
                 now.moves.keys().copied().collect()
             }
         };
-        let moving = |now: &Configuration| concerned.iter().filter(|s| now.moves.contains_key(s)).count();
+        let moving = |now: &Configuration| affected.iter().filter(|s| now.moves.contains_key(s)).count();
         let all = moving(&now);
         while moving(&now) > 0 {
             if self.watched {
-                self.printer.progress(&bar(&now, &concerned, all));
+                self.printer.progress(&bar(&now, &affected, all));
             }
             if Instant::now() >= self.until {
                 let left = moving(&now);
-                let what = format!(
+                let message = format!(
                     "configuration {number} is committed; timed out with {left} of {all} shards still migrating"
                 );
-                return self.tell("unknown", &what, GO_ON, Exit::Unknown);
+                return self.report("unknown", &message, BACKGROUND_HINT, Exit::Unknown);
             }
             let next = if self.watched {
-                std::thread::sleep(BAR_PAUSE);
+                std::thread::sleep(BAR_INTERVAL);
                 self.client().configuration(None)
             } else {
                 self.client().watch(now.number)
@@ -346,7 +348,7 @@ impl<'a, 'p> AdminContext<'a, 'p> {
                 Ok(_) => {}
                 // The next iteration reports the timeout.
                 Err(_) if Instant::now() >= self.until => {}
-                Err(error) => return self.out_of_sight(number, &error),
+                Err(error) => return self.progress_unknown(number, &error),
             }
         }
         if self.watched {
@@ -354,8 +356,8 @@ impl<'a, 'p> AdminContext<'a, 'p> {
         }
         match change {
             AdminChange::Move { shard, to } if now.owner(*shard).is_none_or(|owner| owner.group != *to) => {
-                let what = format!("{shard} was moved elsewhere by a later change");
-                self.not_done(&what, "see: ordeal kv shards show")
+                let message = format!("{shard} was moved elsewhere by a later change");
+                self.not_done(&message, "see: ordeal kv shards show")
             }
             AdminChange::CancelMove { shard } => {
                 let owner =
@@ -370,46 +372,46 @@ impl<'a, 'p> AdminContext<'a, 'p> {
 
     /// Rejoins groups with their own current members, or creates new ones. All members must be reachable.
     fn join(&mut self, groups: &[Joining], no_wait: bool) -> Exit {
-        let (made, back) = match sort(groups) {
+        let (created, rejoining) = match split_new_and_rejoining(groups) {
             Ok(sorted) => sorted,
-            Err((what, hint)) => return self.printer.usage(&what, hint),
+            Err((message, hint)) => return self.printer.usage(&message, hint),
         };
         let welcomes =
             self.endpoints.iter().filter_map(|endpoint| welcome(endpoint, STATUS_TIMEOUT_DEFAULT).ok());
         let addresses: BTreeMap<NodeId, String> = welcomes.flat_map(|welcome| welcome.members).collect();
         let all: Vec<String> = addresses.into_values().collect();
-        let change = if back.is_empty() {
-            creation(&all, &made)
+        let change = if rejoining.is_empty() {
+            creation(&all, &created)
         } else {
-            let members = back.iter().map(|&group| Ok((group, members_of(&all, group)?)));
+            let members = rejoining.iter().map(|&group| Ok((group, members_of(&all, group)?)));
             members.collect::<Result<_, String>>().map(AdminChange::Join)
         };
         match change {
             Ok(change) => self.change(&change, no_wait),
-            Err(what) => self.not_done(&what, "see: ordeal kv member list"),
+            Err(message) => self.not_done(&message, "see: ordeal kv member list"),
         }
     }
 
-    fn done(&mut self, number: u64, what: &str) -> Exit {
+    fn done(&mut self, number: u64, message: &str) -> Exit {
         if self.printer.json {
             let mut line = line_without_key(self.command, "done");
             line.insert("number".into(), json!(number));
-            line.insert("what".into(), json!(what));
+            line.insert("what".into(), json!(message));
             return self.printer.line(&line, Exit::Done);
         }
-        self.printer.result(format!("configuration {number}: {what}\n").as_bytes(), Exit::Done)
+        self.printer.result(format!("configuration {number}: {message}\n").as_bytes(), Exit::Done)
     }
 
-    fn not_done(&mut self, what: &str, hint: &str) -> Exit {
-        self.tell("not_done", what, hint, Exit::NotDone)
+    fn not_done(&mut self, message: &str, hint: &str) -> Exit {
+        self.report("not_done", message, hint, Exit::NotDone)
     }
 
     /// Reports a committed change whose migrations can no longer be observed.
-    fn out_of_sight(&mut self, number: u64, error: &ClientError) -> Exit {
-        let what = format!(
+    fn progress_unknown(&mut self, number: u64, error: &ClientError) -> Exit {
+        let message = format!(
             "configuration {number} is committed, but the progress of its migrations is unknown: {error}"
         );
-        self.tell("unknown", &what, GO_ON, Exit::Unknown)
+        self.report("unknown", &message, BACKGROUND_HINT, Exit::Unknown)
     }
 
     fn failed(&mut self, error: &ClientError) -> Exit {
@@ -419,24 +421,24 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             ClientError::Refused { .. } => "see: ordeal kv shards show",
             _ => "`ordeal kv status` with the same endpoints shows which nodes answer",
         };
-        self.tell(name, &error.to_string(), hint, exit)
+        self.report(name, &error.to_string(), hint, exit)
     }
 
-    fn tell(&mut self, outcome: &str, what: &str, hint: &str, exit: Exit) -> Exit {
+    fn report(&mut self, outcome: &str, message: &str, hint: &str, exit: Exit) -> Exit {
         if self.watched {
             self.printer.progress("");
         }
         if self.printer.json {
             let mut line = line_without_key(self.command, outcome);
-            line.insert("error".into(), json!(what));
+            line.insert("error".into(), json!(message));
             self.printer.line(&line, exit);
         }
-        self.printer.say(&format!("error: {}: {what}\nhint: {hint}", self.command), exit)
+        self.printer.diagnostic(&format!("error: {}: {message}\nhint: {hint}", self.command), exit)
     }
 }
 
-fn hint(objection: &RejectReason) -> String {
-    match objection {
+fn hint(reason: &RejectReason) -> String {
+    match reason {
         RejectReason::GroupThere { .. }
         | RejectReason::GroupUnknown { .. }
         | RejectReason::GroupLeaving { .. } => "see: ordeal kv groups list".to_owned(),

@@ -43,7 +43,7 @@ const INTERVAL_MS_MIN: u64 = 100;
 /// The longest `--interval`.
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
-pub(crate) type Asked<'a> = (&'a str, Result<NodeStatus, ClientError>);
+pub(crate) type EndpointStatus<'a> = (&'a str, Result<NodeStatus, ClientError>);
 
 /// Flags of `ordeal kv status`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -72,7 +72,7 @@ pub(super) fn status(
         if args.watch && on_terminal && !printer.json {
             printer.clear();
         }
-        let exit = ask_and_tell(endpoints, timeout, args, printer);
+        let exit = query_and_print(endpoints, timeout, args, printer);
         if !args.watch || exit == Exit::Usage || printer.is_closed() {
             return exit;
         }
@@ -80,29 +80,29 @@ pub(super) fn status(
     }
 }
 
-fn ask_and_tell(
+fn query_and_print(
     endpoints: &[String],
     timeout: Duration,
     args: &StatusArgs,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    let asked = ask_all(endpoints, timeout);
+    let statuses = query_statuses(endpoints, timeout);
     if let Some((_, Err(error))) =
-        asked.iter().find(|(_, answer)| matches!(answer, Err(ClientError::Config(_))))
+        statuses.iter().find(|(_, answer)| matches!(answer, Err(ClientError::Config(_))))
     {
         return printer.usage(&error.to_string(), "an endpoint is host:port, like 127.0.0.1:7101");
     }
-    let answered = asked.iter().any(|(_, answer)| answer.is_ok());
+    let answered = statuses.iter().any(|(_, answer)| answer.is_ok());
     let exit = if answered { Exit::Done } else { Exit::NotDone };
-    let usages: Vec<Option<Usage>> = asked.iter().map(|asked| usage_of(asked, timeout)).collect();
+    let usages: Vec<Option<Usage>> = statuses.iter().map(|statuses| usage_of(statuses, timeout)).collect();
     if printer.json {
-        for (asked, usage) in asked.iter().zip(&usages) {
-            let mut line = json_of(asked);
+        for (statuses, usage) in statuses.iter().zip(&usages) {
+            let mut line = json_of(statuses);
             line.extend(usage.iter().map(|usage| ("usage".to_owned(), json!(usage))));
             printer.line(&line, exit);
         }
     } else {
-        let mut text = text(&asked, args);
+        let mut text = text(&statuses, args);
         for (endpoint, usage) in endpoints.iter().zip(&usages) {
             let alarms = usage.iter().flat_map(|usage| &usage.alarms);
             text.extend(alarms.map(|alarm| format!("{endpoint}  ALARM: {alarm}\n")));
@@ -112,21 +112,22 @@ fn ask_and_tell(
     if answered {
         return exit;
     }
-    printer.say("error: no node answers\nhint: is the cluster up? `ordeal cluster up` starts one", exit)
+    printer
+        .diagnostic("error: no node answers\nhint: is the cluster up? `ordeal cluster up` starts one", exit)
 }
 
 /// The resource use of a node that has answered, unless it predates that request.
-pub(crate) fn usage_of((endpoint, answer): &Asked<'_>, timeout: Duration) -> Option<Usage> {
+pub(crate) fn usage_of((endpoint, answer): &EndpointStatus<'_>, timeout: Duration) -> Option<Usage> {
     let node = answer.as_ref().ok()?.node;
     let dial = [(node, (*endpoint).to_owned())].into();
     Caller::new(ClientConfig { dial, ..ClientConfig::new([*endpoint]) }).usage(node, timeout)
 }
 
-pub(crate) fn ask_all(endpoints: &[String], timeout: Duration) -> Vec<Asked<'_>> {
+pub(crate) fn query_statuses(endpoints: &[String], timeout: Duration) -> Vec<EndpointStatus<'_>> {
     thread::scope(|scope| {
-        let ask =
+        let query =
             |endpoint| thread::Builder::new().spawn_scoped(scope, move || client::status(endpoint, timeout));
-        let threads: Vec<_> = endpoints.iter().map(|endpoint| (endpoint.as_str(), ask(endpoint))).collect();
+        let threads: Vec<_> = endpoints.iter().map(|endpoint| (endpoint.as_str(), query(endpoint))).collect();
         // The gateway calls this inside a node, which must survive a lack of threads.
         let join = |(endpoint, thread): (_, io::Result<thread::ScopedJoinHandle<'_, _>>)| match thread {
             Ok(thread) => (endpoint, thread.join().expect("asking for a status does not panic")),
@@ -136,15 +137,15 @@ pub(crate) fn ask_all(endpoints: &[String], timeout: Duration) -> Vec<Asked<'_>>
     })
 }
 
-fn text(asked: &[Asked<'_>], args: &StatusArgs) -> String {
+fn text(statuses: &[EndpointStatus<'_>], args: &StatusArgs) -> String {
     let mut groups = vec![HEADINGS.map(str::to_owned)];
     let mut peers = vec![PEER_HEADINGS.map(str::to_owned)];
-    for (endpoint, answer) in asked {
+    for (endpoint, answer) in statuses {
         let Ok(status) = answer else { continue };
         // Skip the groups that this node has not joined.
-        let told = status.groups.iter().filter(|group| !group.members.is_empty());
-        let told: Vec<&GroupStatus> = told.collect();
-        let shown = if told.is_empty() { status.groups.iter().collect() } else { told };
+        let with_members = status.groups.iter().filter(|group| !group.members.is_empty());
+        let with_members: Vec<&GroupStatus> = with_members.collect();
+        let shown = if with_members.is_empty() { status.groups.iter().collect() } else { with_members };
         for group in shown {
             groups.push(row(endpoint, status, group));
             peers.extend(group.peers.iter().map(|peer| peer_row(status, group, peer)));
@@ -155,7 +156,7 @@ fn text(asked: &[Asked<'_>], args: &StatusArgs) -> String {
         text.push('\n');
         text += &align(&peers, 0..0);
     }
-    for (endpoint, answer) in asked {
+    for (endpoint, answer) in statuses {
         match answer {
             Ok(status) if status.groups.is_empty() => {
                 text += &format!("{endpoint}  {} hosts no group\n", status.node);
@@ -179,7 +180,7 @@ fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEA
         endpoint.to_owned(),
         status.node.to_string(),
         group.group.to_string(),
-        what_it_does(group),
+        describe_role(group),
         group.term.to_string(),
         group.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),
         group.commit.to_string(),
@@ -198,22 +199,22 @@ fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEA
 }
 
 /// The role column, such as `follower, quiesced` or `follower, 3 to be repaired`.
-fn what_it_does(group: &GroupStatus) -> String {
-    let rest = if group.at_rest { ", quiesced" } else { "" };
+fn describe_role(group: &GroupStatus) -> String {
+    let quiesced = if group.at_rest { ", quiesced" } else { "" };
     let repair = if group.lost > 0 { format!(", {} to be repaired", group.lost) } else { String::new() };
-    let moves: Vec<String> = group.moves.iter().map(in_words).collect();
+    let moves: Vec<String> = group.moves.iter().map(describe_move).collect();
     let moves = if moves.is_empty() { String::new() } else { format!(", {}", moves.join(" ")) };
-    format!("{}{rest}{repair}{moves}", role(group.role))
+    format!("{}{quiesced}{repair}{moves}", role(group.role))
 }
 
 /// Formats a migration as `s7→g2`, `s7←g1`, or `s7⇥g2` while the shard is frozen.
-fn in_words(of: &MoveStatus) -> String {
-    let arrow = match of.stage {
+fn describe_move(migration: &MoveStatus) -> String {
+    let arrow = match migration.stage {
         MoveStage::Leaving => '→',
         MoveStage::Frozen => '⇥',
         MoveStage::Arriving => '←',
     };
-    format!("{}{arrow}{}", of.shard, of.other)
+    format!("{}{arrow}{}", migration.shard, migration.other)
 }
 
 fn peer_row(status: &NodeStatus, group: &GroupStatus, peer: &PeerStatus) -> [String; PEER_HEADINGS.len()] {
@@ -229,7 +230,7 @@ fn peer_row(status: &NodeStatus, group: &GroupStatus, peer: &PeerStatus) -> [Str
     ]
 }
 
-fn json_of((endpoint, answer): &Asked<'_>) -> serde_json::Map<String, Value> {
+fn json_of((endpoint, answer): &EndpointStatus<'_>) -> serde_json::Map<String, Value> {
     let mut line = line_without_key("status", if answer.is_ok() { "done" } else { "not_done" });
     line.insert("endpoint".into(), json!(endpoint));
     match answer {
@@ -284,13 +285,13 @@ pub(super) fn addresses(group: &GroupStatus) -> Map<String, Value> {
     group.members.iter().map(|(node, address)| (node.to_string(), json!(address))).collect()
 }
 
-fn json_of_move(of: &MoveStatus) -> Value {
+fn json_of_move(migration: &MoveStatus) -> Value {
     json!({
-        "shard": of.shard.to_string(),
-        "move": of.id.to_string(),
-        "stage": of.stage,
-        "other": of.other.to_string(),
-        "keys": of.keys,
+        "shard": migration.shard.to_string(),
+        "move": migration.id.to_string(),
+        "stage": migration.stage,
+        "other": migration.other.to_string(),
+        "keys": migration.keys,
     })
 }
 

@@ -44,13 +44,13 @@ pub(super) fn txn(client: &mut Client, args: TxnArgs, printer: &mut Printer<'_>)
     let TxnArgs { compares, then, otherwise } = args;
     let txn = Txn { compares, then, otherwise };
     match client.txn(&txn) {
-        Ok(answer) => tell(&txn, &answer, printer),
+        Ok(answer) => print_result(&txn, &answer, printer),
         Err(error @ ClientError::Txn(_)) => printer.usage(&error.to_string(), "see: ordeal kv txn --help"),
         Err(error) => printer.failed("txn", txn.keys().next().unwrap_or_default(), &error),
     }
 }
 
-fn tell(txn: &Txn, answer: &TxnAnswer, printer: &mut Printer<'_>) -> Exit {
+fn print_result(txn: &Txn, answer: &TxnAnswer, printer: &mut Printer<'_>) -> Exit {
     let exit = if answer.succeeded { Exit::Done } else { Exit::Not };
     let done = txn.branch(answer.succeeded).iter().zip(&answer.results);
     if printer.json {
@@ -63,7 +63,7 @@ fn tell(txn: &Txn, answer: &TxnAnswer, printer: &mut Printer<'_>) -> Exit {
     let list = if answer.succeeded { "then" } else { "else" };
     let mut text = format!("{list}, version {}\n", answer.made);
     for (op, result) in done {
-        text += &in_words(op, result);
+        text += &describe_result(op, result);
         text.push('\n');
     }
     printer.result(text.as_bytes(), exit)
@@ -78,13 +78,15 @@ fn name_of(op: &TxnOp) -> &'static str {
     }
 }
 
-fn in_words(op: &TxnOp, result: &TxnResult) -> String {
-    let what = format!("{} {}", name_of(op), quoted(op.key()));
+fn describe_result(op: &TxnOp, result: &TxnResult) -> String {
+    let description = format!("{} {}", name_of(op), quoted(op.key()));
     match result {
-        TxnResult::Value(Some((value, version))) => format!("{what}: {} at version {version}", quoted(value)),
-        TxnResult::Value(None) => format!("{what}: absent"),
-        TxnResult::Written { replaced: Some(version) } => format!("{what}: replaced {version}"),
-        TxnResult::Written { replaced: None } => format!("{what}: the key was absent"),
+        TxnResult::Value(Some((value, version))) => {
+            format!("{description}: {} at version {version}", quoted(value))
+        }
+        TxnResult::Value(None) => format!("{description}: absent"),
+        TxnResult::Written { replaced: Some(version) } => format!("{description}: replaced {version}"),
+        TxnResult::Written { replaced: None } => format!("{description}: the key was absent"),
     }
 }
 
@@ -107,19 +109,19 @@ fn as_json(op: &TxnOp, result: &TxnResult) -> Value {
 fn compare(text: &str) -> Result<Compare, String> {
     let words = words(text)?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let wrong = || "expected one like `KEY = VALUE`, `KEY absent` or `KEY version = 1.42`".to_owned();
+    let invalid = || "expected one like `KEY = VALUE`, `KEY absent` or `KEY version = 1.42`".to_owned();
     let (key, relation, with) = match words[..] {
         [key, "absent"] => (key, Relation::Equal, Operand::Value(None)),
         [key, "present"] => (key, Relation::NotEqual, Operand::Value(None)),
         [key, "version", relation, version] => {
             let version =
                 version_of(version).ok_or_else(|| format!("`{version}` is not a version like 1.42"))?;
-            (key, relation_of(relation).ok_or_else(wrong)?, Operand::Version(Some(version)))
+            (key, relation_of(relation).ok_or_else(invalid)?, Operand::Version(Some(version)))
         }
         [key, relation, value] => {
-            (key, relation_of(relation).ok_or_else(wrong)?, Operand::Value(Some(value.into())))
+            (key, relation_of(relation).ok_or_else(invalid)?, Operand::Value(Some(value.into())))
         }
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
     Ok(Compare { key: key.into(), relation, with })
 }
@@ -157,7 +159,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (word, behind) = if rest.starts_with('"') {
+        let (word, remainder) = if rest.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
             let word = strings.next().and_then(Result::ok);
             let word = word
@@ -168,7 +170,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
             (rest[..end].to_owned(), &rest[end..])
         };
         words.push(word);
-        rest = behind.trim_start();
+        rest = remainder.trim_start();
     }
     Ok(words)
 }
@@ -179,17 +181,17 @@ mod tests {
 
     #[test]
     fn comparisons_are_parsed_or_refused_with_an_example() {
-        let of = |relation, with| Ok(Compare { key: b"a".to_vec(), relation, with });
+        let expected = |relation, with| Ok(Compare { key: b"a".to_vec(), relation, with });
         let value = |text: &str| Operand::Value(Some(text.into()));
-        assert_eq!(compare("a = 1"), of(Relation::Equal, value("1")));
-        assert_eq!(compare(" a  !=  \"two words\" "), of(Relation::NotEqual, value("two words")));
-        assert_eq!(compare("a > ="), of(Relation::Greater, value("=")));
-        assert_eq!(compare("a absent"), of(Relation::Equal, Operand::Value(None)));
-        assert_eq!(compare("a present"), of(Relation::NotEqual, Operand::Value(None)));
+        assert_eq!(compare("a = 1"), expected(Relation::Equal, value("1")));
+        assert_eq!(compare(" a  !=  \"two words\" "), expected(Relation::NotEqual, value("two words")));
+        assert_eq!(compare("a > ="), expected(Relation::Greater, value("=")));
+        assert_eq!(compare("a absent"), expected(Relation::Equal, Operand::Value(None)));
+        assert_eq!(compare("a present"), expected(Relation::NotEqual, Operand::Value(None)));
         let version = Operand::Version(Some(Version { epoch: 1, index: 42 }));
-        assert_eq!(compare("a version < 1.42"), of(Relation::Less, version));
-        for wrong in ["", "a", "a == 1", "a = 1 2", "a = \"1", "a version = 42"] {
-            assert!(compare(wrong).is_err(), "{wrong}");
+        assert_eq!(compare("a version < 1.42"), expected(Relation::Less, version));
+        for invalid in ["", "a", "a == 1", "a = 1 2", "a = \"1", "a version = 42"] {
+            assert!(compare(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -200,8 +202,8 @@ mod tests {
         assert_eq!(operation("put a \"x y\""), Ok(TxnOp::Put { key: key.clone(), value }));
         assert_eq!(operation("append a \"\""), Ok(TxnOp::Append { key: key.clone(), tail: Vec::new() }));
         assert_eq!(operation("delete a"), Ok(TxnOp::Delete { key }));
-        for wrong in ["", "get", "get a b", "put a", "set a b"] {
-            assert!(operation(wrong).is_err_and(|error| error.contains("put KEY VALUE")), "{wrong}");
+        for invalid in ["", "get", "get a b", "put a", "set a b"] {
+            assert!(operation(invalid).is_err_and(|error| error.contains("put KEY VALUE")), "{invalid}");
         }
     }
 }

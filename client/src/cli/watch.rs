@@ -19,7 +19,7 @@ use crate::watch::{Watch, WatchEvent, WatchPosition};
 use crate::wire::{ClusterId, Interest, Mark, RefusalReason};
 
 /// Polling interval for interrupts.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn examples() -> String {
     with_codes(
@@ -51,7 +51,7 @@ pub(super) struct WatchArgs {
 }
 
 fn parse_from(text: &str) -> Result<(WatchPosition, Option<ClusterId>), String> {
-    let (position, cluster) = text.split_once('@').map_or((text, None), |(at, of)| (at, Some(of)));
+    let (position, cluster) = text.split_once('@').map_or((text, None), |(at, cluster)| (at, Some(cluster)));
     let cluster = cluster.map(ClusterId::from_str).transpose().map_err(|error| error.to_string())?;
     Ok((WatchPosition::from_str(position).map_err(|error| error.to_string())?, cluster))
 }
@@ -59,17 +59,17 @@ fn parse_from(text: &str) -> Result<(WatchPosition, Option<ClusterId>), String> 
 /// Watches until interrupted or stdout closes.
 pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer<'_>) -> Exit {
     let WatchArgs { key, prefix, from } = args;
-    let of = match (key, prefix) {
+    let interest = match (key, prefix) {
         (Some(key), _) => Interest::Key(key.into_encoded_bytes()),
         (None, prefix) => Interest::Prefix(prefix.unwrap_or_default().into_encoded_bytes()),
     };
     let opened = match from.unzip() {
-        (Some(position), Some(Some(cluster))) => Watch::resume(config, of.clone(), cluster, &position),
-        (position, _) => Watch::open(config, of.clone(), position.as_ref()),
+        (Some(position), Some(Some(cluster))) => Watch::resume(config, interest.clone(), cluster, &position),
+        (position, _) => Watch::open(config, interest.clone(), position.as_ref()),
     };
     let mut watch = match opened {
         Ok(watch) => watch,
-        Err(error) => return failed(&of, &error, printer),
+        Err(error) => return failed(&interest, &error, printer),
     };
     // Before this point a signal may end the process, since there is no position to print.
     let interrupted = Arc::new(AtomicBool::new(false));
@@ -79,27 +79,27 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
         }
     }
     // Advances only after printing, so that resuming misses nothing.
-    let (mut behind, cluster) = (watch.behind().to_string(), watch.cluster());
-    frame("begun", &beginning(&watch.behind()), &behind, cluster, printer);
-    let mut troubled = false;
+    let (mut position, cluster) = (watch.position().to_string(), watch.cluster());
+    print_boundary("begun", &describe_start(&watch.position()), &position, cluster, printer);
+    let mut is_retrying = false;
     while !interrupted.load(Ordering::Relaxed) && !printer.is_closed() {
-        match watch.next(LOOK_EVERY) {
+        match watch.next(POLL_INTERVAL) {
             Ok(Some(event)) => {
-                troubled = false;
+                is_retrying = false;
                 print_event(&event, &watch, printer);
                 if !printer.is_closed() {
-                    behind = watch.behind().to_string();
+                    position = watch.position().to_string();
                 }
             }
-            Ok(None) => behind = watch.behind().to_string(),
+            Ok(None) => position = watch.position().to_string(),
             Err(error @ ClientError::Unavailable(_)) => {
-                if !troubled {
-                    printer.say(
+                if !is_retrying {
+                    printer.diagnostic(
                         &format!("cannot reach the cluster, retrying without missing a change: {error}"),
                         Exit::Done,
                     );
                 }
-                troubled = true;
+                is_retrying = true;
             }
             Err(error) => {
                 if let ClientError::Refused { reason: RefusalReason::Compacted { shard, oldest }, .. } =
@@ -107,41 +107,41 @@ pub(super) fn watch(config: ClientConfig, args: WatchArgs, printer: &mut Printer
                     && watch.is_of_many()
                 {
                     // Resuming from here misses nothing in the other shards.
-                    behind = watch.behind_but(*shard, *oldest).to_string();
-                    frame("ended", &how_to_resume(&behind, cluster), &behind, cluster, printer);
+                    position = watch.position_with(*shard, *oldest).to_string();
+                    print_boundary("ended", &resume_hint(&position, cluster), &position, cluster, printer);
                 }
-                return failed(&of, &error, printer);
+                return failed(&interest, &error, printer);
             }
         }
     }
-    frame("ended", &how_to_resume(&behind, cluster), &behind, cluster, printer);
+    print_boundary("ended", &resume_hint(&position, cluster), &position, cluster, printer);
     Exit::Done
 }
 
 /// Qualifies a position with its cluster, except for the beginning, which is the same in all clusters.
-fn how_to_resume(position: &str, cluster: ClusterId) -> String {
-    let of = if position == Mark::BEGINNING.to_string() { String::new() } else { format!("@{cluster}") };
-    format!("resume with --from {position}{of}")
+fn resume_hint(position: &str, cluster: ClusterId) -> String {
+    let suffix = if position == Mark::BEGINNING.to_string() { String::new() } else { format!("@{cluster}") };
+    format!("resume with --from {position}{suffix}")
 }
 
 /// Describes the starting position. The marks of many shards are printed only at the end.
-fn beginning(behind: &WatchPosition) -> String {
-    match behind {
+fn describe_start(position: &WatchPosition) -> String {
+    match position {
         WatchPosition::Mark(mark) => format!("watching from {mark}"),
         WatchPosition::Shards(marks) => format!("watching {} shards", marks.len()),
     }
 }
 
 /// Prints the start or end of the watch.
-fn frame(what: &str, words: &str, behind: &str, cluster: ClusterId, printer: &mut Printer<'_>) {
+fn print_boundary(kind: &str, message: &str, position: &str, cluster: ClusterId, printer: &mut Printer<'_>) {
     if printer.json {
         let mut line = line_without_key("watch", "done");
-        line.insert("what".into(), json!(what));
-        line.insert("from".into(), json!(behind));
+        line.insert("what".into(), json!(kind));
+        line.insert("from".into(), json!(position));
         line.insert("cluster".into(), json!(cluster.to_string()));
         printer.line(&line, Exit::Done);
     } else {
-        printer.say(words, Exit::Done);
+        printer.diagnostic(message, Exit::Done);
     }
 }
 
@@ -161,18 +161,18 @@ fn print_event(event: &WatchEvent, watch: &Watch, printer: &mut Printer<'_>) {
         printer.line(&line, Exit::Done);
         return;
     }
-    let what = match &change.value {
+    let kind = match &change.value {
         Some(value) => format!("put {} {}", quoted(&change.key), quoted(value)),
         None => format!("delete {}", quoted(&change.key)),
     };
-    let of = if watch.is_of_many() { format!(" of {shard}") } else { String::new() };
-    printer.result(format!("{what}, version {}{of}\n", change.mark).as_bytes(), Exit::Done);
+    let suffix = if watch.is_of_many() { format!(" of {shard}") } else { String::new() };
+    printer.result(format!("{kind}, version {}{suffix}\n", change.mark).as_bytes(), Exit::Done);
 }
 
-fn failed(of: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit {
+fn failed(interest: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit {
     match error {
-        ClientError::Config(what) => printer
-            .usage(what, "`--from` takes the position that a watch of the same keys printed at its end"),
+        ClientError::Config(kind) => printer
+            .usage(kind, "`--from` takes the position that a watch of the same keys printed at its end"),
         ClientError::Refused { reason: RefusalReason::Compacted { shard, oldest }, .. } => {
             let (outcome, exit) = outcome_of(error);
             if printer.json {
@@ -185,9 +185,9 @@ fn failed(of: &Interest, error: &ClientError, printer: &mut Printer<'_>) -> Exit
             let hint = format!(
                 "hint: read the keys again, then watch from {oldest} in {shard}, or omit --from to start now"
             );
-            printer.say(&format!("error: watch {}: {error}\n{hint}", quoted(of.bytes())), exit)
+            printer.diagnostic(&format!("error: watch {}: {error}\n{hint}", quoted(interest.bytes())), exit)
         }
-        error => printer.failed("watch", of.bytes(), error),
+        error => printer.failed("watch", interest.bytes(), error),
     }
 }
 
@@ -197,8 +197,8 @@ mod tests {
 
     #[test]
     fn a_watch_of_many_shards_begins_with_a_short_line() {
-        for (place, words) in [("1.42", "watching from 1.42"), ("s0=0.0,s1=1.42", "watching 2 shards")] {
-            assert_eq!(beginning(&place.parse::<WatchPosition>().expect("a position")), words);
+        for (position, message) in [("1.42", "watching from 1.42"), ("s0=0.0,s1=1.42", "watching 2 shards")] {
+            assert_eq!(describe_start(&position.parse::<WatchPosition>().expect("a position")), message);
         }
     }
 }

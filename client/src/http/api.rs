@@ -15,7 +15,7 @@ use super::protocol::{Request, Response};
 use crate::cli::health::health;
 use crate::cli::list::fields;
 use crate::cli::outcome::{Printer, line_without_key};
-use crate::cli::status::{ask_all, usage_of};
+use crate::cli::status::{query_statuses, usage_of};
 use crate::cli::{Exit, parse_timeout};
 use crate::client::{CasAnswer, Client, Got, TxnAnswer, Written, check_length};
 use crate::config::ClientConfig;
@@ -86,16 +86,16 @@ impl Api {
     fn with_client(
         &self,
         request: &Request,
-        known: &[&str],
+        parameters: &[&str],
         call: impl FnOnce(&mut Client) -> Handled,
     ) -> Handled {
         // Ignoring a misspelt `expect` would turn a compare-and-set into a plain write.
         for (at, (name, _)) in request.query.iter().enumerate() {
-            let is_known = name == "timeout" || known.contains(&name.as_str());
+            let is_known = name == "timeout" || parameters.contains(&name.as_str());
             if !is_known || request.query[..at].iter().any(|(earlier, _)| earlier == name) {
-                let known = [known, &["timeout"]].concat().join(", ");
+                let parameters = [parameters, &["timeout"]].concat().join(", ");
                 return Err(bad_request(&format!(
-                    "unknown or repeated parameter {name:?}; expected {known}"
+                    "unknown or repeated parameter {name:?}; expected {parameters}"
                 )));
             }
         }
@@ -128,9 +128,9 @@ impl Api {
     }
 
     fn metrics(&self) -> Response {
-        let nodes = ask_all(&self.config.endpoints, STATUS_TIMEOUT).into_iter().map(|asked| {
-            let usage = usage_of(&asked, STATUS_TIMEOUT);
-            metrics::Endpoint { address: asked.0, status: asked.1.ok(), usage }
+        let nodes = query_statuses(&self.config.endpoints, STATUS_TIMEOUT).into_iter().map(|result| {
+            let usage = usage_of(&result, STATUS_TIMEOUT);
+            metrics::Endpoint { address: result.0, status: result.1.ok(), usage }
         });
         let nodes: Vec<_> = nodes.collect();
         let text = metrics::render(&nodes, &lock(&self.responses));

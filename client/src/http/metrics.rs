@@ -69,8 +69,8 @@ pub(super) fn render(endpoints: &[Endpoint<'_>], responses: &BTreeMap<u16, u64>)
     }
     for (name, help, value) in GROUP_GAUGES {
         let replicas = nodes().flat_map(|node| node.groups.iter().map(|group| (node.node, group)));
-        let samples =
-            replicas.map(|(node, of)| (format!("node=\"{node}\",group=\"{}\"", of.group), value(of)));
+        let samples = replicas
+            .map(|(node, group)| (format!("node=\"{node}\",group=\"{}\"", group.group), value(group)));
         family(name, "gauge", help, samples.collect());
     }
     let samples = responses.iter().map(|(code, count)| (format!("code=\"{code}\""), *count));

@@ -68,8 +68,8 @@ impl Gateway {
             loop {
                 match listener.accept().map(|(socket, _)| slots.admit(socket)) {
                     Ok(Ok(slot)) => {
-                        let (theirs, their_slot) = (Arc::clone(&gateway), Arc::clone(&slot));
-                        if spawn(move || drop(theirs.converse(&their_slot))).is_err() {
+                        let (thread_gateway, thread_slot) = (Arc::clone(&gateway), Arc::clone(&slot));
+                        if spawn(move || drop(thread_gateway.serve_connection(&thread_slot))).is_err() {
                             gateway.refuse(&slot.socket);
                         }
                     }
@@ -92,7 +92,7 @@ impl Gateway {
         }
     }
 
-    fn converse(&self, slot: &Slot) -> io::Result<()> {
+    fn serve_connection(&self, slot: &Slot) -> io::Result<()> {
         slot.socket.set_nodelay(true)?;
         let is_local = self.tls.is_none() && slot.socket.local_addr()?.ip().to_canonical().is_loopback();
         let socket = TimedSocket { socket: &slot.socket, deadline: Instant::now() };
@@ -161,14 +161,14 @@ fn overloaded() -> Response {
 /// Whether a web page made the request. The API serves no pages, so any page has another origin.
 fn is_cross_origin(request: &Request, is_local: bool) -> bool {
     // After DNS rebinding, a page appears to share our origin, but its requests carry its own host name.
-    let is_rebound = |host: &str| {
+    let is_dns_rebinding = |host: &str| {
         let name =
             host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name);
         name != "localhost" && name.trim_matches(['[', ']']).parse::<IpAddr>().is_err()
     };
     request.header("origin").is_some()
         || request.header("sec-fetch-site").is_some_and(|site| site != "none")
-        || (is_local && request.host.as_deref().is_some_and(is_rebound))
+        || (is_local && request.host.as_deref().is_some_and(is_dns_rebinding))
 }
 
 /// A socket whose reads and writes share one deadline, so that a trickle of bytes cannot extend it.

@@ -96,8 +96,8 @@ impl Request {
             keep_alive: false,
             headers,
         };
-        let asks_for = |option| request.list("connection").any(|given| given == option);
-        request.keep_alive = !asks_for("close") && (!is_legacy || asks_for("keep-alive"));
+        let has_option = |option| request.list("connection").any(|given| given == option);
+        request.keep_alive = !has_option("close") && (!is_legacy || has_option("keep-alive"));
         request.read_body(stream, is_legacy)?;
         Ok(request)
     }

@@ -34,11 +34,11 @@ enum State {
 }
 
 impl Slots {
-    /// Finds room for a connection, or returns it if all others are in use.
+    /// Finds a slot for a connection, or returns it if all others are in use.
     pub(super) fn admit(&mut self, socket: TcpStream) -> Result<Arc<Slot>, TcpStream> {
         self.0.retain(|slot| slot.upgrade().is_some_and(|slot| !slot.is_evicted()));
-        let is_persistent = self.make_room(true, PERSISTENT_MAX, GRACE_TIME);
-        if !is_persistent && !self.make_room(false, OVERFLOW_MAX, Duration::ZERO) {
+        let is_persistent = self.make_space(true, PERSISTENT_MAX, GRACE_TIME);
+        if !is_persistent && !self.make_space(false, OVERFLOW_MAX, Duration::ZERO) {
             return Err(socket);
         }
         let state = Mutex::new(State::Waiting(Instant::now(), Shutdown::Read));
@@ -47,7 +47,7 @@ impl Slots {
         Ok(slot)
     }
 
-    fn make_room(&self, is_persistent: bool, limit: usize, grace: Duration) -> bool {
+    fn make_space(&self, is_persistent: bool, limit: usize, grace: Duration) -> bool {
         let slots =
             || self.0.iter().filter_map(Weak::upgrade).filter(|slot| slot.is_persistent == is_persistent);
         if slots().count() < limit {

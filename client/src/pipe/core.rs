@@ -12,8 +12,8 @@ use super::ops::{Done, OPERATIONS_MAX, Op, OpId, Operation, Ops, Purpose, Stage}
 use super::session::Session;
 use crate::config::ClientConfig;
 use crate::error::{ClientError, LinkError};
-use crate::retry::{Aim, Next, RetryState, Stop};
-use crate::router::{Place, Router};
+use crate::retry::{Next, RetryState, Stop, Target};
+use crate::router::{Destination, Router};
 use crate::wire::{
     Answer, FrameWriter, GroupId, NodeId, ReadLevel, Reply, RequestBody, SessionId, ShardId, Welcome,
 };
@@ -34,7 +34,7 @@ pub(crate) struct Core {
     deadline: Duration,
     pub(super) attempt_timeout: Duration,
     /// Connections to one node.
-    lanes: usize,
+    links_per_node: usize,
     pub(super) jitter: Pcg32,
     pub(super) ops: Ops,
     pub(super) links: Links,
@@ -48,12 +48,12 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn new(config: ClientConfig, lanes: usize, now: Instant) -> Core {
-        assert!(lanes > 0, "at least one connection is needed");
+    pub(crate) fn new(config: ClientConfig, links_per_node: usize, now: Instant) -> Core {
+        assert!(links_per_node > 0, "at least one connection is needed");
         Core {
             deadline: config.deadline,
             attempt_timeout: config.attempt_timeout,
-            lanes,
+            links_per_node,
             jitter: Pcg32::seed_from_u64(config.seed),
             router: Router::new(config),
             ops: Ops::default(),
@@ -67,7 +67,7 @@ impl Core {
     }
 
     /// How many operations are in progress.
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.ops.len()
     }
 
@@ -86,19 +86,19 @@ impl Core {
     }
 
     /// Handles a completed handshake.
-    pub(crate) fn welcomed(&mut self, now: Instant, id: LinkId, welcome: &Welcome) {
+    pub(crate) fn on_welcome(&mut self, now: Instant, id: LinkId, welcome: &Welcome) {
         let known = self.router.shards();
         let Some(link) = self.links.get(id) else { return };
-        let address = link.place.address.clone();
+        let address = link.destination.address.clone();
         if let Some(shards) = known.filter(|&shards| shards != welcome.owners.len()) {
-            let words =
+            let message =
                 format!("the node reports {} shards, but others reported {shards}", welcome.owners.len());
-            return self.broken(now, id, &LinkError::Protocol(words));
+            return self.broken(now, id, &LinkError::Protocol(message));
         }
         self.now = now;
-        link.heard = now;
+        link.last_received = now;
         self.ready.extend(link.waiting.drain(..));
-        self.router.welcomed(&address, welcome);
+        self.router.on_welcome(&address, welcome);
         if let Some(other) = self.links.open(id, welcome.node) {
             self.retire(other);
         }
@@ -110,10 +110,13 @@ impl Core {
         self.now = now;
         let Some(link) = self.links.remove(id) else { return };
         self.effects.push_back(Effect::Hangup { link: id });
-        let place = Place { address: link.place.address.clone(), node: link.node.or(link.place.node) };
-        self.router.failed(&place, now);
+        let destination = Destination {
+            address: link.destination.address.clone(),
+            node: link.node.or(link.destination.node),
+        };
+        self.router.failed(&destination, now);
         if let LinkError::WrongNode { .. } = error {
-            self.router.mistaken(&place.address);
+            self.router.forget_identity(&destination.address);
         }
         for slot in 0..self.ops.slots() {
             let Some(op) = self.ops.at(slot) else { continue };
@@ -123,11 +126,11 @@ impl Core {
             }
             let handed_out = op_id.serial() <= link.handed_out;
             self.ops.expect(op_id).retry.may_be_received |= handed_out;
-            self.failed_at(op_id, &place.address, error);
+            self.failed_at(op_id, &destination.address, error);
         }
         for op_id in link.waiting {
             if self.ops.find(op_id).is_some() {
-                self.failed_at(op_id, &place.address, error);
+                self.failed_at(op_id, &destination.address, error);
             }
         }
         self.run();
@@ -136,7 +139,7 @@ impl Core {
     /// Records that part of a reply arrived.
     pub(crate) fn receiving(&mut self, now: Instant, id: LinkId) {
         if let Some(link) = self.links.get(id) {
-            (link.heard, link.is_receiving) = (now, true);
+            (link.last_received, link.is_receiving) = (now, true);
         }
     }
 
@@ -144,7 +147,7 @@ impl Core {
     pub(crate) fn answered(&mut self, now: Instant, id: LinkId, answer: Answer) {
         self.now = now;
         let Some(link) = self.links.get(id) else { return };
-        (link.heard, link.is_receiving) = (now, false);
+        (link.last_received, link.is_receiving) = (now, false);
         let expected = link.node.expect("replies follow the handshake");
         if answer.node != expected {
             return self.broken(now, id, &LinkError::WrongNode { found: answer.node, expected });
@@ -169,8 +172,8 @@ impl Core {
             let Some(op) = self.ops.at(slot) else { continue };
             let (id, deadline) = (op.id, op.retry.deadline);
             match op.stage {
-                Stage::Sent { link, at, patience } if now >= at + patience => {
-                    self.silent(id, link, at, patience);
+                Stage::Sent { link, at, reply_timeout } if now >= at + reply_timeout => {
+                    self.silent(id, link, at, reply_timeout);
                 }
                 Stage::Paused { until } if now >= until => {
                     let id = self.ops.renew(id, Stage::Queued);
@@ -228,23 +231,25 @@ impl Core {
         }
         let Some(shard) = op.shard else {
             // Any node's handshake gives the shard count.
-            self.link_for(id, Aim::Anyone)?;
+            self.link_for(id, Target::Any)?;
             return Ok(());
         };
-        let aim = match op.body {
-            RequestBody::Read { level: ReadLevel::Stale, .. } => Aim::Anyone,
-            _ => Aim::Leader(shard),
+        let target = match op.body {
+            RequestBody::Read { level: ReadLevel::Stale, .. } => Target::Any,
+            _ => Target::Leader(shard),
         };
         if matches!(op.body, RequestBody::Write { .. }) && op.number.is_none() && !self.number(id, shard) {
             return Ok(());
         }
-        let insists = self.ops.expect(id).retry.insists();
-        match self.link_for(id, aim)? {
-            Some((node, _)) if insists && aim == Aim::Anyone && self.router.would_rather_than(node, now) => {
+        let keeps_preference = self.ops.expect(id).retry.keeps_preference();
+        match self.link_for(id, target)? {
+            Some((node, _))
+                if keeps_preference && target == Target::Any && self.router.prefers_other_than(node, now) =>
+            {
                 self.next(id, Next::Follow);
                 Ok(())
             }
-            Some((_, link)) => self.send(id, aim, link),
+            Some((_, link)) => self.send(id, target, link),
             None => Ok(()),
         }
     }
@@ -270,26 +275,26 @@ impl Core {
     }
 
     /// Returns an open link and its node for an attempt, or parks the operation until one opens.
-    fn link_for(&mut self, id: OpId, aim: Aim) -> Result<Option<(NodeId, LinkId)>, Stop> {
-        let lane = id.slot() % self.lanes;
+    fn link_for(&mut self, id: OpId, target: Target) -> Result<Option<(NodeId, LinkId)>, Stop> {
+        let link_index = id.slot() % self.links_per_node;
         let op = self.ops.expect(id);
         op.retry.attempt();
-        if let Aim::Leader(shard) = aim
+        if let Target::Leader(shard) = target
             && let Some(node) = self.router.leading(self.router.group(shard).unwrap_or(GroupId(0)))
-            && let Some(link) = self.links.to(node, lane)
+            && let Some(link) = self.links.to(node, link_index)
         {
             return Ok(Some((node, link)));
         }
-        let (untroubled, insists) = (op.retry.is_untroubled(), op.retry.insists());
-        let place = self.choose((untroubled, insists), aim, lane);
-        if let Some(node) = place.node
-            && let Some(link) = self.links.to(node, lane)
+        let (error_free, keeps_preference) = (op.retry.is_error_free(), op.retry.keeps_preference());
+        let destination = self.choose((error_free, keeps_preference), target, link_index);
+        if let Some(node) = destination.node
+            && let Some(link) = self.links.to(node, link_index)
         {
             return Ok(Some((node, link)));
         }
-        let link = self.links.dialled(Some(&place.address), lane).unwrap_or_else(|| {
-            let link = self.links.dial(place.clone(), lane, self.now);
-            let (address, node) = (place.address, place.node);
+        let link = self.links.dialled(Some(&destination.address), link_index).unwrap_or_else(|| {
+            let link = self.links.dial(destination.clone(), link_index, self.now);
+            let (address, node) = (destination.address, destination.node);
             self.effects.push_back(Effect::Dial { link, address, node });
             link
         });
@@ -299,43 +304,48 @@ impl Core {
 
     /// Picks the leader if the request needs it. Otherwise picks the preferred or a connected node, and after
     /// a failure goes round-robin.
-    fn choose(&mut self, (untroubled, insists): (bool, bool), aim: Aim, lane: usize) -> Place {
+    fn choose(
+        &mut self,
+        (error_free, keeps_preference): (bool, bool),
+        target: Target,
+        link_index: usize,
+    ) -> Destination {
         let now = self.now;
-        let hidden = aim == Aim::Anyone && self.router.is_preferred_hidden(now);
-        let known = match aim {
-            Aim::Leader(_) | Aim::Group(_) => {
-                let group = self.group(aim);
+        let undiscovered = target == Target::Any && self.router.is_preferred_undiscovered(now);
+        let known = match target {
+            Target::Leader(_) | Target::Group(_) => {
+                let group = self.group(target);
                 let leader = self.router.leader(group, now).or_else(|| self.router.member(group, now));
-                leader.or_else(|| self.router.preferred(now).filter(|_| untroubled))
+                leader.or_else(|| self.router.preferred(now).filter(|_| error_free))
             }
-            Aim::Anyone => self.router.preferred(now).filter(|_| insists),
+            Target::Any => self.router.preferred(now).filter(|_| keeps_preference),
         };
-        if let Some(place) = known {
-            return place;
+        if let Some(destination) = known {
+            return destination;
         }
-        if untroubled && !hidden {
-            let connected = self.links.any_open(lane).and_then(|node| self.router.place_of(node));
-            let dialled = self.links.dialled(None, lane);
-            let dialled = dialled.and_then(|link| self.links.get(link)).map(|link| link.place.clone());
-            if let Some(place) = connected.or(dialled) {
-                return place;
+        if error_free && !undiscovered {
+            let connected = self.links.any_open(link_index).and_then(|node| self.router.destination_of(node));
+            let dialled = self.links.dialled(None, link_index);
+            let dialled = dialled.and_then(|link| self.links.get(link)).map(|link| link.destination.clone());
+            if let Some(destination) = connected.or(dialled) {
+                return destination;
             }
         }
-        self.router.next_in_turn(now)
+        self.router.next_round_robin(now)
     }
 
-    fn send(&mut self, id: OpId, aim: Aim, link: LinkId) -> Result<(), Stop> {
-        let group = self.group(aim);
+    fn send(&mut self, id: OpId, target: Target, link: LinkId) -> Result<(), Stop> {
+        let group = self.group(target);
         let (now, attempt_timeout) = (self.now, self.attempt_timeout);
         let op = self.ops.expect(id);
-        let patience = op.retry.patience(now, attempt_timeout, &op.body)?;
+        let reply_timeout = op.retry.reply_timeout(now, attempt_timeout, &op.body)?;
         if let (RequestBody::Write { settled, .. }, Some(shard)) = (&mut op.body, op.shard)
             && let Some(session) = self.sessions.get(&shard).filter(|s| s.id == op.number.map(|(id, _)| id))
         {
             *settled = session.settled();
         }
         let epoch = op.shard.map_or(0, |shard| self.router.epoch(shard));
-        let id = self.ops.renew(id, Stage::Sent { link, at: now, patience });
+        let id = self.ops.renew(id, Stage::Sent { link, at: now, reply_timeout });
         self.links.push(link, group, id, epoch, &self.ops.expect(id).body);
         Ok(())
     }
@@ -414,15 +424,15 @@ impl Core {
             return;
         };
         session.settle(sequence);
-        let room = session.room().min(session.waiting.len());
-        self.ready.extend(session.waiting.drain(..room));
+        let available = session.available().min(session.waiting.len());
+        self.ready.extend(session.waiting.drain(..available));
     }
 
-    pub(super) fn group(&self, aim: Aim) -> GroupId {
-        match aim {
-            Aim::Leader(shard) => self.router.group(shard).unwrap_or(GroupId(0)),
-            Aim::Group(group) => group,
-            Aim::Anyone => GroupId(0),
+    pub(super) fn group(&self, target: Target) -> GroupId {
+        match target {
+            Target::Leader(shard) => self.router.group(shard).unwrap_or(GroupId(0)),
+            Target::Group(group) => group,
+            Target::Any => GroupId(0),
         }
     }
 }

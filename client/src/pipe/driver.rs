@@ -21,7 +21,7 @@ use crate::wire::{FrameReader, FrameWriter, GroupId, HandshakeRefusal, Hello, Ki
 /// Timer resolution, equal to the initial backoff.
 const TICK: Duration = Duration::from_millis(5);
 /// The first handshake waits for those of the other endpoints for at most this fraction of an attempt.
-const SURVEY_SHARE: u32 = 4;
+const DISCOVERY_SHARE: u32 = 4;
 /// One read from a socket: some hundred answers.
 const READ_BYTES: usize = 256 << 10;
 /// Maximum connections per node, which accepts 400 in total.
@@ -77,7 +77,7 @@ enum State {
 }
 
 /// An event from a socket.
-enum News<'a> {
+enum Incoming<'a> {
     Welcome(&'a str, Welcome),
     Answer(crate::wire::Answer),
 }
@@ -122,8 +122,15 @@ impl Pipeline {
 
     /// How many operations are in progress.
     #[must_use]
+    pub fn in_flight(&self) -> usize {
+        self.core.in_flight()
+    }
+
+    /// The name in earlier releases.
+    #[doc(hidden)]
+    #[must_use]
     pub fn under_way(&self) -> usize {
-        self.core.under_way()
+        self.in_flight()
     }
 
     /// The next outcome.
@@ -144,12 +151,12 @@ impl Pipeline {
             Ok(()) | Err(_) => {}
         }
         let now = Instant::now();
-        let heard = |event: &mio::event::Event| {
+        let ready = |event: &mio::event::Event| {
             (LinkId(event.token().0 as u64), event.is_read_closed() || event.is_error())
         };
-        let heard: Vec<(LinkId, bool)> = self.events.iter().map(heard).collect();
-        for (link, is_closing) in heard {
-            self.attend(now, link, is_closing);
+        let ready: Vec<(LinkId, bool)> = self.events.iter().map(ready).collect();
+        for (link, is_closing) in ready {
+            self.handle_event(now, link, is_closing);
         }
         if now >= until {
             self.ticked = now;
@@ -222,7 +229,7 @@ impl Pipeline {
     }
 
     /// Handles a readiness event.
-    fn attend(&mut self, now: Instant, link: LinkId, is_closing: bool) {
+    fn handle_event(&mut self, now: Instant, link: LinkId, is_closing: bool) {
         let Some(socket) = self.sockets.get_mut(&link) else { return };
         if socket.state == State::Connecting {
             match socket.connected() {
@@ -244,20 +251,20 @@ impl Pipeline {
         }
         let Some(socket) = self.sockets.get_mut(&link) else { return };
         let (core, affinity) = (&mut self.core, &mut self.affinity);
-        let mut take = |news: News<'_>| {
-            match news {
-                News::Welcome(address, welcome) => {
-                    affinity.admit(address, &welcome, core.attempt_timeout / SURVEY_SHARE)?;
-                    core.welcomed(now, link, &welcome);
+        let mut handle = |incoming: Incoming<'_>| {
+            match incoming {
+                Incoming::Welcome(address, welcome) => {
+                    affinity.admit(address, &welcome, core.attempt_timeout / DISCOVERY_SHARE)?;
+                    core.on_welcome(now, link, &welcome);
                 }
-                News::Answer(answer) => core.answered(now, link, answer),
+                Incoming::Answer(answer) => core.answered(now, link, answer),
             }
             Ok(())
         };
-        if let Err(error) = socket.read(&mut self.scratch, is_closing, &mut take) {
+        if let Err(error) = socket.read(&mut self.scratch, is_closing, &mut handle) {
             return self.core.broken(now, link, &error);
         }
-        if socket.reader.is_amid_frame() {
+        if socket.reader.has_partial_frame() {
             self.core.receiving(now, link);
         }
         self.flush(now, link);
@@ -289,7 +296,7 @@ impl Socket {
         &mut self,
         scratch: &mut [u8],
         is_closing: bool,
-        take: &mut impl FnMut(News<'_>) -> Result<(), LinkError>,
+        handle: &mut impl FnMut(Incoming<'_>) -> Result<(), LinkError>,
     ) -> Result<(), LinkError> {
         loop {
             match self.stream.read(scratch) {
@@ -297,7 +304,7 @@ impl Socket {
                 Ok(count) => {
                     let bytes = &scratch[..count];
                     self.reader.feed(if self.state == State::Open { bytes } else { not_an_alert(bytes)? });
-                    self.take_in(take)?;
+                    self.receive(handle)?;
                     if count < scratch.len() && self.stream.is_drained() && !is_closing {
                         // The socket is drained. Further data or a later close raises a new event (epoll(7)).
                         return Ok(());
@@ -310,7 +317,10 @@ impl Socket {
         }
     }
 
-    fn take_in(&mut self, take: &mut impl FnMut(News<'_>) -> Result<(), LinkError>) -> Result<(), LinkError> {
+    fn receive(
+        &mut self,
+        handle: &mut impl FnMut(Incoming<'_>) -> Result<(), LinkError>,
+    ) -> Result<(), LinkError> {
         while let Some(messages) = self.reader.next_messages()? {
             for message in messages {
                 match (self.state, message.kind) {
@@ -318,9 +328,9 @@ impl Socket {
                         let welcome = welcome_of(kind, message.body)?;
                         check(&welcome, self.expect, &self.stream)?;
                         self.state = State::Open;
-                        take(News::Welcome(&self.address, welcome))?;
+                        handle(Incoming::Welcome(&self.address, welcome))?;
                     }
-                    (State::Open, Kind::Reply) => take(News::Answer(decode(message.body)?))?,
+                    (State::Open, Kind::Reply) => handle(Incoming::Answer(decode(message.body)?))?,
                     (State::Open, Kind::Ping | Kind::Pong) => {}
                     (State::Open, Kind::Refused) => {
                         return Err(LinkError::Refused(decode::<HandshakeRefusal>(message.body)?));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::ops::OpId;
-use crate::router::Place;
+use crate::router::Destination;
 use crate::wire::{FrameWriter, GroupId, Kind, NodeId, RequestBody};
 
 /// A connection. Numbers are not used twice.
@@ -14,13 +14,13 @@ pub(crate) struct LinkId(pub(crate) u64);
 /// A connection, dialled or open.
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) place: Place,
+    pub(super) destination: Destination,
     /// Its index among the connections to its node.
-    pub(super) lane: usize,
+    pub(super) link_index: usize,
     /// The node, known after the handshake.
     pub(super) node: Option<NodeId>,
     /// When it was dialled, or last heard of.
-    pub(super) heard: Instant,
+    pub(super) last_received: Instant,
     /// Whether a reply is partly received.
     pub(super) is_receiving: bool,
     /// Operations waiting for the handshake.
@@ -47,14 +47,14 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn dial(&mut self, place: Place, lane: usize, now: Instant) -> LinkId {
+    pub(super) fn dial(&mut self, destination: Destination, link_index: usize, now: Instant) -> LinkId {
         self.count += 1;
         let id = LinkId(self.count);
         let link = Link {
-            place,
-            lane,
+            destination,
+            link_index,
             node: None,
-            heard: now,
+            last_received: now,
             is_receiving: false,
             waiting: Vec::new(),
             unanswered: 0,
@@ -81,42 +81,43 @@ impl Links {
     pub(super) fn open(&mut self, id: LinkId, node: NodeId) -> Option<LinkId> {
         let link = self.all.get_mut(&id).expect("only a dialled link is opened");
         link.node = Some(node);
-        self.open.insert((node, link.lane), id)
+        self.open.insert((node, link.link_index), id)
     }
 
     /// Stops using a link for new requests. Returns whether it is idle.
     pub(super) fn retire(&mut self, id: LinkId) -> bool {
         let Some(link) = self.all.get_mut(&id) else { return false };
         link.retired = true;
-        let (idle, node, lane) = (link.unanswered == 0, link.node, link.lane);
-        if let Some(node) = node.filter(|&node| self.open.get(&(node, lane)) == Some(&id)) {
-            self.open.remove(&(node, lane));
+        let (idle, node, link_index) = (link.unanswered == 0, link.node, link.link_index);
+        if let Some(node) = node.filter(|&node| self.open.get(&(node, link_index)) == Some(&id)) {
+            self.open.remove(&(node, link_index));
         }
         idle
     }
 
     /// The link to this node that takes requests.
-    pub(super) fn to(&self, node: NodeId, lane: usize) -> Option<LinkId> {
-        self.open.get(&(node, lane)).copied()
+    pub(super) fn to(&self, node: NodeId, link_index: usize) -> Option<LinkId> {
+        self.open.get(&(node, link_index)).copied()
     }
 
     /// Any node to which a link is open.
-    pub(super) fn any_open(&self, lane: usize) -> Option<NodeId> {
-        self.open.keys().find(|(_, of)| *of == lane).map(|&(node, _)| node)
+    pub(super) fn any_open(&self, link_index: usize) -> Option<NodeId> {
+        self.open.keys().find(|(_, index)| *index == link_index).map(|&(node, _)| node)
     }
 
     /// A link that is connecting to `address`, or to any address for `None`.
-    pub(super) fn dialled(&self, address: Option<&str>, lane: usize) -> Option<LinkId> {
+    pub(super) fn dialled(&self, address: Option<&str>, link_index: usize) -> Option<LinkId> {
         let matches = |link: &Link| {
-            let there = address.is_none_or(|address| link.place.address == address);
-            link.node.is_none() && link.lane == lane && there
+            let is_at_address = address.is_none_or(|address| link.destination.address == address);
+            link.node.is_none() && link.link_index == link_index && is_at_address
         };
         self.all.iter().find(|(_, link)| matches(link)).map(|(&id, _)| id)
     }
 
     /// Links that were dialled longer ago than `limit`, and are still not open.
     pub(super) fn dialled_too_long(&self, now: Instant, limit: Duration) -> Vec<LinkId> {
-        let late = self.all.iter().filter(|(_, link)| link.node.is_none() && link.heard + limit <= now);
+        let late =
+            self.all.iter().filter(|(_, link)| link.node.is_none() && link.last_received + limit <= now);
         late.map(|(&id, _)| id).collect()
     }
 
@@ -139,8 +140,8 @@ impl Links {
     }
 
     fn close(&mut self, id: LinkId, link: &Link) {
-        if let Some(node) = link.node.filter(|&node| self.open.get(&(node, link.lane)) == Some(&id)) {
-            self.open.remove(&(node, link.lane));
+        if let Some(node) = link.node.filter(|&node| self.open.get(&(node, link.link_index)) == Some(&id)) {
+            self.open.remove(&(node, link.link_index));
         }
     }
 }

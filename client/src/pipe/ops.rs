@@ -87,7 +87,7 @@ pub(super) enum Stage {
     /// In a queue: ready to go on, or waiting for a connection or a session.
     Queued,
     /// An attempt is in progress.
-    Sent { link: LinkId, at: Instant, patience: Duration },
+    Sent { link: LinkId, at: Instant, reply_timeout: Duration },
     /// Backing off before the next attempt.
     Paused { until: Instant },
 }

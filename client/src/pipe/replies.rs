@@ -7,16 +7,16 @@ use super::links::LinkId;
 use super::ops::{OpId, Stage};
 use crate::classify::{Disposition, classify};
 use crate::error::LinkError;
-use crate::retry::{Aim, Next, Stop};
+use crate::retry::{Next, Stop, Target};
 use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId};
 
 /// On a busy but responsive connection, a request waits up to this many attempt timeouts before a retry.
-const BUSY_TIMES: u32 = 4;
+const BUSY_TIMEOUT_FACTOR: u32 = 4;
 
 impl Core {
     /// Handles the reply to an operation.
     pub(super) fn on_reply(&mut self, id: OpId, link: LinkId, node: NodeId, reply: Reply) {
-        let group = self.ops.expect(id).shard.map(|shard| self.group(Aim::Leader(shard)));
+        let group = self.ops.expect(id).shard.map(|shard| self.group(Target::Leader(shard)));
         let op = self.ops.expect(id);
         match classify(&mut self.router, &mut op.retry, group, &op.body, node, reply) {
             Disposition::Answer(reply) => self.finish(id, Ok((node, reply))),
@@ -52,26 +52,26 @@ impl Core {
     }
 
     /// An attempt was not answered in time.
-    pub(super) fn silent(&mut self, id: OpId, link: LinkId, at: Instant, patience: Duration) {
-        let error = LinkError::Timeout(patience);
-        let Some(known) = self.links.get(link) else { return };
-        if known.heard <= at {
+    pub(super) fn silent(&mut self, id: OpId, link: LinkId, at: Instant, reply_timeout: Duration) {
+        let error = LinkError::Timeout(reply_timeout);
+        let Some(connection) = self.links.get(link) else { return };
+        if connection.last_received <= at {
             // The connection has been silent since, so fail all of its requests.
             return self.broken(self.now, link, &error);
         }
-        let address = known.place.address.clone();
-        let is_busy = !known.is_receiving && known.heard > at + patience / 2;
+        let address = connection.destination.address.clone();
+        let is_busy = !connection.is_receiving && connection.last_received > at + reply_timeout / 2;
         let op = self.ops.expect(id);
-        let until = op.retry.deadline.min(known.heard + self.attempt_timeout);
-        if known.is_receiving && self.now < until {
+        let until = op.retry.deadline.min(connection.last_received + self.attempt_timeout);
+        if connection.is_receiving && self.now < until {
             // A large reply is arriving and may be this one. A retry would only restart it.
-            op.stage = Stage::Sent { link, at, patience: until - at };
+            op.stage = Stage::Sent { link, at, reply_timeout: until - at };
             return;
         }
-        let longer = (patience * 2).min(op.retry.deadline.saturating_duration_since(at));
-        if is_busy && patience < longer && patience < self.attempt_timeout * BUSY_TIMES {
+        let longer = (reply_timeout * 2).min(op.retry.deadline.saturating_duration_since(at));
+        if is_busy && reply_timeout < longer && reply_timeout < self.attempt_timeout * BUSY_TIMEOUT_FACTOR {
             // The request is probably queued at the node, where a duplicate would only add load.
-            op.stage = Stage::Sent { link, at, patience: longer };
+            op.stage = Stage::Sent { link, at, reply_timeout: longer };
             return;
         }
         op.retry.may_be_received = true;
@@ -82,8 +82,8 @@ impl Core {
     pub(super) fn failed_at(&mut self, id: OpId, address: &str, error: &LinkError) {
         let retry = &mut self.ops.expect(id).retry;
         retry.failed(address, error, self.attempt_timeout);
-        if retry.met_only_strangers(self.router.endpoints()) {
-            return self.stop(id, Stop::Strangers(format!("{address}: {error}")));
+        if retry.are_all_foreign(self.router.endpoints()) {
+            return self.stop(id, Stop::ForeignCluster(format!("{address}: {error}")));
         }
         self.next(id, Next::Pause);
     }

@@ -17,7 +17,7 @@ pub(super) struct Session {
     pub(super) id: Option<SessionId>,
     settled: u64,
     /// Whether each issued number from `settled + 1` on has finished. The first has not.
-    over: VecDeque<bool>,
+    finished: VecDeque<bool>,
     /// Writes that wait for the session to be opened, or for space in its window.
     pub(super) waiting: VecDeque<OpId>,
 }
@@ -25,15 +25,15 @@ pub(super) struct Session {
 impl Session {
     /// The next number, if the session is open and its window is not full.
     pub(super) fn number(&mut self) -> Option<(SessionId, u64)> {
-        let id = self.id.filter(|_| self.room() > 0)?;
-        self.over.push_back(false);
-        let given = u64::try_from(self.over.len()).expect("at most one window");
-        Some((id, self.settled + given))
+        let id = self.id.filter(|_| self.available() > 0)?;
+        self.finished.push_back(false);
+        let issued = u64::try_from(self.finished.len()).expect("at most one window");
+        Some((id, self.settled + issued))
     }
 
     /// The free capacity of the window.
-    pub(super) fn room(&self) -> usize {
-        usize::try_from(SESSION_WINDOW_MAX).expect("a window is small") - self.over.len()
+    pub(super) fn available(&self) -> usize {
+        usize::try_from(SESSION_WINDOW_MAX).expect("a window is small") - self.finished.len()
     }
 
     /// All writes up to this number have finished.
@@ -43,10 +43,10 @@ impl Session {
 
     /// Marks a write as answered or abandoned.
     pub(super) fn settle(&mut self, sequence: u64) {
-        let place = usize::try_from(sequence - self.settled - 1).expect("an issued number");
-        self.over[place] = true;
-        while self.over.front() == Some(&true) {
-            self.over.pop_front();
+        let index = usize::try_from(sequence - self.settled - 1).expect("an issued number");
+        self.finished[index] = true;
+        while self.finished.front() == Some(&true) {
+            self.finished.pop_front();
             self.settled += 1;
         }
     }
@@ -64,11 +64,11 @@ mod tests {
         for sequence in 1..=SESSION_WINDOW_MAX {
             assert_eq!(session.number(), Some((SessionId(7), sequence)));
         }
-        assert_eq!((session.number(), session.room()), (None, 0), "the window is full");
+        assert_eq!((session.number(), session.available()), (None, 0), "the window is full");
         session.settle(2);
-        assert_eq!((session.settled(), session.room()), (0, 0), "1 may be retried");
+        assert_eq!((session.settled(), session.available()), (0, 0), "1 may be retried");
         session.settle(1);
-        assert_eq!((session.settled(), session.room()), (2, 2));
+        assert_eq!((session.settled(), session.available()), (2, 2));
         assert_eq!(session.number(), Some((SessionId(7), SESSION_WINDOW_MAX + 1)));
     }
 }

@@ -149,16 +149,16 @@ fn client_verifier(roots: Arc<RootCertStore>) -> Arc<dyn ClientCertVerifier> {
 
 /// Checks dates and purposes, which are verified before the issuer. Clients may trust a CA that this node lacks.
 fn verify_for_clients(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> Result<(), rustls::Error> {
-    use CertificateError as Flaw;
+    use CertificateError as CertError;
     match verify_server_chain(&chain[0], &chain[1..], roots, UnixTime::now()) {
         Err(rustls::Error::InvalidCertificate(
-            flaw @ (Flaw::Expired
-            | Flaw::ExpiredContext { .. }
-            | Flaw::NotValidYet
-            | Flaw::NotValidYetContext { .. }
-            | Flaw::InvalidPurpose
-            | Flaw::InvalidPurposeContext { .. }),
-        )) => Err(flaw.into()),
+            cause @ (CertError::Expired
+            | CertError::ExpiredContext { .. }
+            | CertError::NotValidYet
+            | CertError::NotValidYetContext { .. }
+            | CertError::InvalidPurpose
+            | CertError::InvalidPurposeContext { .. }),
+        )) => Err(cause.into()),
         Ok(()) | Err(_) => Ok(()),
     }
 }

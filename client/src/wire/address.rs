@@ -10,8 +10,8 @@ use super::ids::NodeId;
 /// # Errors
 /// A message if the text is not an address or the name is unknown.
 pub fn resolve(text: &str) -> Result<SocketAddr, String> {
-    let invalid = |why: &dyn std::fmt::Display| {
-        format!("`{}` is not an address like 127.0.0.1:7101 or host:7101: {why}", text.escape_debug())
+    let invalid = |reason: &dyn std::fmt::Display| {
+        format!("`{}` is not an address like 127.0.0.1:7101 or host:7101: {reason}", text.escape_debug())
     };
     let found = text.to_socket_addrs().map_err(|error| invalid(&error))?;
     found.min().ok_or_else(|| invalid(&"the name has no address"))
@@ -37,8 +37,8 @@ mod tests {
         for text in ["n4=127.0.0.1:7104", "n4=localhost:7104"] {
             assert_eq!(resolve_member(text), Ok((NodeId(4), ([127, 0, 0, 1], 7104).into())));
         }
-        for wrong in ["n4", "4=127.0.0.1:1", "n4=127.0.0.1", "n4=localhost:port"] {
-            assert!(resolve_member(wrong).is_err(), "{wrong}");
+        for invalid in ["n4", "4=127.0.0.1:1", "n4=127.0.0.1", "n4=localhost:port"] {
+            assert!(resolve_member(invalid).is_err(), "{invalid}");
         }
     }
 }

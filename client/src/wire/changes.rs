@@ -34,12 +34,19 @@ impl Mark {
     pub const ALL: u32 = u32::MAX;
 
     /// Before the first change of a shard.
-    pub const BEGINNING: Mark = Mark::behind(Version { epoch: 0, index: 0 });
+    pub const BEGINNING: Mark = Mark::after(Version { epoch: 0, index: 0 });
 
     /// After all changes of this version, and of those before it.
     #[must_use]
-    pub const fn behind(version: Version) -> Mark {
+    pub const fn after(version: Version) -> Mark {
         Mark { version, told: Mark::ALL }
+    }
+
+    /// The name in earlier releases.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn behind(version: Version) -> Mark {
+        Mark::after(version)
     }
 }
 
@@ -53,7 +60,7 @@ impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.told {
             Mark::ALL => write!(f, "{}", self.version),
-            told => write!(f, "{}+{told}", self.version),
+            count => write!(f, "{}+{count}", self.version),
         }
     }
 }
@@ -75,12 +82,15 @@ impl FromStr for Mark {
     /// Parses the [`fmt::Display`] form.
     fn from_str(text: &str) -> Result<Self, MarkError> {
         let read = || {
-            let (version, told) = match text.split_once('+') {
-                Some((version, told)) => (version, told.parse().ok().filter(|&told| told != Mark::ALL)?),
+            let (version, count) = match text.split_once('+') {
+                Some((version, count)) => (version, count.parse().ok().filter(|&count| count != Mark::ALL)?),
                 None => (text, Mark::ALL),
             };
             let (epoch, index) = version.split_once('.')?;
-            Some(Mark { version: Version { epoch: epoch.parse().ok()?, index: index.parse().ok()? }, told })
+            Some(Mark {
+                version: Version { epoch: epoch.parse().ok()?, index: index.parse().ok()? },
+                told: count,
+            })
         };
         read().ok_or_else(|| MarkError(text.to_owned()))
     }
@@ -140,19 +150,19 @@ pub struct Change {
 mod tests {
     use super::*;
 
-    fn mark(epoch: u64, index: u64, told: u32) -> Mark {
-        Mark { version: Version { epoch, index }, told }
+    fn mark(epoch: u64, index: u64, count: u32) -> Mark {
+        Mark { version: Version { epoch, index }, told: count }
     }
 
     #[test]
     fn marks_round_trip_through_text() {
-        for (text, of) in
+        for (text, expected) in
             [("1.42", mark(1, 42, Mark::ALL)), ("2.7+3", mark(2, 7, 3)), ("0.0", Mark::BEGINNING)]
         {
-            assert_eq!((of.to_string().as_str(), text.parse()), (text, Ok(of)));
+            assert_eq!((expected.to_string().as_str(), text.parse()), (text, Ok(expected)));
         }
-        for wrong in ["", "1", "1.", ".1", "1.2+", "1.2+x", "1.2+4294967295", "-1.2", "1.2.3", "1.2 "] {
-            assert!(wrong.parse::<Mark>().is_err(), "{wrong}");
+        for invalid in ["", "1", "1.", ".1", "1.2+", "1.2+x", "1.2+4294967295", "-1.2", "1.2.3", "1.2 "] {
+            assert!(invalid.parse::<Mark>().is_err(), "{invalid}");
         }
     }
 
@@ -164,11 +174,11 @@ mod tests {
 
     #[test]
     fn a_prefix_with_a_complete_tag_is_in_one_shard() {
-        let of = |text: &str| Interest::Prefix(text.into()).shard(64);
-        assert_eq!(of("{user7}."), Some(shard_of(b"{user7}.name", 64)));
-        assert_eq!(of("a{user7}"), Some(shard_of(b"a{user7}b{c}", 64)));
+        let shard = |text: &str| Interest::Prefix(text.into()).shard(64);
+        assert_eq!(shard("{user7}."), Some(shard_of(b"{user7}.name", 64)));
+        assert_eq!(shard("a{user7}"), Some(shard_of(b"a{user7}b{c}", 64)));
         for open in ["", "user7", "{user7", "{}", "{}{user7}", "user7}"] {
-            assert_eq!(of(open), None, "{open}");
+            assert_eq!(shard(open), None, "{open}");
         }
         assert_eq!(Interest::Key(b"{".to_vec()).shard(64), Some(shard_of(b"{", 64)));
         assert!(

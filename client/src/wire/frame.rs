@@ -15,7 +15,7 @@ use super::codec;
 use super::ids::GroupId;
 use serde::Serialize;
 
-/// The longest frame, in bytes after its 8-byte head: room for one message of the largest value (1 MiB, see
+/// The longest frame, in bytes after its 8-byte head: enough for one message of the largest value (1 MiB, see
 /// [`super::protocol::VALUE_BYTES_MAX`]) beside a turn's worth of small ones.
 pub const FRAME_BYTES_MAX: usize = 4 << 20;
 
@@ -283,7 +283,7 @@ impl FrameReader {
     }
 
     /// Shrinks the buffer if it is empty. Call it periodically.
-    pub fn rest(&mut self) {
+    pub fn shrink(&mut self) {
         if self.start == self.bytes.len() {
             self.bytes.clear();
             self.bytes.shrink_to(BUFFER_BYTES_KEPT);
@@ -291,10 +291,23 @@ impl FrameReader {
         }
     }
 
-    /// Whether a frame has begun that is not whole yet, once [`FrameReader::next_frame`] has none.
+    /// The name in earlier releases.
+    #[doc(hidden)]
+    pub fn rest(&mut self) {
+        self.shrink();
+    }
+
+    /// Whether part of a frame is buffered. Call it after [`FrameReader::next_frame`] returns `None`.
+    #[must_use]
+    pub fn has_partial_frame(&self) -> bool {
+        self.start < self.bytes.len()
+    }
+
+    /// The name in earlier releases.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_amid_frame(&self) -> bool {
-        self.start < self.bytes.len()
+        self.has_partial_frame()
     }
 
     /// The messages of the next whole frame, or `None` until more bytes are fed.

@@ -98,7 +98,7 @@ impl DirectoryId {
     #[must_use]
     #[expect(clippy::new_without_default, reason = "every value is unique")]
     pub fn new() -> Self {
-        DirectoryId(unlike_any_other())
+        DirectoryId(unique_u64())
     }
 }
 
@@ -123,7 +123,7 @@ impl FromStr for DirectoryId {
 }
 
 /// A unique number from the time and the process id.
-fn unlike_any_other() -> u64 {
+fn unique_u64() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let nanoseconds = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
     nanoseconds ^ u64::from(std::process::id()).rotate_left(40)
@@ -142,7 +142,7 @@ impl CommandId {
     #[must_use]
     #[expect(clippy::new_without_default, reason = "every value is unique")]
     pub fn new() -> Self {
-        CommandId(unlike_any_other())
+        CommandId(unique_u64())
     }
 }
 

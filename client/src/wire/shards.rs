@@ -342,8 +342,8 @@ mod tests {
 
     #[test]
     fn rejections_name_their_subject() {
-        let far = RejectReason::ShardUnknown { shard: ShardId(64), shards: 64 };
-        assert_eq!(far.to_string(), "there is no s64, the last one is s63");
+        let out_of_range = RejectReason::ShardUnknown { shard: ShardId(64), shards: 64 };
+        assert_eq!(out_of_range.to_string(), "there is no s64, the last one is s63");
         let (node, group, other) = (NodeId(1), GroupId(2), GroupId(3));
         let (address, elsewhere) = ("a:1".to_owned(), "b:1".to_owned());
         let two = RejectReason::TwoAddresses { node, group, address, other, elsewhere };

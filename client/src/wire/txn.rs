@@ -179,12 +179,12 @@ impl TxnOp {
 impl Relation {
     /// Whether it holds.
     #[must_use]
-    pub fn holds<T: Ord>(self, there: &T, given: &T) -> bool {
+    pub fn holds<T: Ord>(self, actual: &T, operand: &T) -> bool {
         match self {
-            Relation::Equal => there == given,
-            Relation::NotEqual => there != given,
-            Relation::Less => there < given,
-            Relation::Greater => there > given,
+            Relation::Equal => actual == operand,
+            Relation::NotEqual => actual != operand,
+            Relation::Less => actual < operand,
+            Relation::Greater => actual > operand,
         }
     }
 }
@@ -269,7 +269,7 @@ mod tests {
         TxnOp::Put { key: key.into(), value: b"v".to_vec() }
     }
 
-    fn of(then: Vec<TxnOp>) -> Txn {
+    fn txn_of(then: Vec<TxnOp>) -> Txn {
         Txn { then, ..Txn::default() }
     }
 
@@ -291,33 +291,33 @@ mod tests {
 
     #[test]
     fn invalid_transactions_are_rejected_with_a_reason() {
-        assert_eq!(of(vec![]).to_bytes(), Err(TxnError::Empty));
-        assert_eq!(of(vec![put("a"), put("a")]).to_bytes(), Err(TxnError::Twice { key: "a".to_owned() }));
-        let both = Txn { otherwise: vec![put("a")], ..of(vec![put("a")]) };
+        assert_eq!(txn_of(vec![]).to_bytes(), Err(TxnError::Empty));
+        assert_eq!(txn_of(vec![put("a"), put("a")]).to_bytes(), Err(TxnError::Twice { key: "a".to_owned() }));
+        let both = Txn { otherwise: vec![put("a")], ..txn_of(vec![put("a")]) };
         assert!(both.to_bytes().is_ok(), "only one branch runs");
-        let many = of((0..=TXN_OPS_MAX).map(|number| put(&number.to_string())).collect());
+        let many = txn_of((0..=TXN_OPS_MAX).map(|number| put(&number.to_string())).collect());
         assert!(matches!(many.to_bytes(), Err(TxnError::TooLong { what: "operations", .. })));
         let delete = TxnOp::Delete { key: vec![7; KEY_BYTES_MAX + 1] };
-        let twice = of(vec![delete.clone(), delete.clone()]);
+        let twice = txn_of(vec![delete.clone(), delete.clone()]);
         assert!(
             matches!(twice.to_bytes(), Err(TxnError::TooLong { what: "a key", .. })),
             "a long key is not echoed in the error"
         );
-        let long = of(vec![delete]);
+        let long = txn_of(vec![delete]);
         assert!(matches!(long.to_bytes(), Err(TxnError::TooLong { what: "a key", .. })));
         let value = vec![7; VALUE_BYTES_MAX];
         let large = ["a", "b", "c"].map(|key| TxnOp::Put { key: key.into(), value: value.clone() });
         assert!(matches!(
-            of(large.to_vec()).to_bytes(),
+            txn_of(large.to_vec()).to_bytes(),
             Err(TxnError::TooLong { what: "a transaction", .. })
         ));
     }
 
     #[test]
     fn keys_of_one_tag_are_in_one_shard() {
-        let tagged = of(vec![put("{t}a"), put("{t}b")]);
+        let tagged = txn_of(vec![put("{t}a"), put("{t}b")]);
         assert_eq!(tagged.shard(64), Ok(shard_of(b"t", 64)));
-        let apart = of((0..10).map(|number| put(&number.to_string())).collect());
+        let apart = txn_of((0..10).map(|number| put(&number.to_string())).collect());
         assert!(matches!(apart.shard(64), Err(TxnError::Shards { .. })));
         assert!(apart.shard(1).is_ok());
     }

@@ -38,10 +38,10 @@ impl FrameWriter {
         limit: usize,
     ) -> bool {
         let before = self.bytes.len();
-        if !self.lay(kind, group, body) {
+        if !self.append(kind, group, body) {
             self.bytes.truncate(before);
             self.seal();
-            let fits = self.lay(kind, group, body);
+            let fits = self.append(kind, group, body);
             assert!(fits, "a {kind:?} fits an empty frame: its parts are bounded");
         }
         if self.waiting_bytes() <= limit {
@@ -80,7 +80,7 @@ impl FrameWriter {
     }
 
     /// Appends a message to the open frame or a new one. Returns false if the frame becomes too long.
-    fn lay<T: Serialize + ?Sized>(&mut self, kind: Kind, group: GroupId, body: &T) -> bool {
+    fn append<T: Serialize + ?Sized>(&mut self, kind: Kind, group: GroupId, body: &T) -> bool {
         let open = *self.open.get_or_insert_with(|| {
             let open = self.bytes.len();
             self.bytes.extend_from_slice(&[0; HEAD_BYTES]);

@@ -7,7 +7,7 @@ use ordeal_client::cli::{Exit, KvArgs, execute};
 use ordeal_client::wire::{RefusalReason, RequestBody, WriteOp};
 use serde_json::Value;
 
-use crate::fake::{Act, Fake, alone, on_write, refuse, seats};
+use crate::fake::{Action, Fake, on_write, refuse, single_node, slots};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]
@@ -23,9 +23,9 @@ fn parsed(flags: &[&str]) -> Result<KvArgs, clap::Error> {
 /// Exit code, stdout and stderr.
 fn run(address: &str, flags: &[&str]) -> (Exit, String, String) {
     // A long timeout avoids retries on a busy machine.
-    let patient: &[&str] = if flags.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
+    let long_timeout: &[&str] = if flags.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
     let args =
-        parsed(&[flags, patient, &["--endpoints", address]].concat()).unwrap_or_else(|e| panic!("{e}"));
+        parsed(&[flags, long_timeout, &["--endpoints", address]].concat()).unwrap_or_else(|e| panic!("{e}"));
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let exit = execute(args, &mut std::io::empty(), &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("text");
@@ -38,8 +38,8 @@ fn json(node: &Fake, flags: &[&str]) -> (Exit, Value, String) {
     (exit, serde_json::from_str(&out).expect("json"), err)
 }
 
-fn count(report: &Value, side: &str, what: &str) -> u64 {
-    report[side][what].as_u64().unwrap_or_else(|| panic!("{side} {what}: {report}"))
+fn count(report: &Value, side: &str, field: &str) -> u64 {
+    report[side][field].as_u64().unwrap_or_else(|| panic!("{side} {field}: {report}"))
 }
 
 /// The keys read, and the keys and lengths written, excluding the initial probe.
@@ -61,7 +61,7 @@ fn seen(node: &Fake) -> Seen {
 
 #[test]
 fn counts_match_the_requests_sent() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let flags =
         ["--clients", "3", "--operations", "300", "--keys", "7", "--value-bytes", "11", "--reads", "0.25"];
     let (exit, report, err) = json(&node, &flags);
@@ -80,15 +80,15 @@ fn counts_match_the_requests_sent() {
 #[test]
 fn the_same_seed_gives_the_same_requests() {
     for distribution in ["uniform", "zipf"] {
-        let asked = |seed: &str| {
-            let node = alone(|_| Act::Behave);
+        let requests = |seed: &str| {
+            let node = single_node(|_| Action::Normal);
             let flags =
                 ["--clients", "1", "--operations", "50", "--distribution", distribution, "--seed", seed];
             assert_eq!(run(node.address(), &flags).0, Exit::Done);
             seen(&node)
         };
-        assert_eq!(asked("5"), asked("5"), "{distribution}");
-        assert_ne!(asked("5"), asked("6"), "{distribution}");
+        assert_eq!(requests("5"), requests("5"), "{distribution}");
+        assert_ne!(requests("5"), requests("6"), "{distribution}");
     }
 }
 
@@ -96,28 +96,28 @@ fn the_same_seed_gives_the_same_requests() {
 fn successful_failed_and_unknown_operations_are_counted_separately() {
     // A write is retried after a disconnect. If the retry is refused, the outcome stays unknown.
     let script = |number: u32, _: &_| match number % 4 {
-        1 => Act::Behave,
-        3 => Act::HangUp,
+        1 => Action::Normal,
+        3 => Action::HangUp,
         _ => refuse(RefusalReason::TooLong { what: "value".to_owned(), bytes: 2, limit: 1 }),
     };
-    let node = alone(on_write(script));
+    let node = single_node(on_write(script));
     let flags = ["--clients", "1", "--operations", "11", "--reads", "0", "--timeout", "10s"];
     let (exit, report, err) = json(&node, &flags);
     assert_eq!(exit, Exit::Done);
     let [answered, failed, unknown] =
-        ["answered", "failed", "unknown"].map(|what| count(&report, "writes", what));
+        ["answered", "failed", "unknown"].map(|field| count(&report, "writes", field));
     assert_eq!((answered, failed, unknown), (4, 4, 3), "{report}");
     assert!(err.contains("warning: 7 operations failed") && report["error"].is_string(), "{err}{report}");
-    for what in ["answered", "failed", "unknown"] {
-        assert_eq!(count(&report, "both", what), count(&report, "writes", what), "{what}");
-        assert_eq!(count(&report, "reads", what), 0, "{what}");
+    for field in ["answered", "failed", "unknown"] {
+        assert_eq!(count(&report, "both", field), count(&report, "writes", field), "{field}");
+        assert_eq!(count(&report, "reads", field), 0, "{field}");
     }
     assert_eq!(report["reads"]["p50_us"], Value::Null);
 }
 
 #[test]
 fn json_is_one_object_with_a_version() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let (exit, report, _) = json(&node, &["--clients", "2", "--time", "200ms", "--keys", "3"]);
     assert_eq!(exit, Exit::Done);
     let expected = [("v", "1"), ("command", "\"bench\""), ("outcome", "\"done\""), ("clients", "2")];
@@ -137,12 +137,12 @@ fn json_is_one_object_with_a_version() {
 
 #[test]
 fn warm_up_operations_are_not_counted() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     // `parsed` already passes --warm-up, and the flag cannot be repeated.
-    let words =
+    let argv =
         ["ordeal", "kv", "bench", "--warm-up", "100ms", "--operations", "5", "--clients", "1", "--json"];
-    let words = [&words[..], &["--endpoints", node.address()]].concat();
-    let Ordeal::Kv(args) = Ordeal::try_parse_from(words).unwrap_or_else(|error| panic!("{error}"));
+    let argv = [&argv[..], &["--endpoints", node.address()]].concat();
+    let Ordeal::Kv(args) = Ordeal::try_parse_from(argv).unwrap_or_else(|error| panic!("{error}"));
     let mut out = Vec::new();
     assert_eq!(execute(args, &mut std::io::empty(), &mut out, &mut Vec::new()), Exit::Done);
     let report: Value = serde_json::from_slice(&out).expect("json");
@@ -153,7 +153,7 @@ fn warm_up_operations_are_not_counted() {
 
 #[test]
 fn the_table_has_a_row_for_reads_for_writes_and_for_both() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let (exit, out, err) = run(node.address(), &["--clients", "2", "--operations", "20"]);
     assert_eq!((exit, err.as_str()), (Exit::Done, ""));
     let starts: Vec<_> = out.lines().map(|line| line.split_whitespace().next().unwrap_or_default()).collect();
@@ -164,15 +164,15 @@ fn the_table_has_a_row_for_reads_for_writes_and_for_both() {
 
 #[test]
 fn a_run_without_any_success_fails() {
-    let [empty] = seats();
-    let gone = empty.address.clone();
+    let [empty] = slots();
+    let dead_address = empty.address.clone();
     drop(empty);
-    let (exit, out, err) = run(&gone, &["--timeout", "200ms"]);
+    let (exit, out, err) = run(&dead_address, &["--timeout", "200ms"]);
     assert_eq!((exit, out.as_str()), (Exit::NotDone, ""));
     assert!(err.contains("first read") && err.contains("hint: "), "{err}");
 
     let too_long = || RefusalReason::TooLong { what: "value".to_owned(), bytes: 2, limit: 1 };
-    let node = alone(on_write(move |_, _| refuse(too_long())));
+    let node = single_node(on_write(move |_, _| refuse(too_long())));
     let flags = ["--clients", "2", "--operations", "4", "--reads", "0"];
     let (exit, report, err) = json(&node, &flags);
     assert_eq!((exit, &report["outcome"]), (Exit::NotDone, &Value::from("not_done")));
@@ -185,7 +185,7 @@ fn a_run_without_any_success_fails() {
 
 #[test]
 fn all_clients_share_their_connections_and_sessions() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let flags = ["--clients", "20", "--depth", "5", "--operations", "2000", "--connections", "2"];
     let (exit, report, err) = json(&node, &flags);
     assert_eq!((exit, err.as_str(), count(&report, "both", "answered")), (Exit::Done, "", 2_000));
@@ -199,7 +199,7 @@ fn all_clients_share_their_connections_and_sessions() {
 
 #[test]
 fn the_rate_is_met_if_there_is_capacity() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let flags = ["--rate", "2000", "--time", "300ms", "--clients", "8"];
     let (exit, report, _) = json(&node, &flags);
     assert_eq!(exit, Exit::Done);
@@ -214,25 +214,26 @@ fn the_rate_is_met_if_there_is_capacity() {
 fn operations_due_while_all_clients_wait_are_reported_as_not_started() {
     let stalling = || {
         let mut count = 0;
-        alone(move |_| {
+        single_node(move |_| {
             count += 1;
-            if count <= 10 { Act::Behave } else { Act::Silence }
+            if count <= 10 { Action::Normal } else { Action::Silence }
         })
     };
     let flags = ["--rate", "1000", "--time", "300ms", "--clients", "2", "--reads", "1", "--timeout", "600ms"];
     let (exit, report, _) = json(&stalling(), &flags);
     assert_eq!(exit, Exit::Done, "{report}");
-    let begun: u64 = ["answered", "failed", "unknown"].iter().map(|what| count(&report, "both", what)).sum();
-    let never_begun = report["never_begun"].as_u64().expect("a count");
-    assert_eq!(begun + never_begun, 300, "{report}");
-    assert!(never_begun > 200, "{report}");
+    let started: u64 =
+        ["answered", "failed", "unknown"].iter().map(|field| count(&report, "both", field)).sum();
+    let never_started = report["never_begun"].as_u64().expect("a count");
+    assert_eq!(started + never_started, 300, "{report}");
+    assert!(never_started > 200, "{report}");
     let (_, out, _) = run(stalling().address(), &flags);
     assert!(out.contains("never started"), "{out}");
 }
 
 #[test]
 fn too_many_concurrent_operations_are_a_usage_error() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let (exit, _, err) = run(node.address(), &["--clients", "10000", "--depth", "256"]);
     assert_eq!(exit, Exit::Usage);
     assert!(err.contains("2560000 concurrent operations, the limit is 32768"), "{err}");
@@ -247,7 +248,7 @@ fn an_invalid_endpoint_is_a_usage_error() {
 
 #[test]
 fn flags_out_of_bounds_are_refused_and_the_bounds_are_named() {
-    let wrong: [(&[&str], &str); 18] = [
+    let invalid: [(&[&str], &str); 18] = [
         (&["--clients", "0"], "1 to 10000"),
         (&["--clients", "10001"], "1 to 10000"),
         (&["--connections", "65"], "1 to 64"),
@@ -267,10 +268,10 @@ fn flags_out_of_bounds_are_refused_and_the_bounds_are_named() {
         (&["--time", "1s", "--operations", "5"], "cannot be used with"),
         (&["--distribution", "normal"], "uniform"),
     ];
-    for (flags, words) in wrong {
+    for (flags, argv) in invalid {
         let error = parsed(flags).err().unwrap_or_else(|| panic!("{flags:?} was accepted"));
         assert_eq!(error.exit_code(), 2, "{flags:?}");
-        assert!(error.to_string().contains(words), "{flags:?}: {error}");
+        assert!(error.to_string().contains(argv), "{flags:?}: {error}");
     }
     for flags in [
         ["--clients", "10000"],

@@ -21,11 +21,11 @@ use ordeal_client::{Client, ClientConfig, ClientError, Operation, Pipeline};
 pub const CLUSTER: ClusterId = ClusterId(0xc0ffee);
 
 /// A fake node's response to a request.
-pub enum Act {
+pub enum Action {
     /// Replies.
-    Say(Reply),
+    Reply(Reply),
     /// Sends replies to these ids, in this order.
-    SayAll(Vec<(u64, Reply)>),
+    ReplyAll(Vec<(u64, Reply)>),
     /// Sends raw bytes.
     Bytes(Vec<u8>),
     /// Disconnects without replying.
@@ -35,13 +35,13 @@ pub enum Act {
     /// Sends the reply gradually over this duration.
     Slowly(Reply, Duration),
     /// Acts like a healthy node: sessions, writes and reads succeed.
-    Behave,
+    Normal,
 }
 
-type Script = dyn FnMut(&Request) -> Act + Send;
+type Script = dyn FnMut(&Request) -> Action + Send;
 
 /// A bound address on which no fake node runs yet.
-pub struct Seat {
+pub struct NodeSlot {
     pub node: NodeId,
     pub address: String,
     listener: TcpListener,
@@ -62,25 +62,25 @@ struct Shared {
 }
 
 /// Binds addresses for nodes 1 to `COUNT`.
-pub fn seats<const COUNT: usize>() -> [Seat; COUNT] {
+pub fn slots<const COUNT: usize>() -> [NodeSlot; COUNT] {
     std::array::from_fn(|at| {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
-        Seat { node: NodeId(u32::try_from(at).expect("few") + 1), address, listener }
+        NodeSlot { node: NodeId(u32::try_from(at).expect("few") + 1), address, listener }
     })
 }
 
 /// Returns the advertised addresses.
-pub fn members(seats: &[Seat]) -> Vec<(NodeId, String)> {
-    seats.iter().map(|seat| (seat.node, seat.address.clone())).collect()
+pub fn members(slots: &[NodeSlot]) -> Vec<(NodeId, String)> {
+    slots.iter().map(|slot| (slot.node, slot.address.clone())).collect()
 }
 
 /// A first attempt gets 30% of this, which keeps tests short but tolerates a busy machine.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A configuration for tests.
-pub fn config(seats: &[&str]) -> ClientConfig {
-    ClientConfig { attempt_timeout: ATTEMPT_TIMEOUT, ..ClientConfig::new(seats.iter().copied()) }
+pub fn config(slots: &[&str]) -> ClientConfig {
+    ClientConfig { attempt_timeout: ATTEMPT_TIMEOUT, ..ClientConfig::new(slots.iter().copied()) }
 }
 
 /// A client that knows these addresses and gives up after `deadline_ms`.
@@ -108,40 +108,42 @@ pub fn piped(
 }
 
 /// Starts a single-node cluster.
-pub fn alone(script: impl FnMut(&Request) -> Act + Send + 'static) -> Fake {
-    let [seat] = seats();
-    let members = members(std::slice::from_ref(&seat));
-    seat.start(&members, script)
+pub fn single_node(script: impl FnMut(&Request) -> Action + Send + 'static) -> Fake {
+    let [slot] = slots();
+    let members = members(std::slice::from_ref(&slot));
+    slot.start(&members, script)
 }
 
 /// Starts a follower that redirects to the leader, and the leader.
 pub fn follower_and_leader() -> (Fake, Fake) {
-    let all: [_; 2] = seats();
+    let all: [_; 2] = slots();
     let members = members(&all);
     let leader = members[1].clone();
     let [first, second] = all;
     let first = first.start(&members, move |_| hint(Some((leader.0, &leader.1))));
-    (first, second.start(&members, |_| Act::Behave))
+    (first, second.start(&members, |_| Action::Normal))
 }
 
 /// Scripts the writes, numbered from 1. All other requests succeed.
-pub fn on_write(mut script: impl FnMut(u32, &Request) -> Act + Send) -> impl FnMut(&Request) -> Act + Send {
+pub fn on_write(
+    mut script: impl FnMut(u32, &Request) -> Action + Send,
+) -> impl FnMut(&Request) -> Action + Send {
     let mut count = 0;
     move |request| match request.body {
         RequestBody::Write { .. } => {
             count += 1;
             script(count, request)
         }
-        _ => Act::Behave,
+        _ => Action::Normal,
     }
 }
 
-pub fn refuse(reason: RefusalReason) -> Act {
-    Act::Say(Reply::Refused(reason))
+pub fn refuse(reason: RefusalReason) -> Action {
+    Action::Reply(Reply::Refused(reason))
 }
 
 /// Returns a not-leader refusal with this leader hint.
-pub fn hint(leader: Option<(NodeId, &str)>) -> Act {
+pub fn hint(leader: Option<(NodeId, &str)>) -> Action {
     let leader = leader.map(|(node, address)| (node, address.to_owned()));
     refuse(RefusalReason::NotLeader { group: GroupId(1), leader })
 }
@@ -154,22 +156,22 @@ pub fn version(index: u64) -> Version {
     Version { epoch: 1, index }
 }
 
-impl Seat {
+impl NodeSlot {
     /// Starts a fake node on this address.
     pub fn start(
         self,
         members: &[(NodeId, String)],
-        script: impl FnMut(&Request) -> Act + Send + 'static,
+        script: impl FnMut(&Request) -> Action + Send + 'static,
     ) -> Fake {
-        self.start_beside(0, members, script)
+        self.start_with_groups(0, members, script)
     }
 
     /// Like `start`, but the last `others` members are not in the group.
-    pub fn start_beside(
+    pub fn start_with_groups(
         self,
         others: usize,
         members: &[(NodeId, String)],
-        script: impl FnMut(&Request) -> Act + Send + 'static,
+        script: impl FnMut(&Request) -> Action + Send + 'static,
     ) -> Fake {
         let group = &members[..members.len() - others];
         let welcome = Welcome {
@@ -201,7 +203,7 @@ impl Seat {
     }
 
     /// Whether a client has connected to this unused address.
-    pub fn was_visited(&self) -> bool {
+    pub fn was_dialled(&self) -> bool {
         self.listener.set_nonblocking(true).expect("a listener's flag");
         self.listener.accept().is_ok()
     }
@@ -270,12 +272,12 @@ impl Shared {
             }
             while let Ok(Some(messages)) = reader.next_frame() {
                 for message in messages {
-                    let go_on = match message.kind {
+                    let is_open = match message.kind {
                         Kind::Hello => self.greet(&mut stream, &message.body),
-                        Kind::Request => self.act(&mut stream, &message.body),
+                        Kind::Request => self.action(&mut stream, &message.body),
                         _ => false,
                     };
-                    if !go_on {
+                    if !is_open {
                         drop(stream.shutdown(Shutdown::Both));
                         return;
                     }
@@ -289,34 +291,34 @@ impl Shared {
         stream.write_all(&FrameBuilder::single(Kind::Welcome, GroupId(0), &self.welcome)).is_ok()
     }
 
-    fn act(&self, stream: &mut TcpStream, body: &[u8]) -> bool {
+    fn action(&self, stream: &mut TcpStream, body: &[u8]) -> bool {
         let request: Request = decode(body).expect("a request");
         let number = {
             let mut seen = self.seen.lock().expect("not poisoned");
             seen.push(request.body.clone());
             u64::try_from(seen.len()).expect("few")
         };
-        let act = (self.script.lock().expect("not poisoned"))(&request);
+        let action = (self.script.lock().expect("not poisoned"))(&request);
         let node = self.welcome.node;
-        let mut say = |id, reply| {
+        let mut send_reply = |id, reply| {
             let frame = FrameBuilder::single(Kind::Reply, GroupId(1), &Answer { id, node, reply });
             stream.write_all(&frame).is_ok()
         };
-        match act {
-            Act::Say(reply) => say(request.id, reply),
-            Act::SayAll(replies) => replies.into_iter().all(|(id, reply)| say(id, reply)),
-            Act::Behave => say(request.id, self.behave(&request.body, number)),
-            Act::Bytes(bytes) => stream.write_all(&bytes).is_ok(),
-            Act::Slowly(reply, time) => {
+        match action {
+            Action::Reply(reply) => send_reply(request.id, reply),
+            Action::ReplyAll(replies) => replies.into_iter().all(|(id, reply)| send_reply(id, reply)),
+            Action::Normal => send_reply(request.id, self.normal_reply(&request.body, number)),
+            Action::Bytes(bytes) => stream.write_all(&bytes).is_ok(),
+            Action::Slowly(reply, time) => {
                 let answer = Answer { id: request.id, node, reply };
                 trickle(stream, &FrameBuilder::single(Kind::Reply, GroupId(1), &answer), time)
             }
-            Act::HangUp => false,
-            Act::Silence => true,
+            Action::HangUp => false,
+            Action::Silence => true,
         }
     }
 
-    fn behave(&self, body: &RequestBody, number: u64) -> Reply {
+    fn normal_reply(&self, body: &RequestBody, number: u64) -> Reply {
         match body {
             RequestBody::Status => Reply::Status(Box::new(self.status())),
             RequestBody::OpenSession { .. } => Reply::SessionOpened(SessionId(100 + number)),

@@ -7,7 +7,7 @@ use ordeal_client::cli::{Exit, KvArgs, execute};
 use ordeal_client::wire::txn::TxnResult;
 use ordeal_client::wire::{RefusalReason, Reply};
 
-use crate::fake::{Act, Fake, alone, on_write, refuse, seats, version, written};
+use crate::fake::{Action, Fake, on_write, refuse, single_node, slots, version, written};
 
 /// A stand-in for the binary's top-level command.
 #[derive(Parser)]
@@ -16,48 +16,49 @@ enum Ordeal {
     Kv(KvArgs),
 }
 
-struct Ran {
+struct Output {
     exit: Exit,
     out: String,
     err: String,
 }
 
-fn ran(words: &[&str], input: &str) -> Ran {
-    let Ordeal::Kv(args) = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(words))
-        .unwrap_or_else(|e| panic!("{words:?}: {e}"));
+fn run_cli(argv: &[&str], input: &str) -> Output {
+    let Ordeal::Kv(args) = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(argv))
+        .unwrap_or_else(|e| panic!("{argv:?}: {e}"));
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let exit = execute(args, &mut input.as_bytes(), &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("text");
-    Ran { exit, out: text(out), err: text(err) }
+    Output { exit, out: text(out), err: text(err) }
 }
 
-fn run(node: &Fake, words: &[&str]) -> Ran {
+fn run(node: &Fake, args: &[&str]) -> Output {
     // A long timeout avoids retries on a busy machine.
-    let patient: &[&str] = if words.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
-    ran(&[words, patient, &["--endpoints", node.address()]].concat(), "")
+    let long_timeout: &[&str] = if args.contains(&"--timeout") { &[] } else { &["--timeout", "60s"] };
+    run_cli(&[args, long_timeout, &["--endpoints", node.address()]].concat(), "")
 }
 
-fn check(script: impl Fn() -> Act + Send + 'static, words: &[&str], exit: Exit, out: &str, err: &str) {
-    let node = alone(move |request| match request.body {
-        ordeal_client::wire::RequestBody::OpenSession { .. } => Act::Behave,
+fn check(script: impl Fn() -> Action + Send + 'static, args: &[&str], exit: Exit, out: &str, err: &str) {
+    let node = single_node(move |request| match request.body {
+        ordeal_client::wire::RequestBody::OpenSession { .. } => Action::Normal,
         _ => script(),
     });
-    let ran = run(&node, words);
-    assert_eq!((ran.exit, ran.out.as_str()), (exit, out), "{words:?}: {}", ran.err);
-    assert!(ran.err.contains(err), "{words:?}: `{}` does not say `{err}`", ran.err);
-    assert_eq!(ran.err.is_empty(), err.is_empty(), "{words:?}: {}", ran.err);
+    let output = run(&node, args);
+    assert_eq!((output.exit, output.out.as_str()), (exit, out), "{args:?}: {}", output.err);
+    assert!(output.err.contains(err), "{args:?}: `{}` does not say `{err}`", output.err);
+    assert_eq!(output.err.is_empty(), err.is_empty(), "{args:?}: {}", output.err);
 }
 
 #[test]
 fn results_go_to_stdout_and_outcomes_to_the_exit_code() {
-    let value = |bytes: &'static [u8]| move || Act::Say(Reply::Value(Some((bytes.to_vec(), version(7)))));
+    let value =
+        |bytes: &'static [u8]| move || Action::Reply(Reply::Value(Some((bytes.to_vec(), version(7)))));
     check(value(b"hello"), &["get", "k"], Exit::Done, "hello\n", "");
     check(value(b""), &["get", "k"], Exit::Done, "\n", "");
     check(value(b"\0\n"), &["get", "k", "--raw"], Exit::Done, "\0\n", "");
     check(value(b"old"), &["get", "k", "--read-level", "stale"], Exit::Done, "old\n", "");
-    check(|| Act::Say(Reply::Value(None)), &["get", "k"], Exit::Not, "", "key \"k\" is absent");
+    check(|| Action::Reply(Reply::Value(None)), &["get", "k"], Exit::Not, "", "key \"k\" is absent");
 
-    let done = |replaced| move || Act::Say(Reply::Written { made: version(9), replaced });
+    let done = |replaced| move || Action::Reply(Reply::Written { made: version(9), replaced });
     check(done(None), &["put", "k", "v"], Exit::Done, "version 1.9, the key was absent\n", "");
     check(done(Some(version(8))), &["append", "k", "v"], Exit::Done, "version 1.9, replaced 1.8\n", "");
     check(done(Some(version(8))), &["delete", "k"], Exit::Done, "version 1.9, replaced 1.8\n", "");
@@ -68,10 +69,10 @@ fn results_go_to_stdout_and_outcomes_to_the_exit_code() {
         "version 1.9, replaced 1.8\n",
         "",
     );
-    let cas_failed = || Act::Say(Reply::CasFailed { found: Some((b"x\n".to_vec(), version(3))) });
+    let cas_failed = || Action::Reply(Reply::CasFailed { found: Some((b"x\n".to_vec(), version(3))) });
     check(cas_failed, &["cas", "k", "v", "--absent"], Exit::Not, "", "key \"k\" is \"x\\n\" at version 1.3");
     check(
-        || Act::Say(Reply::CasFailed { found: None }),
+        || Action::Reply(Reply::CasFailed { found: None }),
         &["cas", "k", "v", "--expect", "w"],
         Exit::Not,
         "",
@@ -82,57 +83,57 @@ fn results_go_to_stdout_and_outcomes_to_the_exit_code() {
         move || {
             let found = TxnResult::Value(Some((b"x".to_vec(), version(7))));
             let results = vec![found, TxnResult::Written { replaced: None }];
-            Act::Say(Reply::Txn { succeeded, made: version(9), results })
+            Action::Reply(Reply::Txn { succeeded, made: version(9), results })
         }
     };
     let lists = [
         "txn", "--if", "k = x", "--then", "get k", "--then", "put l v", "--else", "get m", "--else",
         "delete n",
     ];
-    let told = "then, version 1.9\nget \"k\": \"x\" at version 1.7\nput \"l\": the key was absent\n";
-    check(txn(true), &lists, Exit::Done, told, "");
-    let told = "else, version 1.9\nget \"m\": \"x\" at version 1.7\ndelete \"n\": the key was absent\n";
-    check(txn(false), &lists, Exit::Not, told, "");
-    check(|| Act::Behave, &["txn", "--then", "put k 1", "--then", "delete k"], Exit::Usage, "", "k twice");
-    check(|| Act::Behave, &["txn"], Exit::Usage, "", "without a key");
+    let expected = "then, version 1.9\nget \"k\": \"x\" at version 1.7\nput \"l\": the key was absent\n";
+    check(txn(true), &lists, Exit::Done, expected, "");
+    let expected = "else, version 1.9\nget \"m\": \"x\" at version 1.7\ndelete \"n\": the key was absent\n";
+    check(txn(false), &lists, Exit::Not, expected, "");
+    check(|| Action::Normal, &["txn", "--then", "put k 1", "--then", "delete k"], Exit::Usage, "", "k twice");
+    check(|| Action::Normal, &["txn"], Exit::Usage, "", "without a key");
 
-    let brief = ["put", "k", "v", "--timeout", "1s"];
-    check(|| Act::HangUp, &brief, Exit::Unknown, "", "it may have happened");
+    let short_timeout = ["put", "k", "v", "--timeout", "1s"];
+    check(|| Action::HangUp, &short_timeout, Exit::Unknown, "", "it may have happened");
     let too_long = || RefusalReason::TooLong { what: "value".to_owned(), bytes: 9, limit: 8 };
     check(move || refuse(too_long()), &["put", "k", "v"], Exit::NotDone, "", "the limit is 8");
-    check(|| Act::HangUp, &["get", "k", "--timeout", "1s"], Exit::NotDone, "", "connection closed");
+    check(|| Action::HangUp, &["get", "k", "--timeout", "1s"], Exit::NotDone, "", "connection closed");
 }
 
 #[test]
 fn json_is_one_versioned_line() {
-    let json = |script: fn() -> Act, words: &[&str]| -> (Exit, serde_json::Value) {
-        let node = alone(on_write(move |_, _| script()));
-        let ran = run(&node, &[words, &["--json"]].concat());
-        assert_eq!(ran.out.lines().count(), 1, "{}", ran.out);
-        (ran.exit, serde_json::from_str(&ran.out).expect("json"))
+    let json = |script: fn() -> Action, args: &[&str]| -> (Exit, serde_json::Value) {
+        let node = single_node(on_write(move |_, _| script()));
+        let output = run(&node, &[args, &["--json"]].concat());
+        assert_eq!(output.out.lines().count(), 1, "{}", output.out);
+        (output.exit, serde_json::from_str(&output.out).expect("json"))
     };
     let done = serde_json::json!({
         "v": 1, "command": "put", "outcome": "done", "key": "k", "made": "1.9", "replaced": null, "node": "n1",
     });
-    assert_eq!(json(|| Act::Say(written(9)), &["put", "k", "v"]), (Exit::Done, done));
+    assert_eq!(json(|| Action::Reply(written(9)), &["put", "k", "v"]), (Exit::Done, done));
     let got = serde_json::json!({
         "v": 1, "command": "get", "outcome": "done", "key": "k", "value": "value", "version": "1.7", "node": "n1",
     });
-    assert_eq!(json(|| Act::Behave, &["get", "k"]), (Exit::Done, got));
-    let (exit, unknown) = json(|| Act::HangUp, &["append", "k", "v", "--timeout", "1s"]);
+    assert_eq!(json(|| Action::Normal, &["get", "k"]), (Exit::Done, got));
+    let (exit, unknown) = json(|| Action::HangUp, &["append", "k", "v", "--timeout", "1s"]);
     assert_eq!((exit, &unknown["outcome"]), (Exit::Unknown, &serde_json::json!("unknown")));
-    let binary = || Act::Say(Reply::CasFailed { found: Some((vec![0xff, 0], version(3))) });
+    let binary = || Action::Reply(Reply::CasFailed { found: Some((vec![0xff, 0], version(3))) });
     let (exit, differs) = json(binary, &["cas", "k", "v", "--absent"]);
     assert_eq!((exit, &differs["value_hex"]), (Exit::Not, &serde_json::json!("ff00")));
-    let (exit, status) = json(|| Act::Behave, &["status"]);
+    let (exit, status) = json(|| Action::Normal, &["status"]);
     assert_eq!((exit, &status["groups"][0]["digest"]), (Exit::Done, &serde_json::json!("0000000000d16e57")));
 }
 
 #[test]
 fn a_value_comes_from_standard_input_too() {
-    let node = alone(|_| Act::Behave);
-    let ran = ran(&["put", "k", "-", "--endpoints", node.address()], "from\nstdin");
-    assert_eq!(ran.exit, Exit::Done, "{}", ran.err);
+    let node = single_node(|_| Action::Normal);
+    let output = run_cli(&["put", "k", "-", "--endpoints", node.address()], "from\nstdin");
+    assert_eq!(output.exit, Exit::Done, "{}", output.err);
     let last = node.seen().pop().expect("a write");
     let ordeal_client::wire::RequestBody::Write { op, .. } = last else { panic!("{last:?}") };
     assert_eq!(op, ordeal_client::wire::WriteOp::Put(b"from\nstdin".to_vec()));
@@ -140,12 +141,12 @@ fn a_value_comes_from_standard_input_too() {
 
 #[test]
 fn status_lists_reachable_and_unreachable_nodes() {
-    let node = alone(|_| Act::Behave);
-    let [empty] = seats();
-    let gone = empty.address.clone();
+    let node = single_node(|_| Action::Normal);
+    let [empty] = slots();
+    let dead_address = empty.address.clone();
     drop(empty);
-    let both = format!("{},{gone}", node.address());
-    let Ran { exit, out, err } = ran(&["status", "--endpoints", &both], "");
+    let both = format!("{},{dead_address}", node.address());
+    let Output { exit, out, err } = run_cli(&["status", "--endpoints", &both], "");
     assert_eq!(exit, Exit::Done, "{err}");
     let lines: Vec<Vec<&str>> = out.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0][..4], ["endpoint", "node", "group", "role"]);
@@ -153,47 +154,51 @@ fn status_lists_reachable_and_unreachable_nodes() {
     assert_eq!(lines[1], row, "the default table fits 80 columns");
     assert_eq!(lines[3], ["leader", "group", "peer", "match", "next", "mode", "in", "flight", "heard"]);
     assert_eq!(lines[4], ["n1", "g1", "n2", "41", "44", "replicate", "2", "30", "ms", "ago"]);
-    assert_eq!(lines[5][..4], [gone.as_str(), "does", "not", "answer:"]);
+    assert_eq!(lines[5][..4], [dead_address.as_str(), "does", "not", "answer:"]);
 
-    let wide = ran(&["status", "--wide", "--endpoints", &both], "");
+    let wide = run_cli(&["status", "--wide", "--endpoints", &both], "");
     let cells: Vec<&str> = wide.out.lines().nth(1).expect("a row").split_whitespace().collect();
     let more = ["41", "10..43", "2048", "9/1234", "0000000000d16e57", "2"];
     assert_eq!(cells, [&row[..], &more].concat());
 
-    let nobody = ran(&["status", "--endpoints", &gone], "");
-    assert_eq!(nobody.exit, Exit::NotDone);
-    assert!(nobody.out.contains("does not answer") && nobody.err.contains("hint:"), "{}", nobody.err);
+    let unreachable = run_cli(&["status", "--endpoints", &dead_address], "");
+    assert_eq!(unreachable.exit, Exit::NotDone);
+    assert!(
+        unreachable.out.contains("does not answer") && unreachable.err.contains("hint:"),
+        "{}",
+        unreachable.err
+    );
 }
 
 #[test]
 fn adding_an_unreachable_node_prints_progress_and_a_hint() {
     let add = ["member", "add", "n4=127.0.0.1:7104"];
-    let under_way = || Act::Say(Reply::Members { done: false });
-    let brief = [&add[..], &["--timeout", "1s"]].concat();
-    check(under_way, &brief, Exit::Unknown, "", "ordeal kv member remove n4");
+    let in_progress = || Action::Reply(Reply::Members { done: false });
+    let short_timeout = [&add[..], &["--timeout", "1s"]].concat();
+    check(in_progress, &short_timeout, Exit::Unknown, "", "ordeal kv member remove n4");
 
-    let mut asked = 0;
-    let node = alone(move |request| match request.body {
+    let mut request_count = 0;
+    let node = single_node(move |request| match request.body {
         // Polls are at least 25 ms apart, so this takes more than 2 s.
-        ordeal_client::wire::RequestBody::ChangeMembers { .. } if asked < 100 => {
-            asked += 1;
-            under_way()
+        ordeal_client::wire::RequestBody::ChangeMembers { .. } if request_count < 100 => {
+            request_count += 1;
+            in_progress()
         }
-        _ => Act::Behave,
+        _ => Action::Normal,
     });
-    let Ran { exit, err, .. } = run(&node, &add);
+    let Output { exit, err, .. } = run(&node, &add);
     assert_eq!((exit, err.as_str()), (Exit::Done, "g1: waiting until n4 is a voter\n"));
 }
 
 /// An output that closes after a number of bytes.
 struct Reader {
     seen: Vec<u8>,
-    enough: usize,
+    limit: usize,
 }
 
 impl std::io::Write for Reader {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.seen.len() >= self.enough {
+        if self.seen.len() >= self.limit {
             return Err(std::io::ErrorKind::BrokenPipe.into());
         }
         self.seen.extend_from_slice(bytes);
@@ -207,10 +212,10 @@ impl std::io::Write for Reader {
 
 #[test]
 fn status_watch_repeats_until_stdout_closes() {
-    let node = alone(|_| Act::Behave);
-    let words = ["status", "--watch", "--interval", "100ms", "--json", "--endpoints", node.address()];
-    let Ordeal::Kv(args) = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&words)).expect("flags");
-    let mut out = Reader { seen: Vec::new(), enough: 1_200 };
+    let node = single_node(|_| Action::Normal);
+    let argv = ["status", "--watch", "--interval", "100ms", "--json", "--endpoints", node.address()];
+    let Ordeal::Kv(args) = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&argv)).expect("flags");
+    let mut out = Reader { seen: Vec::new(), limit: 1_200 };
     let exit = execute(args, &mut std::io::empty(), &mut out, &mut Vec::new());
     assert_eq!(exit, Exit::Done);
     let text = String::from_utf8(out.seen).expect("text");
@@ -226,20 +231,24 @@ fn status_watch_repeats_until_stdout_closes() {
 
 #[test]
 fn missing_or_invalid_endpoints_are_a_usage_error_with_a_hint() {
-    for words in [&["get", "k", "--endpoints", ""], &["get", "k", "--endpoints", "nowhere"]] {
-        for command in [words.to_vec(), vec!["status", words[2], words[3]]] {
-            let ran = ran(&command, "");
-            assert_eq!((ran.exit, ran.out.as_str()), (Exit::Usage, ""), "{command:?}");
-            assert!(ran.err.contains("hint: "), "{command:?}: {}", ran.err);
+    for args in [&["get", "k", "--endpoints", ""], &["get", "k", "--endpoints", "nowhere"]] {
+        for command in [args.to_vec(), vec!["status", args[2], args[3]]] {
+            let output = run_cli(&command, "");
+            assert_eq!((output.exit, output.out.as_str()), (Exit::Usage, ""), "{command:?}");
+            assert!(output.err.contains("hint: "), "{command:?}: {}", output.err);
         }
     }
-    let ran = ran(&["get", "k", "--endpoints", ""], "");
-    assert!(ran.err.contains("ordeal cluster up") && ran.err.contains("ORDEAL_ENDPOINTS"), "{}", ran.err);
+    let output = run_cli(&["get", "k", "--endpoints", ""], "");
+    assert!(
+        output.err.contains("ordeal cluster up") && output.err.contains("ORDEAL_ENDPOINTS"),
+        "{}",
+        output.err
+    );
 }
 
 #[test]
 fn conflicting_or_missing_flags_are_refused() {
-    let wrong: [&[&str]; 6] = [
+    let invalid: [&[&str]; 6] = [
         &["cas", "k", "v"],
         &["cas", "k", "v", "--absent", "--expect", "w"],
         &["put", "k"],
@@ -247,10 +256,10 @@ fn conflicting_or_missing_flags_are_refused() {
         &["get", "k", "--read-level", "eventual"],
         &["fetch", "k"],
     ];
-    for words in wrong {
-        let parsed = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(words));
-        let error = parsed.err().unwrap_or_else(|| panic!("{words:?} was accepted"));
-        assert_eq!(error.exit_code(), 2, "{words:?}");
+    for args in invalid {
+        let parsed = Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(args));
+        let error = parsed.err().unwrap_or_else(|| panic!("{args:?} was accepted"));
+        assert_eq!(error.exit_code(), 2, "{args:?}");
     }
 }
 
@@ -269,10 +278,10 @@ impl Write for ClosedPipe {
 
 #[test]
 fn a_closed_pipe_is_success() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     for command in [&["get", "k"][..], &["status"], &["get", "k", "--json"]] {
-        let words = [&["ordeal", "kv"], command, &["--endpoints", node.address()]].concat();
-        let Ordeal::Kv(args) = Ordeal::try_parse_from(words).unwrap_or_else(|error| panic!("{error}"));
+        let argv = [&["ordeal", "kv"], command, &["--endpoints", node.address()]].concat();
+        let Ordeal::Kv(args) = Ordeal::try_parse_from(argv).unwrap_or_else(|error| panic!("{error}"));
         let mut err = Vec::new();
         assert_eq!(execute(args, &mut io::empty(), &mut ClosedPipe, &mut err), Exit::Done);
         assert!(err.is_empty(), "{err:?}");
@@ -307,7 +316,7 @@ fn every_command_has_two_examples_and_they_work() {
 fn help_mentions_surprising_behaviour() {
     let mut ordeal = Ordeal::command();
     ordeal.build();
-    for (path, words) in [
+    for (path, args) in [
         ("kv list", "exactly once"),
         ("kv status", "at least one node answers, not that a majority does"),
         ("kv member remove", "Keep its data if it may return"),
@@ -315,34 +324,34 @@ fn help_mentions_surprising_behaviour() {
         let command =
             path.split(' ').fold(&ordeal, |command, name| command.find_subcommand(name).expect("there"));
         let help = command.get_after_help().expect("it has one").to_string();
-        assert!(help.contains(words), "{path}: {help}");
+        assert!(help.contains(args), "{path}: {help}");
     }
 }
 
 /// Runs an example unchanged, except for the address.
 fn example_works(example: &str) {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let (command, endpoints) = example.split_once(" --endpoints ").expect("endpoints come last");
     assert!(endpoints.split(',').all(|endpoint| endpoint.starts_with("127.0.0.1:710")), "{example}");
-    let mut words: Vec<String> = Vec::new();
+    let mut args: Vec<String> = Vec::new();
     for (at, part) in command.split('\'').enumerate() {
         if at % 2 == 1 {
-            words.push(part.to_owned());
+            args.push(part.to_owned());
         } else {
-            words.extend(part.split_whitespace().map(str::to_owned));
+            args.extend(part.split_whitespace().map(str::to_owned));
         }
     }
     let dir = tempfile::tempdir().expect("a directory");
-    if words[0] == "backup" {
-        words[1] = dir.path().join(&words[1]).display().to_string();
+    if args[0] == "backup" {
+        args[1] = dir.path().join(&args[1]).display().to_string();
     }
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    if words[0] == "watch" {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    if args[0] == "watch" {
         // It runs until interrupted, so it is only parsed.
-        assert!(Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&words)).is_ok(), "{example}");
+        assert!(Ordeal::try_parse_from(["ordeal", "kv"].iter().chain(&args)).is_ok(), "{example}");
         return;
     }
-    let ran = run(&node, &words);
-    assert_eq!(ran.exit, Exit::Done, "{example}: {}", ran.err);
-    assert!(!ran.out.is_empty(), "{example}");
+    let output = run(&node, &args);
+    assert_eq!(output.exit, Exit::Done, "{example}: {}", output.err);
+    assert!(!output.out.is_empty(), "{example}");
 }

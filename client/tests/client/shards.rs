@@ -9,7 +9,7 @@ use ordeal_client::wire::{
     Cause, Configuration, GroupId, Move, MoveId, Owner, Reply, Request, RequestBody, ShardId,
 };
 
-use crate::fake::{Act, alone, client};
+use crate::fake::{Action, client, single_node};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]
@@ -35,18 +35,18 @@ fn moving_at(number: u64) -> Reply {
 
 #[test]
 fn a_committed_migration_is_never_reported_as_failed() {
-    let is_first_look =
+    let is_first_query =
         |request: &Request| matches!(request.body, RequestBody::Configuration { number: Some(_) });
     let is_watch = |request: &Request| matches!(request.body, RequestBody::Watch { .. });
-    for is_lost in [is_first_look, is_watch] {
-        let node = alone(move |request| match request.body {
-            _ if is_lost(request) => Act::HangUp,
-            RequestBody::Configuration { number: Some(_) } => Act::Say(moving()),
-            _ => Act::Behave,
+    for is_lost in [is_first_query, is_watch] {
+        let node = single_node(move |request| match request.body {
+            _ if is_lost(request) => Action::HangUp,
+            RequestBody::Configuration { number: Some(_) } => Action::Reply(moving()),
+            _ => Action::Normal,
         });
-        let words = ["ordeal", "kv", "shards", "move", "s7", "g2", "--json", "--timeout", "2s"];
-        let words = [&words[..], &["--endpoints", node.address()]].concat();
-        let Ordeal::Kv(args) = Ordeal::try_parse_from(words).unwrap_or_else(|error| panic!("{error}"));
+        let argv = ["ordeal", "kv", "shards", "move", "s7", "g2", "--json", "--timeout", "2s"];
+        let argv = [&argv[..], &["--endpoints", node.address()]].concat();
+        let Ordeal::Kv(args) = Ordeal::try_parse_from(argv).unwrap_or_else(|error| panic!("{error}"));
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let exit = execute(args, &mut std::io::empty(), &mut out, &mut err);
         let (out, err) = (String::from_utf8_lossy(&out), String::from_utf8_lossy(&err));
@@ -64,10 +64,10 @@ fn a_committed_migration_is_never_reported_as_failed() {
 /// timeout.
 #[test]
 fn a_node_without_a_newer_configuration_is_not_trusted() {
-    let node = alone(|request| match request.body {
-        RequestBody::Watch { .. } => Act::Say(moving()),
-        RequestBody::Configuration { number: None } => Act::Say(moving_at(3)),
-        _ => Act::Behave,
+    let node = single_node(|request| match request.body {
+        RequestBody::Watch { .. } => Action::Reply(moving()),
+        RequestBody::Configuration { number: None } => Action::Reply(moving_at(3)),
+        _ => Action::Normal,
     });
     assert_eq!(client(&[node.address()], 400).watch(2).expect("the newest").number, 3);
 }
@@ -75,7 +75,7 @@ fn a_node_without_a_newer_configuration_is_not_trusted() {
 /// A node holds a long poll for a second, however short the client's deadline is.
 #[test]
 fn a_configuration_watch_gets_one_extra_second() {
-    let node = alone(|_| Act::Slowly(moving(), Duration::from_millis(500)));
-    let told = client(&[node.address()], 400).watch(1).expect("the reply is in time");
-    assert_eq!(told.number, 2);
+    let node = single_node(|_| Action::Slowly(moving(), Duration::from_millis(500)));
+    let configuration = client(&[node.address()], 400).watch(1).expect("the reply is in time");
+    assert_eq!(configuration.number, 2);
 }

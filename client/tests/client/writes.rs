@@ -5,7 +5,7 @@ use std::time::Duration;
 use ordeal_client::wire::{KEY_BYTES_MAX, RefusalReason, Reply, RequestBody, VALUE_BYTES_MAX, WriteOp};
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError};
 
-use crate::fake::{Act, Fake, alone, client, config, hint, on_write, refuse, version, written};
+use crate::fake::{Action, Fake, client, config, hint, on_write, refuse, single_node, version, written};
 
 /// A deadline that a passing test never reaches.
 const LONG_MS: u64 = 20_000;
@@ -29,15 +29,15 @@ fn put(node: &Fake, deadline_ms: u64) -> (Outcome, String) {
 
 fn check(
     deadline_ms: u64,
-    script: impl FnMut(u32) -> Act + Send + 'static,
+    script: impl FnMut(u32) -> Action + Send + 'static,
     expected: &Outcome,
-    words: &str,
+    message: &str,
 ) -> Fake {
     let mut script = script;
-    let node = alone(on_write(move |count, _| script(count)));
+    let node = single_node(on_write(move |count, _| script(count)));
     let (outcome, text) = put(&node, deadline_ms);
     assert_eq!(outcome, *expected, "{text}");
-    assert!(text.contains(words), "`{text}` does not say `{words}`");
+    assert!(text.contains(message), "`{text}` does not say `{message}`");
     node
 }
 
@@ -45,12 +45,12 @@ fn check(
 fn every_retry_carries_the_same_session_and_sequence() {
     let script = |count| match count {
         1 => refuse(RefusalReason::Busy),
-        2 => Act::HangUp,
-        3 => Act::Silence,
-        4 => Act::Say(Reply::Unknown),
+        2 => Action::HangUp,
+        3 => Action::Silence,
+        4 => Action::Reply(Reply::Unknown),
         5 => hint(None),
         6 => refuse(RefusalReason::Stopping),
-        _ => Act::Behave,
+        _ => Action::Normal,
     };
     let node = check(LONG_MS, script, &Outcome::Done, "");
     assert_eq!(node.writes(), vec![(101, 1); 7]);
@@ -60,10 +60,10 @@ fn every_retry_carries_the_same_session_and_sequence() {
 
 #[test]
 fn a_write_that_was_sent_and_never_answered_is_unknown() {
-    check(SHORT_MS, |_| Act::HangUp, &Outcome::Unknown, "attempts in");
-    check(SHORT_MS, |_| Act::Silence, &Outcome::Unknown, "no answer within");
-    check(SHORT_MS, |_| Act::Say(Reply::Unknown), &Outcome::Unknown, "");
-    check(SHORT_MS, |_| Act::Bytes(vec![0; 64]), &Outcome::Unknown, "");
+    check(SHORT_MS, |_| Action::HangUp, &Outcome::Unknown, "attempts in");
+    check(SHORT_MS, |_| Action::Silence, &Outcome::Unknown, "no answer within");
+    check(SHORT_MS, |_| Action::Reply(Reply::Unknown), &Outcome::Unknown, "");
+    check(SHORT_MS, |_| Action::Bytes(vec![0; 64]), &Outcome::Unknown, "");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_write_that_was_refused_every_time_is_a_definite_failure() {
 #[test]
 fn a_refusal_after_a_lost_attempt_leaves_the_write_unknown() {
     let after_lost =
-        |reason: RefusalReason| move |count| if count == 1 { Act::HangUp } else { refuse(reason.clone()) };
+        |reason: RefusalReason| move |count| if count == 1 { Action::HangUp } else { refuse(reason.clone()) };
     check(SHORT_MS, after_lost(RefusalReason::Busy), &Outcome::Unknown, "busy");
     check(SHORT_MS, after_lost(RefusalReason::DiskFull), &Outcome::Unknown, "disk full");
     check(LONG_MS, after_lost(RefusalReason::SequencePast), &Outcome::Unknown, "in the past");
@@ -89,10 +89,10 @@ fn a_refusal_after_a_lost_attempt_leaves_the_write_unknown() {
 
 #[test]
 fn a_definite_answer_after_a_lost_attempt_makes_the_write_known_again() {
-    check(LONG_MS, |count| if count < 3 { Act::HangUp } else { Act::Behave }, &Outcome::Done, "");
+    check(LONG_MS, |count| if count < 3 { Action::HangUp } else { Action::Normal }, &Outcome::Done, "");
     check(
         LONG_MS,
-        |count| if count < 3 { Act::Say(Reply::Unknown) } else { Act::Behave },
+        |count| if count < 3 { Action::Reply(Reply::Unknown) } else { Action::Normal },
         &Outcome::Done,
         "",
     );
@@ -100,15 +100,15 @@ fn a_definite_answer_after_a_lost_attempt_makes_the_write_known_again() {
 
 #[test]
 fn a_mismatched_reply_leaves_the_write_unknown() {
-    check(SHORT_MS, |_| Act::Say(Reply::Value(None)), &Outcome::Unknown, "does not fit");
-    check(SHORT_MS, |_| Act::Say(Reply::CasFailed { found: None }), &Outcome::Unknown, "does not fit");
+    check(SHORT_MS, |_| Action::Reply(Reply::Value(None)), &Outcome::Unknown, "does not fit");
+    check(SHORT_MS, |_| Action::Reply(Reply::CasFailed { found: None }), &Outcome::Unknown, "does not fit");
 }
 
 #[test]
 fn after_an_unknown_outcome_the_sequence_number_is_never_used_again() {
-    let node = alone(|request| match request.body {
-        RequestBody::Write { op: WriteOp::Put(ref value), .. } if value == b"first" => Act::Silence,
-        _ => Act::Behave,
+    let node = single_node(|request| match request.body {
+        RequestBody::Write { op: WriteOp::Put(ref value), .. } if value == b"first" => Action::Silence,
+        _ => Action::Normal,
     });
     let mut client = client(&[node.address()], 1_000);
     let error = client.put(b"k", b"first").expect_err("no attempt is answered");
@@ -125,9 +125,9 @@ fn after_an_unknown_outcome_the_sequence_number_is_never_used_again() {
 fn a_session_that_expired_before_the_write_was_received_is_replaced() {
     let expire = |count, _: &_| match count {
         2 => refuse(RefusalReason::SessionUnknown),
-        _ => Act::Behave,
+        _ => Action::Normal,
     };
-    let node = alone(on_write(expire));
+    let node = single_node(on_write(expire));
     let mut client = client(&[node.address()], LONG_MS);
     client.put(b"k", b"first").expect("in the first session");
     client.put(b"k", b"second").expect("in a new session");
@@ -141,11 +141,11 @@ fn a_session_that_expired_before_the_write_was_received_is_replaced() {
 #[test]
 fn a_session_that_expired_under_an_unknown_write_is_not_used_again() {
     let expire = |count, _: &_| match count {
-        1 => Act::HangUp,
+        1 => Action::HangUp,
         2 => refuse(RefusalReason::SessionUnknown),
-        _ => Act::Behave,
+        _ => Action::Normal,
     };
-    let node = alone(on_write(expire));
+    let node = single_node(on_write(expire));
     let mut client = client(&[node.address()], LONG_MS);
     let error = client.append(b"k", b"x").expect_err("may have been appended in the old session");
     assert!(error.may_have_happened(), "{error}");
@@ -158,9 +158,9 @@ fn a_session_that_expired_under_an_unknown_write_is_not_used_again() {
 
 #[test]
 fn a_write_whose_session_cannot_be_opened_is_a_definite_failure() {
-    let node = alone(|request| match request.body {
-        RequestBody::OpenSession { .. } => Act::HangUp,
-        _ => Act::Behave,
+    let node = single_node(|request| match request.body {
+        RequestBody::OpenSession { .. } => Action::HangUp,
+        _ => Action::Normal,
     });
     assert_eq!(put(&node, SHORT_MS).0, Outcome::NotDone);
     assert_eq!(node.writes(), []);
@@ -169,21 +169,22 @@ fn a_write_whose_session_cannot_be_opened_is_a_definite_failure() {
 #[test]
 fn a_lost_session_request_does_not_make_the_write_unknown() {
     let mut openings = 0;
-    let node = alone(move |request| match request.body {
+    let node = single_node(move |request| match request.body {
         RequestBody::OpenSession { .. } => {
             openings += 1;
-            if openings == 1 { Act::HangUp } else { Act::Behave }
+            if openings == 1 { Action::HangUp } else { Action::Normal }
         }
         RequestBody::Write { .. } => refuse(RefusalReason::Busy),
-        _ => Act::Behave,
+        _ => Action::Normal,
     });
     assert_eq!(put(&node, SHORT_MS).0, Outcome::NotDone);
 }
 
 #[test]
 fn no_retry_starts_without_time_for_its_reply() {
-    let node =
-        alone(on_write(|count, _| if count == 1 { refuse(RefusalReason::Busy) } else { Act::Silence }));
+    let node = single_node(on_write(
+        |count, _| if count == 1 { refuse(RefusalReason::Busy) } else { Action::Silence },
+    ));
     let (deadline, attempt_timeout) = (Duration::from_millis(2_000), Duration::from_secs(60));
     let config = ClientConfig { deadline, attempt_timeout, ..config(&[node.address()]) };
     let error = Client::new(config).expect("good").put(b"k", b"v").expect_err("refused");
@@ -193,7 +194,9 @@ fn no_retry_starts_without_time_for_its_reply() {
 
 #[test]
 fn a_connection_known_to_be_dead_does_not_make_the_write_unknown() {
-    let node = alone(on_write(|count, _| if count == 1 { Act::Behave } else { refuse(RefusalReason::Busy) }));
+    let node = single_node(on_write(
+        |count, _| if count == 1 { Action::Normal } else { refuse(RefusalReason::Busy) },
+    ));
     let mut client = client(&[node.address()], SHORT_MS);
     client.put(b"k", b"v").expect("answered");
     node.hang_up();
@@ -205,11 +208,11 @@ fn a_connection_known_to_be_dead_does_not_make_the_write_unknown() {
 fn a_retried_cas_gets_the_original_reply() {
     // As in a real cluster, retries get the cached reply of the first attempt.
     let mut answers = std::collections::BTreeMap::new();
-    let node = alone(on_write(move |count, request| {
-        let RequestBody::Write { session, sequence, .. } = request.body else { return Act::Behave };
+    let node = single_node(on_write(move |count, request| {
+        let RequestBody::Write { session, sequence, .. } = request.body else { return Action::Normal };
         let first = if count == 1 { written(5) } else { Reply::CasFailed { found: None } };
         let answer = answers.entry((session, sequence)).or_insert(first);
-        if count == 1 { Act::HangUp } else { Act::Say(answer.clone()) }
+        if count == 1 { Action::HangUp } else { Action::Reply(answer.clone()) }
     }));
     let mut client = client(&[node.address()], LONG_MS);
     let answer = client.cas(b"k", Some(b"a"), b"b").expect("answered");
@@ -220,8 +223,8 @@ fn a_retried_cas_gets_the_original_reply() {
 
 #[test]
 fn answers_to_other_requests_are_skipped() {
-    let node = alone(on_write(|_, request| {
-        Act::SayAll(vec![
+    let node = single_node(on_write(|_, request| {
+        Action::ReplyAll(vec![
             (request.id - 1, written(1)),
             (request.id + 1, Reply::Refused(RefusalReason::Busy)),
             (request.id, written(9)),
@@ -233,7 +236,7 @@ fn answers_to_other_requests_are_skipped() {
 
 #[test]
 fn oversized_requests_are_not_sent() {
-    let node = alone(|_| Act::Behave);
+    let node = single_node(|_| Action::Normal);
     let mut client = client(&[node.address()], LONG_MS);
     let (key, value) = (vec![b'k'; KEY_BYTES_MAX + 1], vec![b'v'; VALUE_BYTES_MAX + 1]);
     let errors = [

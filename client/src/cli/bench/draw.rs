@@ -23,7 +23,7 @@ pub(super) fn key_into(number: u32, key: &mut Vec<u8>) {
 /// One client's operation generator.
 #[derive(Debug)]
 pub(super) struct Draw {
-    chance: Pcg32,
+    rng: Pcg32,
     reads: f64,
     keys: u32,
     zipf: Option<Zipf>,
@@ -37,28 +37,24 @@ impl Draw {
             Distribution::Uniform => None,
             Distribution::Zipf => Some(Zipf::new(args.keys)),
         };
-        let one = |_| Draw {
-            chance: Pcg32::seed_from_u64(seeds.random()),
-            reads: args.reads,
-            keys: args.keys,
-            zipf,
-        };
+        let one =
+            |_| Draw { rng: Pcg32::seed_from_u64(seeds.random()), reads: args.reads, keys: args.keys, zipf };
         (0..args.clients).map(one).collect()
     }
 
     /// The next operation's kind and key.
     pub(super) fn operation(&mut self) -> (Kind, u32) {
-        let kind = if self.chance.random_bool(self.reads) { Kind::Read } else { Kind::Write };
+        let kind = if self.rng.random_bool(self.reads) { Kind::Read } else { Kind::Write };
         let key = match self.zipf {
-            None => self.chance.random_range(0..self.keys),
-            Some(zipf) => zipf.draw(&mut self.chance),
+            None => self.rng.random_range(0..self.keys),
+            Some(zipf) => zipf.draw(&mut self.rng),
         };
         (kind, key)
     }
 
     /// A value of `bytes` bytes.
     pub(super) fn value(&mut self, bytes: usize) -> Vec<u8> {
-        (0..bytes).map(|_| self.chance.random()).collect()
+        (0..bytes).map(|_| self.rng.random()).collect()
     }
 }
 
@@ -90,9 +86,9 @@ impl Zipf {
         }
     }
 
-    fn draw(self, chance: &mut Pcg32) -> u32 {
+    fn draw(self, rng: &mut Pcg32) -> u32 {
         loop {
-            let target = self.area_last + chance.random::<f64>() * (self.area_first - self.area_last);
+            let target = self.area_last + rng.random::<f64>() * (self.area_first - self.area_last);
             let x = area_inverse(target);
             let rank = x.round().clamp(1.0, self.count);
             if rank - x <= self.shortcut || target >= area(rank + 0.5) - height(rank) {
@@ -130,10 +126,10 @@ mod tests {
     fn zipf_frequencies_match_the_distribution() {
         for count in [1, 2, 10, 100] {
             let zipf = Zipf::new(count);
-            let mut chance = Pcg32::seed_from_u64(7);
+            let mut rng = Pcg32::seed_from_u64(7);
             let mut seen = vec![0_u32; usize::try_from(count).expect("few")];
             for _ in 0..DRAWS {
-                seen[usize::try_from(zipf.draw(&mut chance)).expect("few")] += 1;
+                seen[usize::try_from(zipf.draw(&mut rng)).expect("few")] += 1;
             }
             let sum: f64 = (1..=count).map(|rank| height(f64::from(rank))).sum();
             for (rank, &seen) in (1..=count).zip(&seen) {
@@ -151,8 +147,8 @@ mod tests {
     #[test]
     fn zipf_stays_in_range_for_any_key_count() {
         let zipf = Zipf::new(10_000_000);
-        let mut chance = Pcg32::seed_from_u64(7);
-        let greatest = (0..DRAWS).map(|_| zipf.draw(&mut chance)).max();
+        let mut rng = Pcg32::seed_from_u64(7);
+        let greatest = (0..DRAWS).map(|_| zipf.draw(&mut rng)).max();
         assert!((1_000_000..10_000_000).contains(&greatest.expect("drawn")), "{greatest:?}");
     }
 }

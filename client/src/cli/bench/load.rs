@@ -17,7 +17,7 @@ use crate::pipe::{Done, Operation, Pipeline};
 use crate::wire::{ReadLevel, Reply, WriteOp};
 
 /// Interval between progress lines.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Three significant digits take 4 KiB for each doubling of the latency: about 50 KiB up to 1 s.
 const DIGITS: u8 = 3;
 
@@ -47,13 +47,13 @@ pub(super) struct Results {
     /// A sample error.
     pub(super) error: Option<String>,
     /// Operations that were due but never started, because no client was free.
-    pub(super) never_begun: u64,
+    pub(super) never_started: u64,
 }
 
 /// A pending operation.
 #[derive(Debug, Clone, Copy)]
-struct Seat {
-    begun: Instant,
+struct PendingOp {
+    started_at: Instant,
     kind: Kind,
     is_measured: bool,
 }
@@ -66,7 +66,7 @@ pub(super) struct Load<'a> {
     /// One generator per client.
     draws: Vec<Draw>,
     /// `depth` slots per client. An operation's token is its slot index.
-    seats: Vec<Seat>,
+    pending: Vec<PendingOp>,
     /// Free slots, oldest first.
     idle: VecDeque<usize>,
     /// Completed operations, whose buffers are reused.
@@ -74,7 +74,7 @@ pub(super) struct Load<'a> {
     spare_writes: Vec<Operation>,
     value: Vec<u8>,
     /// With `--operations`: how many remain.
-    tickets: Option<u64>,
+    remaining: Option<u64>,
     /// With `--rate`: when the next operation is due, and whether it waited for a slot.
     due: Instant,
     is_late: bool,
@@ -95,17 +95,17 @@ impl Load<'_> {
     pub(super) fn new(config: ClientConfig, args: &BenchArgs) -> Result<Load<'_>, ClientError> {
         let mut draws = Draw::all(args);
         let now = Instant::now();
-        let places = args.clients * args.depth;
+        let slots = args.clients * args.depth;
         Ok(Load {
             args,
             pipeline: Pipeline::new(ClientConfig { seed: args.seed, ..config }, args.connections())?,
             value: draws[0].value(args.value_bytes),
             draws,
-            seats: vec![Seat { begun: now, kind: Kind::Read, is_measured: false }; places],
-            idle: (0..places).collect(),
+            pending: vec![PendingOp { started_at: now, kind: Kind::Read, is_measured: false }; slots],
+            idle: (0..slots).collect(),
             spare_reads: Vec::new(),
             spare_writes: Vec::new(),
-            tickets: args.operations,
+            remaining: args.operations,
             due: now,
             is_late: false,
             results: Results::new(),
@@ -128,13 +128,13 @@ impl Load<'_> {
         let from = started + self.args.warm_up;
         let mut schedule = Schedule { from, end: self.args.end(from) };
         (self.due, self.is_late) = (started, false);
-        let (mut told, mut told_answered) = (started, 0);
+        let (mut reported_at, mut reported_count) = (started, 0);
         loop {
             let wait = self.begin_all(schedule);
-            if self.pipeline.under_way() == 0 && wait.is_none() {
+            if self.pipeline.in_flight() == 0 && wait.is_none() {
                 break;
             }
-            self.pipeline.turn(wait.unwrap_or(PROGRESS_EVERY)).map_err(failed)?;
+            self.pipeline.turn(wait.unwrap_or(PROGRESS_INTERVAL)).map_err(failed)?;
             let now = Instant::now();
             if stop.load(Ordering::Relaxed) {
                 schedule.end = schedule.end.min(now);
@@ -142,15 +142,16 @@ impl Load<'_> {
             while let Some(done) = self.pipeline.done() {
                 self.note(done, now, schedule);
             }
-            if let Some(printer) = progress.as_deref_mut().filter(|_| now >= told + PROGRESS_EVERY) {
-                let per_second = report::per_second(self.answered - told_answered, now - told);
+            if let Some(printer) = progress.as_deref_mut().filter(|_| now >= reported_at + PROGRESS_INTERVAL)
+            {
+                let per_second = report::per_second(self.answered - reported_count, now - reported_at);
                 printer.progress(&format!(
                     "{:>4} s: {} succeeded, {per_second:.0} per second, {} failed or unknown",
                     (now - started).as_secs(),
                     self.answered,
                     self.unanswered
                 ));
-                (told, told_answered) = (now, self.answered);
+                (reported_at, reported_count) = (now, self.answered);
             }
         }
         if let Some(printer) = progress {
@@ -164,22 +165,22 @@ impl Load<'_> {
         loop {
             let now = Instant::now();
             let next = if self.args.rate.is_some() { self.due } else { now };
-            if next >= schedule.end || (now >= schedule.from && self.tickets == Some(0)) {
+            if next >= schedule.end || (now >= schedule.from && self.remaining == Some(0)) {
                 return None;
             }
             if next > now {
                 return Some(next - now);
             }
-            let Some(place) = self.idle.pop_front() else {
+            let Some(slot) = self.idle.pop_front() else {
                 self.is_late = true;
                 if now >= schedule.end {
                     self.give_up(schedule);
                     return None;
                 }
-                return Some(PROGRESS_EVERY);
+                return Some(PROGRESS_INTERVAL);
             };
-            let begun = if self.is_late { next } else { now };
-            self.begin(place, next, begun, schedule);
+            let started_at = if self.is_late { next } else { now };
+            self.begin(slot, next, started_at, schedule);
             if let Some(rate) = self.args.rate {
                 self.due += interval(rate);
                 self.is_late &= self.due <= now;
@@ -192,18 +193,18 @@ impl Load<'_> {
         let Some(rate) = self.args.rate else { return };
         let time = schedule.end - self.due.max(schedule.from);
         let due = u64::try_from(time.as_nanos().div_ceil(interval(rate).as_nanos())).unwrap_or(u64::MAX);
-        self.results.never_begun = self.tickets.map_or(due, |left| left.min(due));
+        self.results.never_started = self.remaining.map_or(due, |left| left.min(due));
         self.due = schedule.end;
     }
 
     /// Starts an operation, which is measured if it was due within the measurement.
-    fn begin(&mut self, place: usize, due: Instant, begun: Instant, schedule: Schedule) {
-        let (kind, number) = self.draws[place / self.args.depth].operation();
+    fn begin(&mut self, slot: usize, due: Instant, started_at: Instant, schedule: Schedule) {
+        let (kind, number) = self.draws[slot / self.args.depth].operation();
         let is_measured = due >= schedule.from;
-        if is_measured && let Some(tickets) = &mut self.tickets {
-            *tickets -= 1;
+        if is_measured && let Some(remaining) = &mut self.remaining {
+            *remaining -= 1;
         }
-        self.seats[place] = Seat { begun, kind, is_measured };
+        self.pending[slot] = PendingOp { started_at, kind, is_measured };
         let mut operation = match kind {
             Kind::Read => self
                 .spare_reads
@@ -218,15 +219,15 @@ impl Load<'_> {
             Operation::Read { key, .. } | Operation::Write { key, .. } => key_into(number, key),
             Operation::Watch { .. } => unreachable!("the benchmark only reads and writes"),
         }
-        let token = u64::try_from(place).expect("a slot index");
+        let token = u64::try_from(slot).expect("a slot index");
         let submitted = self.pipeline.submit(token, operation);
         assert!(submitted.is_ok(), "the slots are within the pipeline's limit");
     }
 
     fn note(&mut self, done: Done, now: Instant, schedule: Schedule) {
-        let place = usize::try_from(done.token).expect("a slot index");
-        let Seat { begun, kind, is_measured } = self.seats[place];
-        self.idle.push_back(place);
+        let slot = usize::try_from(done.token).expect("a slot index");
+        let PendingOp { started_at, kind, is_measured } = self.pending[slot];
+        self.idle.push_back(slot);
         match kind {
             Kind::Read => self.spare_reads.push(done.operation),
             Kind::Write => self.spare_writes.push(done.operation),
@@ -237,7 +238,7 @@ impl Load<'_> {
             self.results.note(
                 kind,
                 done.outcome.map(|(_, reply)| matches!(reply, Reply::Value(None))),
-                now.saturating_duration_since(begun),
+                now.saturating_duration_since(started_at),
             );
             self.results.time = now - schedule.from;
         }
@@ -252,7 +253,7 @@ fn interval(rate: u64) -> Duration {
 impl Results {
     fn new() -> Results {
         let (reads, writes) = (Side::new(), Side::new());
-        Results { reads, writes, time: Duration::ZERO, error: None, never_begun: 0 }
+        Results { reads, writes, time: Duration::ZERO, error: None, never_started: 0 }
     }
 
     fn note(&mut self, kind: Kind, is_absent: Result<bool, ClientError>, took: Duration) {

@@ -32,9 +32,9 @@ const CONNECTIONS_MAX: usize = 64;
 /// Default connections per node. Fewer connections batch more per packet.
 const CONNECTIONS_DEFAULT: usize = 4;
 /// Pending operations per connection before another is added. A node allows 1,000.
-const UNDER_WAY_A_CONNECTION: usize = 900;
+const IN_FLIGHT_PER_CONNECTION: usize = 900;
 /// Operations in progress of all clients together.
-const UNDER_WAY_MAX: usize = OPERATIONS_MAX / 2;
+const IN_FLIGHT_MAX: usize = OPERATIONS_MAX / 2;
 /// Maximum distinct keys. Their names alone take 100 MB per node.
 const KEYS_MAX: u32 = 10_000_000;
 /// Upper bound of `--operations` and `--rate`.
@@ -123,29 +123,29 @@ pub(super) fn bench(
 ) -> Exit {
     let attempt_timeout = attempt_timeout(deadline);
     let config = ClientConfig { deadline, attempt_timeout, ..ClientConfig::new(endpoints) };
-    if let Err(error) = knock(&config) {
+    if let Err(error) = probe(&config) {
         return match error {
             ClientError::Config(_) => {
                 printer.usage(&error.to_string(), "an endpoint is host:port, like 127.0.0.1:7101")
             }
-            error => report::nobody(&error, printer),
+            error => report::probe_failed(&error, printer),
         };
     }
-    let under_way = args.clients * args.depth;
-    if under_way > UNDER_WAY_MAX {
+    let in_flight = args.clients * args.depth;
+    if in_flight > IN_FLIGHT_MAX {
         return printer.usage(
-            &format!("{under_way} concurrent operations, the limit is {UNDER_WAY_MAX}"),
+            &format!("{in_flight} concurrent operations, the limit is {IN_FLIGHT_MAX}"),
             "lower --clients or --depth",
         );
     }
     let stop = Arc::new(AtomicBool::new(false));
     if let Err(error) = stop_on_interrupt(&stop) {
-        return printer.say(&format!("error: cannot handle signals: {error}"), Exit::NotDone);
+        return printer.diagnostic(&format!("error: cannot handle signals: {error}"), Exit::NotDone);
     }
     let shown = progress.then_some(printer as &mut Printer<'_>);
     match Load::new(config, args).and_then(|load| load.run(shown, &stop)) {
         Ok(results) => report::report(args, &results, printer),
-        Err(error) => printer.say(
+        Err(error) => printer.diagnostic(
             &format!("error: {error}\nhint: check the file descriptor limit with `ulimit -n`"),
             Exit::NotDone,
         ),
@@ -159,7 +159,7 @@ fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> io::Result<()> {
 }
 
 /// Tries one read first, so that an unreachable cluster fails quickly.
-fn knock(config: &ClientConfig) -> Result<(), ClientError> {
+fn probe(config: &ClientConfig) -> Result<(), ClientError> {
     let mut key = Vec::new();
     draw::key_into(0, &mut key);
     Client::new(config.clone())?.get(&key, ReadLevel::Linearizable).map(|_| ())
@@ -168,9 +168,9 @@ fn knock(config: &ClientConfig) -> Result<(), ClientError> {
 impl BenchArgs {
     /// Connections to a node.
     fn connections(&self) -> usize {
-        let under_way = self.clients * self.depth;
-        let enough = CONNECTIONS_DEFAULT.max(under_way.div_ceil(UNDER_WAY_A_CONNECTION));
-        self.connections.unwrap_or(enough).min(under_way)
+        let in_flight = self.clients * self.depth;
+        let connections_default = CONNECTIONS_DEFAULT.max(in_flight.div_ceil(IN_FLIGHT_PER_CONNECTION));
+        self.connections.unwrap_or(connections_default).min(in_flight)
     }
 
     /// The end of a measurement that starts at `from`.

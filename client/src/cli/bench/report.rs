@@ -31,31 +31,31 @@ pub(super) fn report(args: &BenchArgs, results: &Results, printer: &mut Printer<
     let reason = results.error.iter().map(|error| format!("; for example: {error}")).collect::<String>();
     let lost = all.failed + all.unknown;
     match exit {
-        Exit::NotDone if lost == 0 => printer.say(
+        Exit::NotDone if lost == 0 => printer.diagnostic(
             "error: no operation started during the measurement, because earlier ones were still pending\n\
              hint: give a longer --time",
             exit,
         ),
-        Exit::NotDone => printer.say(
+        Exit::NotDone => printer.diagnostic(
             &format!("error: no operation succeeded, {lost} failed or are unknown{reason}\nhint: {HINT}"),
             exit,
         ),
         _ if lost > 0 => {
-            printer.say(&format!("warning: {lost} operations failed or are unknown{reason}"), exit)
+            printer.diagnostic(&format!("warning: {lost} operations failed or are unknown{reason}"), exit)
         }
         _ => exit,
     }
 }
 
 /// Reports that the first read failed.
-pub(super) fn nobody(error: &ClientError, printer: &mut Printer<'_>) -> Exit {
+pub(super) fn probe_failed(error: &ClientError, printer: &mut Printer<'_>) -> Exit {
     if printer.json {
-        let mut line = beginning(Exit::NotDone);
+        let mut line = summary(Exit::NotDone);
         line.insert("error".into(), json!(error.to_string()));
         printer.line(&line, Exit::NotDone);
     }
-    let words = format!("error: bench: the first read failed: {error}\nhint: {HINT}");
-    printer.say(&words, Exit::NotDone)
+    let message = format!("error: bench: the first read failed: {error}\nhint: {HINT}");
+    printer.diagnostic(&message, Exit::NotDone)
 }
 
 /// The rate per second.
@@ -85,8 +85,8 @@ fn table(args: &BenchArgs, results: &Results, all: &Side) -> String {
         let hint = "`ordeal kv bench --reads 0` writes keys";
         text += &format!("{} reads found no value, which is faster: {hint}\n", results.reads.absent);
     }
-    if results.never_begun > 0 {
-        text += &format!("never started: {}, because no client was free\n", results.never_begun);
+    if results.never_started > 0 {
+        text += &format!("never started: {}, because no client was free\n", results.never_started);
     }
     text
 }
@@ -105,7 +105,7 @@ fn quantiles_us(side: &Side) -> [Option<u64>; 4] {
 }
 
 fn json_of(args: &BenchArgs, results: &Results, all: &Side, exit: Exit) -> Map<String, Value> {
-    let mut line = beginning(exit);
+    let mut line = summary(exit);
     line.insert("clients".into(), json!(args.clients));
     line.insert("connections".into(), json!(args.connections()));
     line.insert("depth".into(), json!(args.depth));
@@ -116,7 +116,7 @@ fn json_of(args: &BenchArgs, results: &Results, all: &Side, exit: Exit) -> Map<S
     line.insert("distribution".into(), json!(distribution(args.distribution)));
     line.insert("seed".into(), json!(args.seed));
     line.insert("time_us".into(), json!(us(results.time)));
-    line.insert("never_begun".into(), json!(results.never_begun));
+    line.insert("never_begun".into(), json!(results.never_started));
     line.insert("absent".into(), json!(results.reads.absent));
     for (name, side) in [("reads", &results.reads), ("writes", &results.writes), ("both", all)] {
         line.insert(name.into(), json_of_side(side, results.time));
@@ -127,7 +127,7 @@ fn json_of(args: &BenchArgs, results: &Results, all: &Side, exit: Exit) -> Map<S
     line
 }
 
-fn beginning(exit: Exit) -> Map<String, Value> {
+fn summary(exit: Exit) -> Map<String, Value> {
     let mut line = Map::new();
     line.insert("v".into(), json!(JSON_VERSION));
     line.insert("command".into(), json!("bench"));

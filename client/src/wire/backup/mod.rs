@@ -230,8 +230,8 @@ impl<R: Read> Records<R> {
     }
 }
 
-fn require(holds: bool, otherwise: &'static str) -> Result<(), ReadError> {
-    if holds { Ok(()) } else { Err(ReadError::Corrupt(otherwise)) }
+fn require(condition: bool, message: &'static str) -> Result<(), ReadError> {
+    if condition { Ok(()) } else { Err(ReadError::Corrupt(message)) }
 }
 
 #[cfg(test)]
